@@ -6,10 +6,12 @@ without a region therefore sends nothing extra, and older releases treat these l
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import shlex
+from collections.abc import Iterable, Mapping
+from difflib import get_close_matches
 from typing import Final, NamedTuple
 
-from node.language.policies.regions import REGION, checked_region
+from node.language.policies.regions import REGION, checked_region, regions_max
 
 WITNESS: Final = "=witness"
 HOME: Final = "=home"
@@ -98,3 +100,20 @@ def describe_site_conflict(who: str, before: Site, now: Site) -> str:
 def user_labels(labels: Mapping[str, str]) -> dict[str, str]:
     """Return the labels from `--labels`, without the reserved ones."""
     return {name: value for name, value in labels.items() if name not in _NAMES}
+
+
+def regions_of(nodes: Iterable[Mapping[str, str]]) -> list[str]:
+    """Return the sorted region names in these nodes' labels."""
+    return sorted({site_of(labels).region for labels in nodes} - {""})[: regions_max + 1]
+
+
+def no_such_region(region: str, known_regions: list[str]) -> tuple[str, str]:
+    """Return the problem and the remedy for a region that has no nodes."""
+    start = f"start a node with --region {shlex.quote(region[:80])}"
+    if not known_regions:
+        return f"no node stands in region {region[:80]}: the nodes of this cluster name no regions", start
+    similar = get_close_matches(region[:80], known_regions, 1)
+    return (
+        f"no node stands in region {region[:80]}; the cluster has {', '.join(known_regions)}",
+        f"{start}, or correct the policy" + (f" (did you mean {similar[0]}?)" if similar else ""),
+    )

@@ -45,7 +45,7 @@ from node.coordinator.run import commands
 from node.coordinator.state import state
 from node.coordinator.state.audit import audit_segments
 from node.coordinator.state.auth import access, api_tokens, rbac
-from node.coordinator.state.cluster import members, regions, trust
+from node.coordinator.state.cluster import members, trust
 from node.coordinator.state.cost import usage
 from node.coordinator.state.executions import deadletters, journal
 from node.coordinator.state.flow_control import breakers, keyed_state
@@ -103,6 +103,7 @@ from node.features.optimizer.estimates import analytics_queries as expecting
 from node.features.privacy.classification import candidates, payload_cleanup, recipes
 from node.features.privacy.protection import data_classes
 from node.features.privacy.protection.state import ClassifiedDataRead
+from node.features.regions import rows as regions
 from node.features.regions.drills import protocol
 from node.features.regions.local_reads import wire as near
 from node.features.templates import storage as catalogues

@@ -38,9 +38,8 @@ from node.language.mocks.provided_results import GIVEN, TEST_RUN_KEY
 from node.language.mocks.sample_steps import SAMPLED_TYPES
 from node.language.packages.pins import NO_PACKAGES, Packages
 from node.language.plan import Plan, compile_plan
-from node.language.policies.placement import PREFERRED, without_region_labels
+from node.language.policies.placement import FIELD_LABELS
 from node.language.policies.policy import WorkflowPolicy, item_keys_in
-from node.language.policies.regions import REGION
 from node.language.runtime.input_digest import edge_input_usage_by_step
 from node.language.steps.base import Settings, StepType
 from node.language.v2.child_workflows import version_label_paths
@@ -141,7 +140,7 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
         needs.append(FeatureRequirement(TEST_RUNS_LEVEL, TEST_RUN_KEY, "it is a trial"))
         if not SAMPLED_TYPES.keys().isdisjoint(control.step_types):
             needs.append(FeatureRequirement(TEMPLATES_LEVEL, TEST_RUN_KEY, "it is a trial on a sample"))
-    if without_region_labels(definition.limits.labels):
+    if definition.limits.labels.keys() - FIELD_LABELS:
         needs.append(
             FeatureRequirement(POLICY_LABELS_LEVEL, "policy.labels", "it has `labels` for all its steps")
         )
@@ -168,7 +167,7 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
     needs += [
         FeatureRequirement(REGIONS_LEVEL, f"{place}.{field}", f"a policy has `{field}`")
         for place, labels in labels_by_place.items()
-        for field, label in (("region", REGION), ("prefer", PREFERRED))
+        for label, field in FIELD_LABELS.items()
         if label in labels
     ]
     policies: dict[str, StepPolicy | WorkflowPolicy] = {"policy": definition.limits}

@@ -102,7 +102,7 @@ class Coordinator:
         self.payloads_complete: Callable[[], bool] = _nothing_missing
         """Returns whether this node has the chunks of every stored payload."""
         self.payloads_awaited_s: Callable[[], float] = float
-        """Returns how long this node has known of a payload that it still lacks, in a multi-region cluster."""
+        """Returns how long this node has known of a payload that it still lacks, if some voters are distant."""
         self.segments_complete: Callable[[], bool] = _nothing_missing
         """Returns whether this node has all unarchived audit log segments that it is meant to retain."""
         self.on_traced_end: Callable[[Execution], None] | None = None

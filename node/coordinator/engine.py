@@ -171,7 +171,7 @@ class ExecutionView(Struct, frozen=True, kw_only=True, array_like=True):
     parent: str | None = None  # the execution whose sub_workflow step started this one
     origin: str | None = None  # the execution that this one was forked from
     usage: Usage | None = None
-    """The total usage of all attempts if `steps` is set. Otherwise it holds only the cross-region wait, if any."""
+    """The total usage of all attempts if `steps` is set. Otherwise it holds only the total of a `PathMeter`."""
     signal: SignalView | None = None  # Set in the response to a signal.
     starter: TriggerOrigin | None = None  # The trigger that started it.
     label: str = ""  # The version label by which it was started.

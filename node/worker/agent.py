@@ -9,7 +9,7 @@ The agent sends a heartbeat every `heartbeat_s`. The leader acknowledges it only
 confirmed its leadership. The lease expires `lease_s` after the last acknowledged heartbeat was *sent*. Another leader
 may then soon declare this node lost, so running writes are stopped and reported as lost to the next leader. Pure and
 read steps continue. In a multi-region cluster, the acknowledgement extends the lease
-(node/coordinator/leader/workers/leases.py).
+(node/features/regions/scheduling/leases.py).
 """
 
 from __future__ import annotations

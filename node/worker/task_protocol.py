@@ -134,7 +134,7 @@ class GiveUp(Struct, frozen=True, array_like=True, tag=9):
 class HeartbeatTakenFar(HeartbeatTaken, frozen=True, array_like=True, tag=10):
     """Acknowledges a heartbeat in a multi-region cluster. Requires feature level 19."""
 
-    # The lease extension, which every leader waits out (node/coordinator/leader/workers/leases.py).
+    # The lease extension, which every leader waits out (node/features/regions/scheduling/leases.py).
     longer_s: float = 0.0
 
 

@@ -24,12 +24,11 @@ from node.coordinator.engine import (
     WorkflowView,
     usage_object,
 )
-from node.coordinator.state.executions.region_latency import region_wait_in, with_region_wait
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.execution_duration import duration_s
 from node.json_fields import Ref
 from node.language.codec import decode
-from node.language.messages import StepError, Usage
+from node.language.messages import REGION_WAIT_METER, StepError, Usage
 from node.language.packages.pins import pins_in, versions_of
 from node.language.values import to_int_if_exact, to_json
 from node.values.json_references import with_json_references
@@ -161,9 +160,9 @@ def execution_json(view: ExecutionView) -> bytes:
     if view.steps is not None:
         parts += [b',"steps":', _encode([step_object(step) for step in view.steps])]
     if view.usage is not None:
-        waited_us = region_wait_in(view.usage) if view.usage.meters else 0
+        waited_us = int(dict(view.usage.meters).get(REGION_WAIT_METER, 0)) if view.usage.meters else 0
         has_only_region_wait = (
-            waited_us and view.steps is None and view.usage == with_region_wait(Usage(), waited_us)
+            waited_us and view.steps is None and view.usage == Usage(meters=((REGION_WAIT_METER, waited_us),))
         )
         if not has_only_region_wait:
             parts += [b',"usage":', _encode(usage_object(view.usage))]

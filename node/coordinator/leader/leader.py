@@ -15,7 +15,7 @@ The main components are:
 - scheduling/dispatcher.py and workers/reports.py: tasks to workers, and results from them
 - workers/roster.py, workers/recovery.py: workers that join or leave, and attempts whose location is unknown
 - scheduling/hedging.py, scheduling/breaker_controller.py: slow attempts and failing destinations
-- scheduling/region_placement.py: regions
+- scheduling/placement.py: the extension point for placing tasks
 - reads/duration_cache.py: historical durations of steps
 """
 
@@ -39,9 +39,13 @@ from node.coordinator.leader.reads.eta_source import EtaSource
 from node.coordinator.leader.scheduling.breaker_controller import BreakerController
 from node.coordinator.leader.scheduling.dispatcher import Dispatcher
 from node.coordinator.leader.scheduling.hedging import HedgeController
+from node.coordinator.leader.scheduling.placement import (
+    PlacementContext,
+    TaskPlacer,
+    create_placer,
+)
 from node.coordinator.leader.scheduling.pool_demand import PoolDemandTracker
 from node.coordinator.leader.scheduling.queue_demand import DemandTracker
-from node.coordinator.leader.scheduling.region_placement import RegionPlacement
 from node.coordinator.leader.scheduling.scheduler import Scheduler, is_current, key_of
 from node.coordinator.leader.timer_service import TimerService
 from node.coordinator.leader.versions.definition_cleaner import DefinitionCleaner
@@ -87,8 +91,18 @@ class Leader:
         self.leadership = Leadership(clock, cluster_clock)
         self.proposer = Proposer(settings, cluster_clock, rng, self.leadership.later, replica.read_ahead)
         self.scheduler = Scheduler(aging_s=settings.aging_s, aging_every=settings.aging_every)
-        self.placement = RegionPlacement(self, settings.ahead_s)
         self.demand = DemandTracker(self.scheduler)
+        self.placement: TaskPlacer = create_placer(
+            PlacementContext(
+                replica,
+                self.leadership,
+                self.scheduler,
+                self.demand,
+                settings.ahead_s,
+                dispatch=lambda: self.dispatcher.schedule(),
+                requeue_all=lambda: self.dispatcher.requeue_all(),
+            )
+        )
         self.admission = AdmissionController(settings, self.proposer, self.scheduler)
         self.waiting_clients = WaitingClients(
             self.scheduler, self.proposer, settings.clients_waiting_min, self.admission.refused
@@ -100,7 +114,7 @@ class Leader:
             leadership=self.leadership,
             proposer=self.proposer,
         )
-        self.dispatcher = Dispatcher(
+        self.dispatcher: Dispatcher = Dispatcher(
             replica=replica,
             settings=settings,
             cluster_clock=cluster_clock,
@@ -109,7 +123,6 @@ class Leader:
             scheduler=self.scheduler,
             placement=self.placement,
             admission=self.admission,
-            demand=self.demand,
             breakers=self.breakers,
         )
         self.pool_demand = PoolDemandTracker(replica, self.scheduler, self.dispatcher, self.demand)
@@ -144,6 +157,7 @@ class Leader:
             hedging=self.hedging,
         )
         self.recovery = AttemptRecovery(
+            placement=self.placement,
             replica=replica,
             proposer=self.proposer,
             scheduler=self.scheduler,
@@ -186,7 +200,7 @@ class Leader:
         self.leadership.is_leading = True
         self._clear()
         self.proposer.open(journal)
-        self.placement.sync_with_state()
+        self.placement.lead()
         self.scheduler.paused_queues = state.paused_queues
         if state.limits != (limits := self._settings.limits.at_level(state.level)):
             self.proposer.submit(c.Configure(limits))
@@ -310,11 +324,7 @@ class Leader:
         # A snapshot has replaced the collection.
         if self.scheduler.paused_queues is not self._replica.state.paused_queues:
             self.scheduler.paused_queues = self._replica.state.paused_queues
-        placement, regions = self.placement, self._replica.state.regions
-        if regions is not placement.regions or regions.revision != placement.revision:
-            placement.sync_with_state()
-        if fx.finished and placement.latencies.is_spread:
-            placement.record_child_waits(fx.finished)
+        self.placement.on_applied(fx)
         self.dispatcher.requeue_if_rules_changed()
         self.timers.drop(fx.timers_cleared)
         if fx.timers:

@@ -145,10 +145,10 @@ class Proposer:
         self._timed = (-1, 0.0)  # Token and proposal time of the batch being timed.
         self._commit_s = 0.0  # Disk and network latency: near the minimum of recent commits.
         self.way_s = 0.0
-        """The cross-region round-trip time of a commit, or 0.0 if this region has a majority."""
-        self._far: dict[int, tuple[int, int]] = {}  # (bytes, requests) of each cross-region batch, by token.
+        """The round-trip time of a commit to distant voters, or 0.0 if a majority is nearby."""
+        self._far: dict[int, tuple[int, int]] = {}  # (bytes, requests) of each such batch, by token.
         self.far_requests = 0
-        """Client commands in cross-region batches in flight. Neither the inbox nor the state counts them."""
+        """Client commands in batches on their way to distant voters. Neither the inbox nor the state counts them."""
         self._gap_ends_at = 0.0
         self._waits_for_gap = False
         self.relief_s: Callable[[], float | None] = _no_successor
@@ -252,7 +252,7 @@ class Proposer:
         settings = self._settings
         in_flight_max = 1 if self._commit_s < settings.quick_commit_s else settings.proposals_max
         if self.way_s > settings.quick_commit_s:
-            in_flight_max = self._cross_region_window()
+            in_flight_max = self._far_window()
         while (
             self._log is not None
             and self._inbox
@@ -271,8 +271,8 @@ class Proposer:
         if self._log is not None and self._big and not self._parts:
             self._propose([self._big.popleft()])
 
-    def _cross_region_window(self) -> int:
-        """Return how many proposals may be in flight when commits cross regions.
+    def _far_window(self) -> int:
+        """Return how many proposals may be in flight when commits need distant voters.
 
         Full batches go at once, and one more after each pacing gap. Without pacing, a burst would use up the window,
         and later commands would wait for a whole round trip.

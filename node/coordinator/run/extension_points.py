@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from typing import Any, ClassVar
 
 from node.coordinator.run.transition import Transition
+from node.coordinator.state.cluster.members import ClusterMember
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.executions.program import Program
@@ -164,3 +165,13 @@ class TimerOwner(Extension, ABC):
     @abstractmethod
     def fire(self, t: Transition, id: str) -> None:
         """Handle the timer with this `TimerKey.id`. It may be outdated, or fire more than once."""
+
+
+class MemberAdmission(Extension, ABC):
+    """Refuses nodes that join the cluster or report to its leader, from `feature_level` on."""
+
+    feature_level: ClassVar[int]
+
+    @abstractmethod
+    def check_member(self, state: State, member: ClusterMember) -> None:
+        """Raise `Refusal` with the code `SITE_REFUSED` if the node cannot be a member with these options."""

@@ -6,7 +6,7 @@ defines log entries, and `feature_levels.py` says which of them the cluster may 
 - `executions/`: Journals, programs, dead letters, and other data of executions.
 - `flow_control/`: Concurrency slots, rate limiters, the cache and circuit breakers.
 - `resources/`: Workflows, releases, packages, payloads, secrets and connections.
-- `cluster/`: Members, regions and trust.
+- `cluster/`: Members and trust.
 - `auth/`: API tokens, quotas, access policies and change requests.
 - `audit/`: The audit log.
 - `cost/`: Usage and prices.

@@ -88,7 +88,6 @@ def check_invariants(state: State) -> None:
     _check_dead_letters(state)
     for index in state.extensions[ExecutionIndex]:
         index.check_invariants(state)
-    state.regions.check_invariants()
     for member in state.membership.members.values():
         assert member.level >= state.level, f"{member.id} speaks level {member.level}, not {state.level}"
     for plan, definition in state.definitions.items():

@@ -14,7 +14,6 @@ from node.coordinator.state.auth.change_requests import REQUESTS
 from node.coordinator.state.auth.principals import PRINCIPALS
 from node.coordinator.state.auth.rbac import GRANTS, RULE_TEXTS
 from node.coordinator.state.cluster.members import CLIENTS, MEMBERS, REMOVED, TOKENS, TRUST
-from node.coordinator.state.cluster.regions import DRAINED, DRILLS, HOME
 from node.coordinator.state.commands import Batch, BatchPart, Command
 from node.coordinator.state.cost.node_time import COUNTED_AT, NODE_TIME
 from node.coordinator.state.cost.usage import USAGE
@@ -63,9 +62,6 @@ CORE: Final[Tables] = (
     SEGMENTS,
     DELETED,
     PACKAGES,
-    DRAINED,
-    HOME,
-    DRILLS,
     PRINCIPALS,
 )
 

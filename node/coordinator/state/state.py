@@ -25,7 +25,6 @@ from node.coordinator.state.auth.change_requests import ChangeRequests
 from node.coordinator.state.auth.rbac import RbacTables
 from node.coordinator.state.cluster.members import MembershipTables
 from node.coordinator.state.cluster.members import PauseInfo as PauseInfo
-from node.coordinator.state.cluster.regions import RegionTables
 from node.coordinator.state.cost.node_time import NodeTime
 from node.coordinator.state.cost.usage import UsageTable
 from node.coordinator.state.executions.approval_request import ApprovalRequest
@@ -502,7 +501,6 @@ class State(TableOwner):
         "paused_queues",
         "payloads",
         "queued",
-        "regions",
         "requests",
         "rights",
         "runs",
@@ -541,7 +539,6 @@ class State(TableOwner):
         self.runs: dict[tuple[str, str, str], dict[str, Execution]] = {}
         """The live executions of each trigger, oldest first, by (table, tenant, name)."""
         self.membership = MembershipTables()
-        self.regions = RegionTables()
         self.payloads = PayloadTable()
         self.packages = StoredPackages()
         self.deadletters = DeadLetters()

@@ -95,7 +95,7 @@ class Rows(dict[K, R]):
         """Return the payloads that each row refers to, without duplicates within a row."""
         return ()
 
-    def reset_after_recovery(self) -> None:
+    def reset_after_recovery(self, now: float) -> None:
         """Handle a restore from a copy, or a recovery from one voter's log. This runs inside `apply`.
 
         Later changes may have happened, but are lost.

@@ -7,9 +7,11 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.coordinator.leader.scheduling.placement import (
+    placement_allows,
+)
 from node.language.messages import ResourceSize, StepPolicy
 from node.language.policies.policy import required_labels
-from node.sites import site_of
 
 if TYPE_CHECKING:
     from node.coordinator.state.state import State
@@ -58,7 +60,7 @@ def offers_of(state: State, now: float) -> tuple[NodeOffer, ...]:
     for _, member in sorted(state.membership.members.items()):
         if not member.up or not member.slots or member.draining or member.paused is not None:
             continue
-        if not state.regions.takes_tasks(site_of(member.labels).region):
+        if not placement_allows(state, member):
             continue
         price = chooser.node(member.labels, int(now // DAY_S))
         offer = NodeOffer(

@@ -16,7 +16,7 @@ from node.coordinator.operations import (
 )
 from node.coordinator.run import commands as c
 from node.errors import Conflict, NotFound, Unavailable
-from node.features.queues.views import queue_views
+from node.features.queues.views import queue_views, with_regional_backlog
 from node.tenants import may_see
 
 if TYPE_CHECKING:
@@ -45,7 +45,8 @@ class GetQueueDemand(Query[list[QueueDemand]], frozen=True):
 
     async def execute(self, leader: Coordinator) -> list[QueueDemand]:
         _check_demand_known(leader)
-        return leader.leader.demand.views(leader.cluster_clock.now(), also=self.queue)
+        demands = leader.leader.demand.views(leader.cluster_clock.now(), also=self.queue)
+        return with_regional_backlog(demands, leader.leader.scheduler)
 
 
 class GetPoolDemand(Query[PoolDemand], frozen=True):

@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Iterable
+
 from msgspec.structs import asdict
 
-from node.coordinator.leader.scheduling.queue_position import backlog_by_region
+from node.coordinator.leader.scheduling.queue_position import WaitingReason
 from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.operations import (
+    QueueDemand,
+    QueueDemandInRegions,
     QueueView,
     QueueViewInRegions,
 )
 from node.coordinator.state.state import (
     State,
 )
+from node.language.policies.regions import REGION
 
 
 def queue_views(state: State, scheduler: Scheduler) -> list[QueueView]:
@@ -47,3 +53,23 @@ def queue_views(state: State, scheduler: Scheduler) -> list[QueueView]:
         in_regions = backlog_by_region(lanes, name)
         views.append(QueueViewInRegions(**asdict(view), by_region=in_regions) if in_regions else view)
     return views
+
+
+def with_regional_backlog(demands: list[QueueDemand], scheduler: Scheduler) -> list[QueueDemand]:
+    """Add the backlog by region to the queues that have one."""
+    lanes = scheduler.waiting_reasons()
+    return [
+        QueueDemandInRegions(**asdict(each), by_region=found)
+        if (found := backlog_by_region(lanes, each.name))
+        else each
+        for each in demands
+    ]
+
+
+def backlog_by_region(lanes: Iterable[WaitingReason], queue: str = "") -> dict[str, int]:
+    """Count the waiting attempts that require each region, in one queue or in all."""
+    counts: Counter[str] = Counter()
+    for lane in lanes:
+        if REGION in lane.labels and queue in ("", lane.queue):
+            counts[lane.labels[REGION]] += lane.waiting
+    return dict(sorted(counts.items()))

@@ -24,6 +24,7 @@ from node.features.regions.local_reads.router import LocalReadRouter
 from node.features.regions.local_reads.topology import RegionTopology
 from node.features.regions.overview.collector import RegionCollector
 from node.features.regions.payloads.relay import ChunkRelay
+from node.features.regions.scheduling.placer import region_placer
 from raft.machine import RaftStatus
 
 
@@ -75,7 +76,7 @@ class RegionService(BackgroundService):
         """Create the components that only a node with a Raft log has."""
         node = self._node
         self._latencies.log_status = self._log_status
-        coordinator.leader.placement.latencies = self._latencies
+        region_placer(coordinator.leader.placement).latencies = self._latencies
         self._lag_monitor = ReplicaLagMonitor(
             coordinator=coordinator,
             calls=node.calls,

@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING, Annotated
 
 from msgspec import Struct
 
-from node.coordinator.state.cluster.regions import members_in
+from node.features.regions.rows import RegionTables, members_in
+from node.features.regions.scheduling.placer import region_placer
 from node.json_fields import Count, Doc, Timestamp, schema_name
 
 if TYPE_CHECKING:
@@ -30,7 +31,7 @@ class RegionDrainView(Struct, frozen=True, array_like=True):
 
 def drain_view(node: Coordinator, region: str) -> RegionDrainView:
     """Return the progress of a region's drain, as far as this node knows it."""
-    row = node.state.regions.drained.get(region)
+    row = RegionTables(node.state).drained.get(region)
     if row is None:
         return RegionDrainView(region, False)
     if not node.is_leading:
@@ -39,11 +40,11 @@ def drain_view(node: Coordinator, region: str) -> RegionDrainView:
         )
     leader = node.leader
     region_nodes = {member.id for member in members_in(node.cluster.members(), region)}
-    leads = leader.placement.latencies.region == region
+    leads = region_placer(leader.placement).latencies.region == region
     workers = [worker for id, worker in leader.scheduler.workers.items() if id in region_nodes]
     left = sum(len(worker.running) for worker in workers)
     is_counted = leader.recovery.takeover is None or not leader.recovery.takeover.awaited & region_nodes
-    waiting = leader.placement.waiting_for(region)
+    waiting = region_placer(leader.placement).waiting_for(region)
     details = [
         "the leader is still there" if leads else "the leader is elsewhere",
         f"{_count(left, 'task')} left"

@@ -8,13 +8,13 @@ from msgspec import Struct
 
 from node.caller import resolve_actor
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
-from node.coordinator.state.cluster.regions import Drill, drill_s_max, drill_s_min
 from node.errors import NotFound, Problem, RequestInvalid, Unavailable
 from node.feature_levels import REGIONS_LEVEL
 from node.features.regions import state
 from node.features.regions.drain_status import RegionDrainView, drain_view
 from node.features.regions.drills.controller import drill_controller_of
 from node.features.regions.drills.views import DrillView, drill_view
+from node.features.regions.rows import Drill, RegionTables, drill_s_max, drill_s_min
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -29,7 +29,7 @@ class RegionOperations(Struct, frozen=True, array_like=True):
 
 def region_operations(leader: Coordinator) -> RegionOperations:
     """Return the drains and drills. On a follower, this gives the stored rows without their progress."""
-    regions = leader.state.regions
+    regions = RegionTables(leader.state)
     return RegionOperations(
         [drain_view(leader, region) for region in sorted(regions.drained)],
         [drill_view(leader, drill) for drill in reversed(regions.drills.values())],
@@ -92,7 +92,7 @@ class StopDrillMutation(Mutation[DrillView], frozen=True, tag=463):
         try:
             drill: Drill = await leader.commands.propose(state.StopDrill(self.region, resolve_actor()[0]))
         except NotFound:
-            last = leader.state.regions.last_drill
+            last = RegionTables(leader.state).last_drill
             if not in_doubt or last is None or last.region != self.region:
                 raise
             drill = last

@@ -1,7 +1,4 @@
-"""The commands for region drains and drills.
-
-Their rows are defined in node/coordinator/state/cluster/regions.py, because the scheduler and the autopilot read them.
-"""
+"""The commands for the home region, region drains and drills. Their tables are defined in `rows.py`."""
 
 from __future__ import annotations
 
@@ -9,19 +6,34 @@ from msgspec.structs import replace
 
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.cluster.members import ClusterMember
-from node.coordinator.state.cluster.regions import (
-    Drill,
-    DrillOutcome,
-    DrillWriteState,
-    RegionDrain,
-    members_in,
-)
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.feature_levels import REGIONS_LEVEL
+from node.features.regions.rows import DRAINED as DRAINED
+from node.features.regions.rows import DRILLS as DRILLS
+from node.features.regions.rows import (
+    HOME,
+    Drill,
+    DrillOutcome,
+    DrillWriteState,
+    HomeRegion,
+    RegionDrain,
+    RegionTables,
+    members_in,
+)
 from node.language.policies.regions import regions_max
 from node.sites import site_of
+
+
+class SetHome(InternalCommand, frozen=True, tag=460):
+    """Sets the region in which the leader should run. "" means any region."""
+
+    feature_level = REGIONS_LEVEL
+    region: str
+
+    def apply(self, context: ApplyContext) -> HomeRegion:
+        return HOME.of(context.state).put(self.region, context.now)
 
 
 class DrainRegion(Command, frozen=True, tag=461):
@@ -36,7 +48,7 @@ class DrainRegion(Command, frozen=True, tag=461):
     by: str
 
     def apply(self, context: ApplyContext) -> RegionDrain | None:
-        regions = context.state.regions
+        regions = RegionTables(context.state)
         known = regions.drained.get(self.region)
         if known is None:
             check_region_exists(context.state, self.region)
@@ -79,7 +91,7 @@ class StartDrill(Command, frozen=True, tag=462):
     operation: str
 
     def apply(self, context: ApplyContext) -> Drill:
-        regions = context.state.regions
+        regions = RegionTables(context.state)
         if (earlier := drill_of(context.state, self.operation)) is not None:
             return earlier
         check_drill(context.state, self.region)
@@ -112,7 +124,7 @@ class StopDrill(Command, frozen=True, tag=463):
     by: str
 
     def apply(self, context: ApplyContext) -> Drill:
-        drill = context.state.regions.drill
+        drill = RegionTables(context.state).drill
         if drill is None or drill.region != self.region:
             check_region_exists(context.state, self.region)
             other = "" if drill is None else f"; that of {drill.region} does"
@@ -135,7 +147,7 @@ class SetDrillWritePause(InternalCommand, frozen=True, tag=468):
         if (drill.writes, self.writes) == ("free", "ended"):
             raise Refusal("conflict", "writes were handed out meanwhile")
         paused_at = context.now if drill.writes == "free" else drill.held_at
-        return context.state.regions.put_drill(replace(drill, writes=self.writes, held_at=paused_at))
+        return RegionTables(context.state).put_drill(replace(drill, writes=self.writes, held_at=paused_at))
 
 
 class IsolateRegion(InternalCommand, frozen=True, tag=464):
@@ -146,7 +158,7 @@ class IsolateRegion(InternalCommand, frozen=True, tag=464):
 
     def apply(self, context: ApplyContext) -> Drill:
         drill = _running(context.state, self.number, "preparing")
-        return context.state.regions.put_drill(replace(drill, phase="silent", silent_at=context.now))
+        return RegionTables(context.state).put_drill(replace(drill, phase="silent", silent_at=context.now))
 
 
 class RecordFailoverPause(InternalCommand, frozen=True, tag=465):
@@ -167,7 +179,7 @@ class RecordFailoverPause(InternalCommand, frozen=True, tag=465):
             took_over=self.took_over,
             took_over_region="" if new_leader is None else site_of(new_leader.labels).region,
         )
-        return context.state.regions.put_drill(updated)
+        return RegionTables(context.state).put_drill(updated)
 
 
 class RecordRepeatedTasks(InternalCommand, frozen=True, tag=469):
@@ -179,7 +191,7 @@ class RecordRepeatedTasks(InternalCommand, frozen=True, tag=469):
 
     def apply(self, context: ApplyContext) -> Drill:
         drill = _running(context.state, self.number, "silent")
-        return context.state.regions.put_drill(replace(drill, tasks_repeated=self.tasks))
+        return RegionTables(context.state).put_drill(replace(drill, tasks_repeated=self.tasks))
 
 
 class EndRegionIsolation(InternalCommand, frozen=True, tag=466):
@@ -207,12 +219,14 @@ class EndDrill(InternalCommand, frozen=True, tag=467):
         ended = replace(
             drill, phase="ended", writes="free", ended_at=context.now, not_as_before=self.not_as_before
         )
-        return context.state.regions.put_drill(ended)
+        return RegionTables(context.state).put_drill(ended)
 
 
 def drill_of(state: State, operation: str) -> Drill | None:
     """Return the drill that the request with this idempotency key started, if any."""
-    return next((each for each in state.regions.drills.values() if operation == each.operation != ""), None)
+    return next(
+        (each for each in RegionTables(state).drills.values() if operation == each.operation != ""), None
+    )
 
 
 def check_region_exists(state: State, region: str) -> None:
@@ -228,10 +242,8 @@ def check_region_exists(state: State, region: str) -> None:
 def check_drill(state: State, region: str) -> None:
     """Raise `Refusal` if the replicated state does not allow a drill of the region."""
     check_region_exists(state, region)
-    if state.regions.drill is not None:
-        raise Refusal(
-            "conflict", f"only one drill runs at a time: {_drill_running_message(state.regions.drill)}"
-        )
+    if (drill := RegionTables(state).drill) is not None:
+        raise Refusal("conflict", f"only one drill runs at a time: {_drill_running_message(drill)}")
     _check_other_regions(state, region, "drilled")
     if not any(member.up for member in members_in(state.membership.members.values(), region)):
         raise Refusal(
@@ -247,7 +259,7 @@ def _check_other_regions(state: State, region: str, verb: str) -> None:
         text = f"{region} cannot be {verb}: it is the only region. Let nodes of another one join first"
         raise Refusal("conflict", text)
     others = [member for member in others if _is_active(state, member)]
-    drained = sorted(state.regions.drained.keys() - {region})
+    drained = sorted(RegionTables(state).drained.keys() - {region})
     remedy = f"undrain {' or '.join(drained)}, or " if drained else ""
     if not any(member.role == "voter" and not site_of(member.labels).is_witness for member in others):
         text = f"{region} cannot be {verb}: it is the last region that can lead (a witness does not)"
@@ -259,7 +271,9 @@ def _check_other_regions(state: State, region: str, verb: str) -> None:
 
 
 def _is_active(state: State, member: ClusterMember) -> bool:
-    return member.up and not member.draining and site_of(member.labels).region not in state.regions.drained
+    return (
+        member.up and not member.draining and site_of(member.labels).region not in RegionTables(state).drained
+    )
 
 
 def _drill_running_message(drill: Drill) -> str:
@@ -270,7 +284,7 @@ def _drill_running_message(drill: Drill) -> str:
 
 
 def _running(state: State, number: int, *phases: str) -> Drill:
-    drill = state.regions.drill
+    drill = RegionTables(state).drill
     if drill is None or drill.number != number or drill.phase not in phases:
         raise Refusal("conflict", f"drill {number} is not {' or '.join(phases)} any more")
     return drill
@@ -281,5 +295,5 @@ def _end_isolation(context: ApplyContext, drill: Drill, outcome: DrillOutcome, r
         return drill
     drill = replace(drill, writes="free", outcome=outcome, reason=reason)
     if drill.phase == "preparing":
-        return context.state.regions.put_drill(replace(drill, phase="ended", ended_at=context.now))
-    return context.state.regions.put_drill(replace(drill, phase="returning", returned_at=context.now))
+        return RegionTables(context.state).put_drill(replace(drill, phase="ended", ended_at=context.now))
+    return RegionTables(context.state).put_drill(replace(drill, phase="returning", returned_at=context.now))

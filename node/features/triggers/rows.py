@@ -173,7 +173,7 @@ class ScheduleProgressRows(PackedRows[Key, ScheduleProgress]):
                     if (progress := self.get(key)) is not None and after < progress.start <= until
                 ]
 
-    def reset_after_recovery(self) -> None:
+    def reset_after_recovery(self, now: float) -> None:
         """Flag all schedules as in doubt after a restore.
 
         Times since the copy was made may already have run, so the leader checks each schedule before it starts
@@ -248,7 +248,7 @@ class BackfillRows(PerScheduleRows[tuple[str, str, str], Backfill]):
         super().load(rows)
         self.running = {key: None for key, row in self.items() if row.status == "running"}
 
-    def reset_after_recovery(self) -> None:
+    def reset_after_recovery(self, now: float) -> None:
         """Pause the running backfills after a restore, because their real progress is unknown."""
         for key in list(self.running):
             self[key] = replace(self[key], status="paused")

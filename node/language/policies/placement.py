@@ -15,12 +15,14 @@ PREFER: Final = "prefer:"
 """The name prefix of a label that is preferred but not required."""
 PREFERRED: Final = PREFER + REGION
 """The label for `prefer`. Its value lists the regions in order, separated by commas."""
-FIELDS: Final = ("region", "prefer")
+FIELD_LABELS: Final = {REGION: "region", PREFERRED: "prefer"}
+"""The reserved labels, each with the policy field that it represents."""
+FIELDS: Final = tuple(FIELD_LABELS.values())
 
 
 def without_region_labels(labels: Mapping[str, str]) -> dict[str, str]:
     """Return the labels without those that represent `region` and `prefer`."""
-    return {name: value for name, value in labels.items() if name not in (REGION, PREFERRED)}
+    return {name: value for name, value in labels.items() if name not in FIELD_LABELS}
 
 
 def to_policy_fields(labels: Mapping[str, str]) -> dict[str, Any]:

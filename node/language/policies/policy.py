@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -365,3 +365,14 @@ def _region(name: str, path: str) -> str:
         return checked_region(name)
     except ValueError as error:
         raise PolicyInvalid(path, str(error)) from None
+
+
+def preference_score(labels: Mapping[str, str], preferred: Iterable[tuple[str, str]]) -> int:
+    """Count the preferred labels that a node has. A better-ranked region outweighs all other labels."""
+    score = 0
+    for name, value in preferred:
+        if name != REGION:
+            score += labels.get(name) == value
+        elif labels.get(REGION) in (regions := value.split(",")[:regions_max]):
+            score += (regions_max - regions.index(labels[REGION])) * (2 * labels_max + 1)
+    return score

@@ -15,13 +15,14 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from node.coordinator.state.cluster.regions import Drill
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.invariants import check_invariants
 from node.errors import Conflict, ThaiyyalError, Unavailable
 from node.features.regions.drills.controller import DrillController
 from node.features.regions.drills.participant import DrillParticipant
 from node.features.regions.queries import StartDrillMutation
+from node.features.regions.rows import Drill, RegionTables
+from node.features.regions.scheduling.placer import region_placer
 from node.language.messages import StepPolicy, Task
 from node.language.policies.placement import PREFERRED
 from node.language.policies.regions import REGION
@@ -215,7 +216,7 @@ class DrillCluster(Cluster):
 
     @property
     def row(self) -> Drill:
-        drill = self.nodes["ap1"].coordinator.state.regions.last_drill
+        drill = RegionTables(self.nodes["ap1"].coordinator.state).last_drill
         assert drill is not None
         return drill
 
@@ -271,12 +272,15 @@ async def drill_cluster(directory: Path, seed: int = 1) -> AsyncIterator[DrillCl
                 to_region=lambda region: WAY_S,
                 way_s=lambda: WAY_S,
             )
-            world.add_voter(id, feature_level=LEVEL).coordinator.leader.placement.latencies = ways
+            region_placer(
+                world.add_voter(id, feature_level=LEVEL).coordinator.leader.placement
+            ).latencies = ways
         else:
             world.add_worker(id)
         world.begin_node(id)
+    partitions: dict[str, Any] = world.hushes
     conductors = [
-        DrillController(world.around(id), node.coordinator, world.hushes[id])
+        DrillController(world.around(id), node.coordinator, partitions[id])
         for id, node in world.nodes.items()
     ]
     world.elect("eu1")

@@ -18,6 +18,7 @@ from node.features.regions.queries import (
     StopDrillMutation,
     region_operations,
 )
+from node.features.regions.rows import RegionTables
 from tests.features.regions.drill_rig import PLANS, SITES, drill_cluster
 from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import virtual
@@ -37,7 +38,7 @@ async def test_the_leaders_region_falls_silent_and_returns_and_no_write_is_in_do
         await world.drill("eu", 20)
         await world.when(lambda: world.row.took_over)
         assert world.silent == EU
-        assert not world.coordinator.state.regions.blocks_writes
+        assert not RegionTables(world.coordinator.state).blocks_writes
         drill = await world.report()
         assert (drill.outcome, drill.took_over_region, drill.not_as_before) == ("completed", "us", ())
         assert drill.pause_s == pytest.approx(6.0, abs=0.3)

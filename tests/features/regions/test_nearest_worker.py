@@ -10,11 +10,11 @@ import pytest
 
 from node.coordinator.leader.scheduling.lanes import LaneClaim
 from node.coordinator.leader.scheduling.prefetch import PrefetchWindow
-from node.coordinator.leader.scheduling.region_selection import HOLD_S_MAX, MultiRegionContext
 from node.coordinator.leader.scheduling.scheduler import Scheduler, key_of, labels_of
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.state import Attempt
+from node.features.regions.scheduling.selection import HOLD_S_MAX, MultiRegionContext
 from node.language.messages import ResourceSize
 from node.language.policies.policy import parse_policy
 from node.language.policies.regions import REGION
@@ -32,7 +32,7 @@ class World:
 
     def __init__(self, *, slots: int = 2, credits: int = 1000, regions: Any = WAYS_S) -> None:
         self.scheduler = scheduler = Scheduler()
-        scheduler.multi_region = MultiRegionContext(scheduler.workers, scheduler, PREFETCH_S)
+        self.selector = scheduler.selector = MultiRegionContext(scheduler.workers, scheduler, PREFETCH_S)
         for region in regions:
             window = PrefetchWindow(slots, PREFETCH_S)
             worker = Worker(region, UnusedSink(), credits, None, {REGION: region}, window)
@@ -91,7 +91,7 @@ def test_a_short_task_waits_for_a_nearby_worker_only_briefly_and_in_a_short_queu
     world = World(regions=["farthest", "home"])
     world.program.record_duration(0, 0.001)
     assert world.given(20) == {"home": 16}
-    assert world.scheduler.multi_region.has_held_back
+    assert world.selector.has_held_back
     assert world.given(0, now=0.3) == {"farthest": 4}, "what home has is overdue"
 
     world = World(regions=["farthest", "home"])

@@ -18,14 +18,14 @@ from cli.doctor.cluster_checks import HealthFacts, examine
 from cli.regions import output as lines
 from node.api.responses.json_types import render
 from node.coordinator.state.auth.target_versions import version_of
-from node.coordinator.state.cluster.regions import Drill as DrillRow
-from node.coordinator.state.cluster.regions import RegionDrain
 from node.features import schema
 from node.features.regions.autopilot.resilience_report import ResilienceReport
 from node.features.regions.drain_status import RegionDrainView
 from node.features.regions.drills.views import DrillView
 from node.features.regions.overview.responses import RegionsResponse
 from node.features.regions.overview.summary import RegionNode, RegionObservations, build_overview
+from node.features.regions.rows import Drill as DrillRow
+from node.features.regions.rows import RegionDrain, RegionTables
 from node.sites import MAY_BE_CUT_OFF, Site
 from tests.transcripts import transcribed
 from thaiyyal.api import regions as client_regions
@@ -286,9 +286,9 @@ async def test_following_ends_when_no_leader_is_heard_long_after_the_drill(
 def test_a_pending_change_request_is_void_once_its_region_is_drained_or_drilled() -> None:
     state, request = schema().state(), SimpleNamespace(row=("regions", "us-east"), thing="cluster")
     versions = [version_of(state, "default", request)]
-    state.regions.put_drained("eu-west", RegionDrain(NOW))
+    RegionTables(state).put_drained("eu-west", RegionDrain(NOW))
     assert [version_of(state, "default", request)] == versions == [""]
-    state.regions.put_drained("us-east", RegionDrain(NOW))
+    RegionTables(state).put_drained("us-east", RegionDrain(NOW))
     versions.append(version_of(state, "default", request))
-    state.regions.put_drill(DrillRow(1, "us-east", 10.0, "ann", NOW, "eu0", (), ()))
+    RegionTables(state).put_drill(DrillRow(1, "us-east", 10.0, "ann", NOW, "eu0", (), ()))
     assert len({*versions, version_of(state, "default", request)}) == 3

@@ -16,12 +16,14 @@ from msgspec.structs import replace
 from node.api.responses.render import execution_json
 from node.cluster.rpc.queries import Mutation, response_decoder
 from node.coordinator.leader.reads.views import nobody_runs, view_of
-from node.coordinator.state.executions import region_latency
-from node.coordinator.state.executions.region_latency import region_wait_in
 from node.coordinator.state.limits import Limits
 from node.features.executions.explanations.why import explain_execution
 from node.features.queues.queries import GetQueueDemand, ListQueues, SetQueuePaused
 from node.features.regions import state as rows
+from node.features.regions.rows import RegionTables
+from node.features.regions.scheduling import region_latency
+from node.features.regions.scheduling.placer import region_placer
+from node.features.regions.scheduling.region_latency import region_wait_in
 from node.features.triggers.message_triggers.leader_state import ConsumerRequirements, eligible_nodes
 from node.language import codec
 from node.language.messages import REGION_WAIT_METER, ControlPlan, Task, Usage
@@ -72,7 +74,7 @@ async def spread(
         cluster.add_worker("east", labels={REGION: "us-east"}, connected=False)
         await cluster.admit("east")
         for id, node in cluster.nodes.items():
-            node.coordinator.leader.placement.latencies = FakeLatencies()
+            region_placer(node.coordinator.leader.placement).latencies = FakeLatencies()
             node.info = replace(node.info, labels={REGION: "eu-west"})
             node.restart()
             cluster.connect(id)
@@ -125,7 +127,7 @@ async def test_a_step_waits_for_its_region_while_other_nodes_are_free_and_why_sa
             _, views = await as_sent(cluster, question)
             assert [view.by_region for view in views if view.name == "default"] == [{"us-east": 1}]
         [shown] = cluster.remote.stats()["waiting_reasons"]
-        assert (shown["labels"], shown["region"], leader.placement.waiting_for("us-east")) == (
+        assert (shown["labels"], shown["region"], region_placer(leader.placement).waiting_for("us-east")) == (
             {},
             "us-east",
             1,
@@ -207,7 +209,7 @@ async def test_a_drill_keeps_writes_out_of_its_region_also_those_that_waited(tmp
         held = await started(cluster, "write")
         assert (await why(cluster, held)).text == transcribed()
         await cluster.coordinator.commands.propose(rows.EndRegionIsolation(1, "called_off", "enough"))
-        if cluster.coordinator.state.regions.drill is not None:
+        if RegionTables(cluster.coordinator.state).drill is not None:
             await cluster.coordinator.commands.propose(rows.EndDrill(1, ()))
         await cluster.until(lambda: cluster.where(waiting) == ["east"] and cluster.where(held))
 
@@ -352,7 +354,10 @@ async def test_the_wait_outlives_a_leader_is_alike_on_replicas_and_is_no_meter(t
         id = await cluster.start()
         await asyncio.sleep(5.5 * COMMIT_S)
         live = [node.coordinator.state.executions[id] for node in cluster.nodes.values()]
-        [so_far] = {region_wait_in(view_of(x, TEN, nobody_runs).usage) for x in live}
+        [so_far] = {
+            region_wait_in(view_of(x, TEN, nobody_runs, meters=cluster.coordinator.executions.meters).usage)
+            for x in live
+        }
         assert 0 < so_far < 10 * COMMIT_S * 1e6
         cluster.elect("v2")
         assert await waited_s(cluster, id) == pytest.approx(10 * COMMIT_S, rel=0.01)
@@ -368,7 +373,7 @@ async def test_without_regions_no_wait_is_reported_whatever_a_runner_claims(tmp_
         await cluster.coordinator.cluster.raise_level()
         view = await cluster.ended(await cluster.start())
         assert (view.usage, b"regions" in execution_json(view)) == (None, False)
-        assert cluster.coordinator.leader.scheduler.multi_region is None
+        assert cluster.coordinator.leader.scheduler.selector is None
         await asyncio.sleep(1)
         for question, fields in ((SetQueuePaused("default"), 11), (ListQueues(), 11), (GetQueueDemand(), 9)):
             counts, views = await as_sent(cluster, question)

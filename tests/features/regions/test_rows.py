@@ -5,20 +5,21 @@ from __future__ import annotations
 from node.caller import Caller
 from node.coordinator.run import commands as c
 from node.coordinator.state.audit.audit_records import record_of
-from node.coordinator.state.cluster.regions import (
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.feature_levels import LEVEL
+from node.features import schema
+from node.features.backup.state import ResumeAfterRestore
+from node.features.regions import state as r
+from node.features.regions.rows import (
     DRAINED,
     DRILLS,
     HOME,
     Drill,
     HomeRegion,
     RegionDrain,
+    RegionTables,
     drills_kept_max,
 )
-from node.coordinator.state.effects import CommandRefused
-from node.coordinator.state.feature_levels import LEVEL
-from node.features import schema
-from node.features.backup.state import ResumeAfterRestore
-from node.features.regions import state as r
 from node.sites import Site
 from tests.transcripts import transcribed
 from tests.unit.coordinator.cluster.test_members import HASH, answer, member, token
@@ -55,10 +56,10 @@ def drill(region: str, operation: str = "") -> r.StartDrill:
 
 
 def refused(machine: Machine, command: c.Command) -> str:
-    revision = machine.state.regions.revision
+    revision = RegionTables(machine.state).drained.changes
     found = answer(machine, command)
     assert isinstance(found, CommandRefused), found
-    assert machine.state.regions.revision == revision
+    assert RegionTables(machine.state).drained.changes == revision
     return f"{found.code}: {found.message}"
 
 
@@ -67,7 +68,7 @@ def test_a_drain_is_idempotent_and_covers_nodes_that_join_later():
     assert answer(machine, drain("eu")) == RegionDrain(1000.0, "ann")
     assert answer(machine, r.DrainRegion("eu", True, "bob"), after=5) == RegionDrain(1000.0, "ann")
     join(machine, "eu2", Site("eu"))
-    regions = machine.state.regions
+    regions = RegionTables(machine.state)
     assert (regions.takes_tasks("eu"), regions.takes_writes("eu"), regions.takes_tasks("us")) == (
         False,
         False,
@@ -79,7 +80,7 @@ def test_undrain_leaves_the_drain_of_a_member_and_works_for_a_region_without_mem
     machine = spread()
     machine.do(c.DrainMember("eu1", True), drain("eu"), drain("ap"), c.RemoveMember("ap1"))
     machine.do(drain("eu", False), drain("ap", False))
-    assert not machine.state.regions.drained
+    assert not RegionTables(machine.state).drained
     assert machine.state.membership.members["eu1"].draining
 
 
@@ -120,7 +121,7 @@ def test_in_a_drill_nothing_is_drained_and_no_drill_leaves_only_drained_regions(
 
 def test_a_drill_blocks_writes_in_its_region_and_everywhere_while_the_leader_changes():
     machine = spread()
-    regions = machine.state.regions
+    regions = RegionTables(machine.state)
 
     def after(command: c.Command) -> tuple[bool, bool, bool]:
         assert isinstance(answer(machine, command), Drill)
@@ -150,7 +151,7 @@ def test_only_the_last_drills_are_kept():
     machine = spread()
     for _ in range(drills_kept_max + 2):
         machine.do(drill("eu"), r.StopDrill("eu", "ann"))
-    assert list(machine.state.regions.drills) == list(range(3, drills_kept_max + 3))
+    assert list(RegionTables(machine.state).drills) == list(range(3, drills_kept_max + 3))
 
 
 def test_drains_and_drills_are_recorded_in_the_cluster_audit_log():
@@ -168,14 +169,15 @@ def test_drains_and_drills_are_recorded_in_the_cluster_audit_log():
 
 def test_the_store_has_all_rows_and_a_backup_none():
     machine, loaded = spread(), schema().state()
-    machine.do(drain("ap"), c.SetHome("us"), drill("eu"))
+    machine.do(drain("ap"), r.SetHome("us"), drill("eu"))
     for table in (DRAINED, HOME, DRILLS):
         assert not table.is_copied
-    machine.state.regions.drained.changed = {"ap": None}
-    machine.state.regions.drills.changed = {1: None}
+    RegionTables(machine.state).drained.changed = {"ap": None}
+    RegionTables(machine.state).drills.changed = {1: None}
+    HOME.of(machine.state).changed = {1: None}
     for table in (DRAINED, HOME, DRILLS):
         table.load(loaded, table.take(machine.state)[0])
-    regions = loaded.regions
+    regions = RegionTables(loaded)
     assert (regions.home, list(regions.drained), regions.drill.region) == (
         HomeRegion("us", 1000.0),
         ["ap"],
@@ -185,8 +187,8 @@ def test_the_store_has_all_rows_and_a_backup_none():
 
 def test_a_cluster_that_is_recovered_from_one_voter_has_no_drain_no_home_and_no_drill():
     machine = spread()
-    machine.do(drain("ap"), c.SetHome("us"), drill("eu"), r.SetDrillWritePause(1, "ending"))
+    machine.do(drain("ap"), r.SetHome("us"), drill("eu"), r.SetDrillWritePause(1, "ending"))
     machine.do(ResumeAfterRestore())
-    regions = machine.state.regions
+    regions = RegionTables(machine.state)
     assert (dict(regions.drained), regions.home.region, regions.takes_writes("eu")) == ({}, "", True)
     assert (regions.last_drill.outcome, regions.last_drill.phase) == ("called_off", "ended")

@@ -20,10 +20,11 @@ from msgspec.structs import replace
 
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import ExecutionView
-from node.coordinator.state.executions.region_latency import region_wait_in
 from node.errors import Conflict, ThaiyyalError
 from node.feature_levels import REGIONS_LEVEL
 from node.features.regions.latency import majority_round_trip_s
+from node.features.regions.scheduling.placer import region_placer
+from node.features.regions.scheduling.region_latency import region_wait_in
 from node.features.regions.state import DrainRegion
 from node.language.messages import StepPolicy
 from node.language.policies.policy import parse_placement
@@ -79,7 +80,7 @@ class MultiRegionWorld(ClusterWorld):
             plans[name] = replace(plan, segments=tuple(segments))
 
     def add_parts(self, node: SimNode, process: Process, coordinator: Coordinator) -> None:
-        coordinator.leader.placement.latencies = _RegionLatencies(region_of(node.name))
+        region_placer(coordinator.leader.placement).latencies = _RegionLatencies(region_of(node.name))
 
     def described(self, name: str, info: WorkerInfo) -> WorkerInfo:
         return replace(info, labels={REGION: region_of(name)})

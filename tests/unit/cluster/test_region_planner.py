@@ -10,6 +10,7 @@ import pytest
 from node.cluster.rpc.leader_client import LeaderClient
 from node.errors import Conflict
 from node.features.regions.autopilot.report_calls import fetch_report
+from node.features.regions.rows import RegionTables
 from node.sites import Site
 from tests.support.rigs.cluster_rig import AUTOPILOT, Rig
 from tests.transcripts import transcribed
@@ -36,7 +37,7 @@ async def test_voters_are_placed_the_leader_moves_home_and_the_witness_never_sta
             await rig.join(name, slots=0 if SITES[name].is_witness else 2)
         await rig.until_voters(*SITES)
         await until(lambda: rig.nodes["eu1"].leads or rig.nodes["eu2"].leads)
-        await until(lambda: founder.coordinator.state.regions.home.region == "eu")
+        await until(lambda: RegionTables(founder.coordinator.state).home.region == "eu")
         asked = rig.nodes["us2"].control
         leader_client = LeaderClient(rig.nodes["us2"].calls, rig.nodes["us2"].watch)
 

@@ -53,7 +53,7 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
             "distances.FETCH_TIMEOUT_S": "Timeout for another region to report its round-trip times",
             "round_trip_s_max": "Longest round-trip time that is accepted in such a report",
         },
-        "node.coordinator.leader.workers.leases": {
+        "node.features.regions.scheduling.leases": {
             "LEASE_EXTENSION_S": "Time added to worker leases and leader takeover in a multi-region cluster"
         },
         "node.worker.agent": {
@@ -62,7 +62,7 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
         "gossip.distance": {"regions_max": "Regions whose round-trip time gossip remembers"},
     },
     "drills": {
-        "node.coordinator.state.cluster.regions": {
+        "node.features.regions.rows": {
             "drill_s_min": "Shortest drill",
             "drill_s_max": "Longest drill",
             "drills_kept_max": "Drill reports retained; the oldest is deleted first",

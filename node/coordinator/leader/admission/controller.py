@@ -63,7 +63,7 @@ class ProposalInbox(Protocol):
     """Counters of the commands that wait to be appended to the log."""
 
     far_requests: int
-    """Requests that are proposed but not yet applied, because they wait for a round trip to another region."""
+    """Requests that are proposed but not yet applied, because they wait for a round trip to distant voters."""
 
     @property
     def inbox_commands(self) -> int:

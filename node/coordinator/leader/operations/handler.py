@@ -114,7 +114,7 @@ class OperationHandler:
         except NotFound:
             ended, plan = await self._executions.ended(id)
             if is_repetition(ended, key):
-                return view_of(ended, plan, nobody_runs)
+                return view_of(ended, plan, nobody_runs, meters=self._executions.meters)
             raise Conflict(f"execution {id} is {ended.status} already") from None
         return self._executions.view(x)
 
@@ -149,7 +149,7 @@ class OperationHandler:
             raise Conflict(f"execution {id} is {state}; only a failed one is retried")
         ended, plan = await self._executions.ended(id)
         if is_repetition(ended, key):
-            return view_of(ended, plan, nobody_runs)
+            return view_of(ended, plan, nobody_runs, meters=self._executions.meters)
         if ended.status != "failed":
             raise Conflict(
                 f"execution {id} is {ended.status}; only a failed one is retried (fork it instead)"

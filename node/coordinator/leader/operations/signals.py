@@ -164,7 +164,9 @@ class SignalHandler:
         """Acknowledge a repeated signal that the ended execution had received. Raises Conflict for a new one."""
         x, plan = await self._executions.ended(id)
         if key is not None and (key in (x.signal_ids or {}) or _has_taken(x, key)):
-            return replace(view_of(x, plan, nobody_runs), signal=SignalView(True, []))
+            return replace(
+                view_of(x, plan, nobody_runs, meters=self._executions.meters), signal=SignalView(True, [])
+            )
         raise Conflict(f"execution {id} is {x.status}, and takes no more signals")
 
     async def _validate(

@@ -35,6 +35,7 @@ from node.coordinator.replica import Replica
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import StartAccepted
 from node.coordinator.state.executions.journal import JournalExpander
+from node.coordinator.state.executions.path_meter import PathMeter
 from node.coordinator.state.state import AttemptKey, Execution, decode_control, decode_execution
 from node.coordinator.state.store.history import HistoryFilter
 from node.coordinator.state.store.history_copy import decode_record
@@ -70,6 +71,7 @@ class ExecutionReader:
         expected_end: Callable[[Execution], tuple[float, float] | None],
     ) -> None:
         self._replica = replica
+        self.meters = replica.schema.extensions[PathMeter]
         self._stores = stores
         self._settings = settings
         self._cluster_clock = cluster_clock
@@ -99,7 +101,7 @@ class ExecutionReader:
             if ended is None:  # A snapshot has removed the execution and its definition.
                 raise OutcomeUnknown(f"this node was brought up to date; ask again for execution {x.id}")
             plan = ended.definition.plan
-        return view_of(x, plan, nobody_runs if x.status else self.is_running, steps=steps)
+        return view_of(x, plan, nobody_runs if x.status else self.is_running, steps=steps, meters=self.meters)
 
     def live(self, execution_id: str) -> Execution | None:
         """Return the execution, or None if it is not live. Raises NotFound if it belongs to another tenant."""
@@ -146,7 +148,7 @@ class ExecutionReader:
     async def ended_view(self, execution_id: str, *, steps: bool = False) -> ExecutionView:
         """Return the view of an ended execution. Raises NotFound."""
         x, plan = await self.ended(execution_id)
-        return view_of(x, plan, nobody_runs, steps=steps)
+        return view_of(x, plan, nobody_runs, steps=steps, meters=self.meters)
 
     async def ended(self, execution_id: str) -> tuple[Execution, ControlPlan]:
         """Return an ended execution and its plan. Raises NotFound."""
@@ -229,7 +231,11 @@ class ExecutionReader:
                 if records.get(id) is None or is_in_memory(id):
                     views.append(await self.get(id, steps=steps, stale=True))
                 else:
-                    views.append(view_of(*self._from_record(id, records[id]), nobody_runs, steps=steps))
+                    views.append(
+                        view_of(
+                            *self._from_record(id, records[id]), nobody_runs, steps=steps, meters=self.meters
+                        )
+                    )
             except ThaiyyalError as error:
                 views.append(error)
         return views

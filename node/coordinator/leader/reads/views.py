@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from node.coordinator.engine import ExecutionSummary, ExecutionView, Status, StepStatus, StepView
@@ -19,7 +19,7 @@ from node.coordinator.state.executions.journal import (
     operation_of,
     timings_of,
 )
-from node.coordinator.state.executions.region_latency import total_region_wait_us, with_region_wait
+from node.coordinator.state.executions.path_meter import PathMeter
 from node.coordinator.state.state import AttemptKey, Execution, Stage, scopes_of, steps_given
 from node.language.messages import ControlPlan, StepError, Usage
 from node.tenants import name_of
@@ -55,8 +55,18 @@ def status_of(x: Execution, is_running: IsRunning) -> Status:
     return "queued"
 
 
-def view_of(x: Execution, plan: ControlPlan, is_running: IsRunning, *, steps: bool = False) -> ExecutionView:
-    """Return the full view of the execution. `final_output` is set once it has completed."""
+def view_of(
+    x: Execution,
+    plan: ControlPlan,
+    is_running: IsRunning,
+    *,
+    steps: bool = False,
+    meters: Iterable[PathMeter] = (),
+) -> ExecutionView:
+    """Return the full view of the execution. `final_output` is set once it has completed.
+
+    A caller that shows the usage must pass the `meters` of its schema.
+    """
     names = plan.step_ids
     outputs = x.outputs
     if len(outputs) == 1:
@@ -70,8 +80,8 @@ def view_of(x: Execution, plan: ControlPlan, is_running: IsRunning, *, steps: bo
                 final = outputs[step]
                 break
     usage = sum_usages(_attempt_usages(x)) if steps else None
-    if (waited := total_region_wait_us(x, plan)) is not None and (waited or steps):
-        usage = with_region_wait(usage or Usage(), waited)
+    for meter in meters:
+        usage = meter.with_total(x, plan, usage)
     return ExecutionView(
         id=x.id,
         workflow_id=x.workflow_id,

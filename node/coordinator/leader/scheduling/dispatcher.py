@@ -15,15 +15,15 @@ from node.coordinator.leader.leadership import Leadership
 from node.coordinator.leader.proposer import Proposer
 from node.coordinator.leader.scheduling.breaker_controller import BreakerController
 from node.coordinator.leader.scheduling.lanes import (
-    NO_DRILL_LABEL,
     NON_PREEMPTIBLE_LABEL,
     PACKAGE_LABEL,
     Labels,
     LaneClaim,
     with_sandbox_label,
 )
-from node.coordinator.leader.scheduling.queue_demand import DemandTracker
-from node.coordinator.leader.scheduling.region_placement import RegionPlacement
+from node.coordinator.leader.scheduling.placement import (
+    TaskPlacer,
+)
 from node.coordinator.leader.scheduling.sandbox_rules import StepRuleCache
 from node.coordinator.leader.scheduling.scheduler import Scheduler, is_current, key_of, labels_of, should_run
 from node.coordinator.leader.scheduling.worker_selection import Worker
@@ -65,9 +65,8 @@ class Dispatcher:
         leadership: Leadership,
         proposer: Proposer,
         scheduler: Scheduler,
-        placement: RegionPlacement,
+        placement: TaskPlacer,
         admission: AdmissionController,
-        demand: DemandTracker,
         breakers: BreakerController,
     ) -> None:
         self._replica = replica
@@ -78,7 +77,6 @@ class Dispatcher:
         self._scheduler = scheduler
         self._placement = placement
         self._admission = admission
-        self._demand = demand
         self._breakers = breakers
         self._loop = asyncio.get_running_loop()
         self._scheduled = False
@@ -101,7 +99,7 @@ class Dispatcher:
         self._has_preemptible = False
         # The default share of a tenant. It is None until some tenant has a share.
         self._share: float | None = None
-        self._is_plain = False  # True without rules, quotas, shares, preemptible workers and drills.
+        self._is_plain = False  # True without rules, quotas, shares, preemptible workers and write labels.
         self._sized_at = -math.inf  # Time of the last pass for attempts with `resources`.
         self._sized_again: asyncio.TimerHandle | None = None
         self._to_requeue: list[AttemptKey] = []  # Attempts queued under the old rules, in reverse order.
@@ -196,14 +194,13 @@ class Dispatcher:
         policy, pin = program.policies[segment], program.segments[segment].package
         needs_sandbox = bool(rights.texts) and self.sandbox_rules.needs_sandbox(rights, ready)
         avoids_preemptible = self._has_preemptible and program.writes[segment]
-        avoids_drill = self._placement.has_drill and program.writes[segment]
-        if policy is None and not pin and not avoids_preemptible and not avoids_drill:
+        write_labels = self._placement.write_labels if program.writes[segment] else ()
+        if policy is None and not pin and not avoids_preemptible and not write_labels:
             return _SANDBOX_ONLY_LABELS if needs_sandbox else ((), ())
         required, preferred = labels_of(policy.labels if policy is not None else {})
         if avoids_preemptible and PREEMPTIBLE not in required:
             required = (*required, NON_PREEMPTIBLE_LABEL)
-        if avoids_drill:
-            required = (*required, NO_DRILL_LABEL)
+        required += write_labels
         if pin:
             required = (*required, (PACKAGE_LABEL, pin))
         return with_sandbox_label(required, needs_sandbox), preferred
@@ -234,7 +231,9 @@ class Dispatcher:
         has_shares = any(quota.share is not None for quota in state.access.quotas.values())
         self._share = 1.0 if has_shares else None
         has_rules = state.rights.texts or self._scheduler.quotas.limits
-        self._is_plain = not (has_rules or has_shares or self._has_preemptible or self._placement.has_drill)
+        self._is_plain = not (
+            has_rules or has_shares or self._has_preemptible or self._placement.write_labels
+        )
 
     def _requeue_batch(self) -> None:
         for _ in range(min(len(self._to_requeue), _REQUEUE_BATCH_SIZE)):
@@ -316,16 +315,15 @@ class Dispatcher:
         if not self._leadership.is_leading or not len(self._scheduler):
             return
         now, at = self._cluster_clock.now(), self._loop.time()
-        if self._placement.latencies.is_spread or self._scheduler.multi_region is not None:
-            self._placement.refresh(at)
+        if self._placement.observes_tasks:
+            self._placement.before_dispatch(at)
         count_max = self._admission.dispatch_allowance(self._replica.state)
         if self._scheduler.has_sized and self._is_turn_of_sized(at):
             batches, grants = self._assign_with_sized(now, count_max, at)
         else:
             batches, grants = self._scheduler.assign(now, count_max, at=at)
-        if self._scheduler.multi_region is not None:
-            self._placement.after_dispatch(self._scheduler.multi_region)
-            self._demand.count_by_region(batches)
+        if self._placement.observes_tasks:
+            self._placement.after_dispatch(batches, grants)
         batches, refused = self._breakers.filter_batches(batches)
         for breaker, keys in refused.items():
             for key in keys:
@@ -363,8 +361,8 @@ class Dispatcher:
                     self.watch_heartbeats(ready)
                     if program.hedged[segment]:
                         self.on_hedgeable(ready)
-        if grants:
-            self._request_grants(grants)
+        if grants:  # Writes beyond the window are dispatched once their grant is committed.
+            self._submit(c.GrantWrites(grants))
 
     def _assign_with_sized(
         self, now: float, count_max: int | None, at: float
@@ -402,12 +400,6 @@ class Dispatcher:
         self._sized_again = None
         self._scheduler.needs_sized_pass = True
         self.schedule()
-
-    def _request_grants(self, grants: list[AttemptKey]) -> None:
-        """Propose grants for writes beyond the window. They are dispatched once the grant is committed."""
-        self._submit(c.GrantWrites(grants))
-        if self._placement.latencies.is_spread:
-            self._placement.record_grant_wait(grants)
 
     def watch_heartbeats(self, ready: ReadyAttempt) -> None:
         """Start monitoring the attempt's heartbeats, if its step requires them."""

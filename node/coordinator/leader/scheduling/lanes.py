@@ -41,8 +41,6 @@ PACKAGE_LABEL: Final = "="
 """The name of a pseudo-label that requires the worker to have a package. Its value is the package's pin."""
 NON_PREEMPTIBLE_LABEL: Final = ("", "a node that is not pre-emptible")
 """A pseudo-label that keeps a write off preemptible nodes, unless its step requests one."""
-NO_DRILL_LABEL: Final = ("", "a node that no drill keeps from writes")
-"""A pseudo-label that every write has during a drill. It excludes the nodes on which the drill blocks writes."""
 
 
 class LaneClaim(NamedTuple):

@@ -16,7 +16,6 @@ from msgspec import Struct
 
 from node.coordinator.leader.scheduling.dispatcher import Dispatcher
 from node.coordinator.leader.scheduling.lanes import (
-    NO_DRILL_LABEL,
     NON_PREEMPTIBLE_LABEL,
     PACKAGE_LABEL,
     SANDBOX_LABEL,
@@ -44,7 +43,7 @@ class WorkGroup(Struct, frozen=True, kw_only=True, array_like=True):
     """A group of attempts that have the same requirements for a node."""
 
     queue: str
-    labels: dict[str, str]  # The required labels, including the region.
+    labels: dict[str, str]  # The required labels, including reserved ones.
     size: ResourceSize | None  # The resources of each attempt, or None if they use slots.
     is_steady: bool  # Whether they must avoid preemptible nodes.
     needs_walls: bool
@@ -161,14 +160,7 @@ class PoolDemandTracker:
         required, _ = self._dispatcher.labels_for(ready)
         return _Requirements(
             ready.program.queues[ready.attempt.segment],
-            tuple(
-                sorted(
-                    each
-                    for each in required
-                    if each not in (NON_PREEMPTIBLE_LABEL, NO_DRILL_LABEL, SANDBOX_LABEL)
-                    and each[0] != PACKAGE_LABEL
-                )
-            ),
+            tuple(sorted(each for each in required if each[0] and each[0] != PACKAGE_LABEL)),
             size_of(ready.program, ready.attempt),
             NON_PREEMPTIBLE_LABEL in required,
             SANDBOX_LABEL in required,

@@ -8,7 +8,7 @@ full and waits are short. If a wait exceeds `target_s`, the window shrinks to th
 For long tasks, that is the number of slots plus one. For short tasks, the window grows to the worker's capacity. It
 also does for I/O tasks, however late they report, because they never wait for a slot.
 
-The round trip to another region does not count as waiting. The tasks that the slots run in that time are added to the
+The round trip to a distant worker does not count as waiting. The tasks that the slots run in that time are added to the
 window.
 
 The leader has one window per worker, in memory only. This module does no I/O.
@@ -56,7 +56,7 @@ class PrefetchWindow:
         self.aim = 0.0
         """The target size: the running tasks plus those that the slots run within `target_s`. It is 0 if unknown."""
         self.way_s = 0.0
-        """The round-trip time to the worker's region, or 0 in the leader's region."""
+        """The round-trip time to the worker, or 0 if it is nearby."""
 
     def resize(self, slots: int) -> None:
         """Scale the window to the worker's new number of slots."""

@@ -10,16 +10,12 @@ within a second.
 from __future__ import annotations
 
 import math
-from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence, Sized
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from msgspec.structs import asdict
-
-from node.coordinator.leader.scheduling.queue_position import backlog_by_region
 from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.scheduling.worker_selection import Worker
-from node.coordinator.operations import QueueDemand, QueueDemandInRegions
+from node.coordinator.operations import QueueDemand
 from node.language.policies.resources import amounts_of
 
 SAMPLE_INTERVAL_S: Final = 1.0
@@ -65,8 +61,8 @@ class DemandTracker:
     def __init__(self, scheduler: Scheduler) -> None:
         self._scheduler = scheduler
         self._rates: dict[str, DispatchRate] = {}
-        self._region_rates: dict[str, DispatchRate] = {}
-        self._region_totals: Counter[str] = Counter()
+        self.on_sample: Callable[[float], None] = lambda span_s: None
+        """Called with the time since the previous sample, so that other rates can cover the same periods."""
         self._sampled_at: float | None = None
         self.is_known = True
         """Whether all workers have reported their load.
@@ -77,8 +73,6 @@ class DemandTracker:
     def clear(self) -> None:
         """Discard the rates when this node loses the leadership."""
         self._rates.clear()
-        self._region_rates.clear()
-        self._region_totals.clear()
         self._sampled_at = None
 
     def sample(self, now: float) -> None:
@@ -98,19 +92,11 @@ class DemandTracker:
             del self._rates[name]
         for name in {**self._rates, **totals}:
             self._rates.setdefault(name, DispatchRate(0)).sample(totals.get(name, 0), span_s)
-        for region in self._region_totals:
-            self._region_rates.setdefault(region, DispatchRate(0)).sample(self._region_totals[region], span_s)
+        self.on_sample(span_s)
 
-    def count_by_region(self, batches: Iterable[tuple[Worker, Sized]]) -> None:
-        """Count dispatched tasks by region. Called only while a worker is outside the leader's region."""
-        for worker, batch in batches:
-            self._region_totals[worker.region] += len(batch)
-
-    def per_s_by_region(self, own: str) -> dict[str, float]:
-        """Return the dispatch rate of each region. `own` is the leader's region."""
-        if self._scheduler.multi_region is None:
-            return {own: sum(rate.per_s for rate in self._rates.values())}
-        return {region: rate.per_s for region, rate in self._region_rates.items()}
+    def total_per_s(self) -> float:
+        """Return the dispatch rate of all queues."""
+        return sum(rate.per_s for rate in self._rates.values())
 
     def views(self, cluster_time: float, also: str | None = None) -> list[QueueDemand]:
         """Return the total demand, under the name "", followed by the demand of each queue.
@@ -131,8 +117,7 @@ class DemandTracker:
             if lane.is_bounded or lane.queue in scheduler.paused_queues:
                 scalable_backlog[lane.queue] -= lane.waiting
         return [
-            self._view(name, backlog, scalable_backlog, oldest, cluster_time, backlog_by_region(lanes, name))
-            for name in ("", *sorted(names))
+            self._view(name, backlog, scalable_backlog, oldest, cluster_time) for name in ("", *sorted(names))
         ]
 
     def done_per_s(self, workers: Sequence[Worker]) -> float:
@@ -150,7 +135,6 @@ class DemandTracker:
         scalable_backlog: Mapping[str, int],
         oldest: Mapping[str, float],
         cluster_time: float,
-        in_regions: dict[str, int],
     ) -> QueueDemand:
         eligible = [
             worker
@@ -161,7 +145,7 @@ class DemandTracker:
         slots, busy = sum(worker.slots for worker in eligible), sum(map(_busy, eligible))
         wanted = sum(scalable_backlog[queue] for queue in here)
         others = [worker for worker in eligible if not worker.votes]
-        view = QueueDemand(
+        return QueueDemand(
             name=name,
             backlog=sum(backlog[queue] for queue in here),
             oldest_age_s=max(
@@ -175,7 +159,6 @@ class DemandTracker:
             slots_voters=slots - sum(worker.slots for worker in others),
             workers=len(others),
         )
-        return QueueDemandInRegions(**asdict(view), by_region=in_regions) if in_regions else view
 
 
 def runners_for_backlog(waiting: int, *, busy: float, slots: int, done_per_s: float) -> float:

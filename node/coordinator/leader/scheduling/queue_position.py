@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import asdict
 
 from node.coordinator.leader.scheduling.lanes import (
-    NO_DRILL_LABEL,
     NON_PREEMPTIBLE_LABEL,
     PACKAGE_LABEL,
     SANDBOX_LABEL,
@@ -25,8 +23,7 @@ from node.coordinator.leader.scheduling.resource_quota import ResourceQuotas
 from node.coordinator.leader.scheduling.unschedulable import UnschedulableReason, why_unschedulable
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.language.messages import ResourceSize
-from node.language.policies.placement import to_policy_fields
-from node.language.policies.regions import REGION
+from node.language.policies.placement import FIELD_LABELS, describe_placement, to_policy_fields
 from node.language.policies.resources import size_text
 
 
@@ -77,22 +74,9 @@ class AttemptQueuePosition(Struct, frozen=True, kw_only=True):
     lack: UnschedulableReason | None = None  # Any obstacle other than the attempts before it.
 
 
-def backlog_by_region(lanes: Iterable[WaitingReason], queue: str = "") -> dict[str, int]:
-    """Count the waiting attempts that require each region, in one queue or in all."""
-    counts: Counter[str] = Counter()
-    for lane in lanes:
-        if REGION in lane.labels and queue in ("", lane.queue):
-            counts[lane.labels[REGION]] += lane.waiting
-    return dict(sorted(counts.items()))
-
-
 def _node_labels(required: Labels) -> dict[str, str]:
     """Return the real node labels, without the scheduler's pseudo-labels."""
-    return dict(
-        each
-        for each in required
-        if each[0] != PACKAGE_LABEL and each not in (SANDBOX_LABEL, NON_PREEMPTIBLE_LABEL, NO_DRILL_LABEL)
-    )
+    return dict(each for each in required if each[0] not in ("", PACKAGE_LABEL))
 
 
 class QueueInspector:
@@ -226,12 +210,11 @@ class QueueInspector:
             return lack.text
         queue, required = entry.lane.key[:2]
         requirements = f"queue {queue!r}"
-        if others := [each for each in required if each[0] != REGION]:
+        if others := [each for each in required if each[0] not in FIELD_LABELS]:
             requirements += " with " + ", ".join(
                 value if name in ("", PACKAGE_LABEL) else f"{name}={value}" for name, value in others
             )
-        if len(others) < len(required):
-            requirements += f" in region {dict(required)[REGION]}"
+        requirements += describe_placement({name: value for name, value in required if name in FIELD_LABELS})
         fitting = [worker for worker in self._workers.values() if worker.accepts(queue, required)]
         if not fitting:
             return f"none of {len(self._workers)} live workers takes {requirements}"

@@ -1,6 +1,6 @@
 """Assigns attempts that declare `resources` to workers that have enough free capacity.
 
-Workers are chosen by preferred labels, then by the nearest region, and then by best fit. Best fit leaves other workers
+Workers are chosen by preferred labels, then by round-trip time, and then by best fit. Best fit leaves other workers
 empty, for large attempts or for scaling in.
 
 Small attempts would fill every gap before it is wide enough for a large one. A worker is therefore *reserved* for an
@@ -22,6 +22,7 @@ from node.coordinator.leader.scheduling.resource_quota import ResourceQuotas
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.state.executions.program import UNKNOWN_COST_S
 from node.language.messages import ResourceSize
+from node.language.policies.policy import preference_score
 from node.language.policies.resources import CPU, MEMORY, amounts_of, fits
 
 _LANES_PER_DISPATCH: Final = 32
@@ -245,7 +246,7 @@ class ResourceAllocator:
             free,
             key=lambda worker: (
                 worker.id != entry.granted_for,
-                -worker.preference_score(preferred) if preferred else 0,
+                -preference_score(worker.labels, preferred) if preferred else 0,
                 worker.way_s,
                 # Save workers with extras, such as a GPU, for steps that need them.
                 len(capacity.left[worker]),

@@ -19,7 +19,7 @@ Attempts of one queue with the same labels wait in one lane. A worker gets the a
 
 A dispatch costs the logarithm of the number of lanes and flows, regardless of the backlog.
 docs/internals/adr/0013-priority-scheduling.md explains the design. worker_selection.py chooses the worker, and
-region_selection.py does so across regions. While other lanes have work, a granted write goes to the worker whose slot
+a `selector` can replace it. While other lanes have work, a granted write goes to the worker whose slot
 was reserved for it.
 
 *Sized* attempts, which declare `resources`, use no slot. They follow the same order among themselves, and
@@ -53,10 +53,15 @@ from node.coordinator.leader.scheduling.queue_position import (
     QueueInspector,
     WaitingReason,
 )
-from node.coordinator.leader.scheduling.region_selection import MultiRegionContext, RegionalCandidates
 from node.coordinator.leader.scheduling.resource_allocator import ResourceAllocator
 from node.coordinator.leader.scheduling.resource_quota import ResourceQuotas
-from node.coordinator.leader.scheduling.worker_selection import PendingGrant, Worker, WorkerCandidates
+from node.coordinator.leader.scheduling.worker_selection import (
+    Candidates,
+    PendingGrant,
+    Worker,
+    WorkerCandidates,
+    WorkerSelector,
+)
 from node.coordinator.state.auth.access import Quota
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE, STAGE_QUEUED
@@ -131,8 +136,8 @@ class Scheduler:
         self._number = 0  # Counts pushes.
         self._turn = 0  # Counts dispatches.
         self.workers: dict[str, Worker] = {}
-        self.multi_region: MultiRegionContext | None = None
-        """The multi-region context, or None if all workers are in the leader's region."""
+        self.selector: WorkerSelector | None = None
+        """Replaces `WorkerCandidates` while the `TaskPlacer` sets it."""
         self._inspector = QueueInspector(self._busy, self.workers, self._allocator, self.quotas, aging_s)
         self.on_worker_added: Callable[[], None] = lambda: None
         self.on_withdrawn: Callable[[], None] = lambda: None
@@ -478,7 +483,7 @@ class Scheduler:
             if worker.left > 0:
                 free.append(worker)
         horizon = now - self._aging_s
-        candidates: dict[LaneKey, WorkerCandidates | RegionalCandidates] = {}
+        candidates: dict[LaneKey, Candidates] = {}
         lanes = self._open_lanes() if free else ()
         order = LaneOrder(lanes, horizon, self._aging_every) if len(lanes) > 1 else None
         lane = next(iter(lanes), None)
@@ -500,8 +505,8 @@ class Scheduler:
             if found is None:
                 found = candidates[requirements] = (
                     WorkerCandidates(free, requirements)
-                    if self.multi_region is None
-                    else RegionalCandidates(self.multi_region, requirements, now, at)
+                    if self.selector is None
+                    else self.selector.candidates(requirements, now, at)
                 )
             cost_s = ready.program.costs_s[ready.attempt.segment]
             best = found.best(ready, cost_s)

@@ -1,8 +1,8 @@
 """The scheduler's model of a worker, and the choice of a worker for an attempt.
 
 A step requires a label with `name: value`, and prefers one with `prefer:name: value`. Among the matching workers, those
-with the most preferred labels win, and then the one with the most free capacity. A preferred region outweighs all other
-labels. region_selection.py adds the effect of distance.
+with the most preferred labels win, and then the one with the most free capacity. A `WorkerSelector` can replace that
+rule.
 
 A task that is known to cost less than sending it to another node stays on the leader's node, as long as that has little
 work.
@@ -16,7 +16,6 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple, Protocol
 
 from node.coordinator.leader.scheduling.lanes import (
-    NO_DRILL_LABEL,
     NON_PREEMPTIBLE_LABEL,
     PACKAGE_LABEL,
     SANDBOX_LABEL,
@@ -27,11 +26,9 @@ from node.coordinator.leader.scheduling.prefetch import PrefetchWindow
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.state import AttemptKey
 from node.language.messages import ResourceSize
-from node.language.policies.policy import labels_max
-from node.language.policies.regions import REGION, regions_max
+from node.language.policies.policy import preference_score
 from node.language.policies.resources import CPU, MEMORY, PREEMPTIBLE, amounts_of
 from node.resource_offer import ResourceOffer
-from node.sites import site_of
 from node.worker.capabilities import WorkerCapabilities
 from node.worker.messages import TaskFrame
 
@@ -83,19 +80,18 @@ class Worker:
         "capabilities",
         "capacity",
         "credits",
+        "denied_labels",
         "dispatched",
         "finishing",
         "holding",
         "id",
         "is_drained",
-        "is_drilled",
         "is_local",
         "labels",
         "left",
         "offer",
         "packages",
         "queues",
-        "region",
         "reserved",
         "running",
         "since",
@@ -121,12 +117,12 @@ class Worker:
         self.id = id
         self.sink = sink
         self.capacity = capacity
-        self.credits = capacity  # The capacity that it has unless its region is drained.
+        self.credits = capacity  # The capacity that it has unless `is_drained` is set.
         self.queues = queues  # None means all queues.
         self.labels = dict(labels or {})
-        self.region = site_of(self.labels).region
-        self.way_s = 0.0  # Round-trip time from the leader, or 0 in the leader's region.
-        self.is_drained = self.is_drilled = False  # The state of its region.
+        self.way_s = 0.0  # Round-trip time from the leader, or 0 if it is nearby.
+        self.is_drained = False  # Whether the `TaskPlacer` withholds all tasks from it.
+        self.denied_labels: Labels = ()  # The `TaskPlacer.write_labels` that it does not have.
         self.capabilities: WorkerCapabilities | None = None
         self.offer: ResourceOffer | None = None
         self.packages: Mapping[str, str] = {}
@@ -213,9 +209,9 @@ class Worker:
             return self.packages.get(label[1]) == ""
         if label == NON_PREEMPTIBLE_LABEL:
             return not self.is_preemptible
-        if label == NO_DRILL_LABEL:
-            return not self.is_drilled
-        return self.has_sandbox if label == SANDBOX_LABEL else self.labels.get(label[0]) == label[1]
+        if label == SANDBOX_LABEL:
+            return self.has_sandbox
+        return self.labels.get(label[0]) == label[1] if label[0] else label not in self.denied_labels
 
     def why_lacks_package(self, pin: str) -> str:
         """Return why the worker does not have the package, or "" if it does."""
@@ -235,15 +231,19 @@ class Worker:
             self.capabilities.why_no_sandbox if self.capabilities is not None else ""
         ) or "its release knows no walls"
 
-    def preference_score(self, preferred: Labels) -> int:
-        """Count the preferred labels that the worker has. A better-ranked region outweighs all other labels."""
-        score = 0
-        for name, value in preferred:
-            if name != REGION:
-                score += self.labels.get(name) == value
-            elif self.region in (regions := value.split(",")[:regions_max]):
-                score += (regions_max - regions.index(self.region)) * (2 * labels_max + 1)
-        return score
+
+class Candidates(Protocol):
+    """The workers that can take the attempts of one lane, during one scheduling pass."""
+
+    def best(self, ready: ReadyAttempt, cost_s: float) -> Worker | None:
+        """Return the worker for an attempt with this estimated cost, or None if the attempt must wait."""
+
+
+class WorkerSelector(Protocol):
+    """A feature's rule for choosing among the workers that accept a lane."""
+
+    def candidates(self, lane: LaneKey, now: float, at: float) -> Candidates:
+        """Return the lane's candidates. `now` is cluster time, and `at` is event loop time."""
 
 
 class WorkerCandidates:
@@ -254,7 +254,7 @@ class WorkerCandidates:
     def __init__(self, workers: list[Worker], lane: LaneKey) -> None:
         queue, required, preferred, _ = lane
         self._heap = [
-            (-worker.preference_score(preferred), -worker.left, number, worker)
+            (-preference_score(worker.labels, preferred), -worker.left, number, worker)
             for number, worker in enumerate(workers)
             if worker.accepts(queue, required)
         ]

@@ -9,13 +9,15 @@ from msgspec import Struct
 
 from node.coordinator.leader.chunked_scan import scan_in_chunks
 from node.coordinator.leader.scheduling.lanes import Labels
+from node.coordinator.leader.scheduling.placement import (
+    placement_allows,
+)
 from node.coordinator.leader.scheduling.scheduler import labels_of
 from node.coordinator.leader.versions.callers import live_executions_of
 from node.coordinator.leader.versions.registry import find_registered
 from node.coordinator.state.state import State
 from node.errors import Conflict
 from node.language.policies.placement import describe_placement, format_start_options
-from node.sites import site_of
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -84,5 +86,5 @@ def _count_nodes_with(state: State, labels: Labels) -> int:
         member.labels.items() >= set(labels)
         for member in state.membership.members.values()
         if member.up and member.slots > 0 and not member.draining and member.paused is None
-        if state.regions.takes_tasks(site_of(member.labels).region)
+        if placement_allows(state, member)
     )

@@ -7,6 +7,9 @@ from collections.abc import Callable, Iterable
 
 from node.coordinator.leader.proposer import CommitReceipt, Proposer
 from node.coordinator.leader.scheduling.dispatcher import Dispatcher
+from node.coordinator.leader.scheduling.placement import (
+    TaskPlacer,
+)
 from node.coordinator.leader.scheduling.scheduler import Scheduler, is_current, key_of, should_run
 from node.coordinator.leader.workers.reports import ReportHandler
 from node.coordinator.leader.workers.takeover import TakeOver
@@ -28,12 +31,14 @@ class AttemptRecovery:
         replica: Replica,
         proposer: Proposer,
         scheduler: Scheduler,
+        placement: TaskPlacer,
         dispatcher: Dispatcher,
         reports: ReportHandler,
     ) -> None:
         self._replica = replica
         self._proposer = proposer
         self._scheduler = scheduler
+        self._placement = placement
         self._dispatcher = dispatcher
         self._reports = reports
         self._takeover: TakeOver | None = None
@@ -48,10 +53,9 @@ class AttemptRecovery:
 
     def take_over(self, ready: Iterable[ReadyAttempt]) -> None:
         """Queue the attempts that a new leader finds in the state, but hold back those that may be running."""
-        state = self._replica.state
         running = {key for _, key, _ in self._scheduler.all_running()}
         takeover = self._takeover = self.begin_takeover()
-        no_write_is_out = state.regions.no_writes_in_flight
+        no_write_is_out = self._placement.no_writes_in_flight()
         for item in ready:
             if no_write_is_out and item.program.writes[item.attempt.segment] and should_run(item):
                 self._dispatcher.push(item)

@@ -33,7 +33,7 @@ from node.coordinator.leader.workers.outcome_receiver import OutcomeReceiver
 from node.coordinator.leader.workers.session_sink import SessionSink
 from node.coordinator.leader.workers.sessions import RemoteSettings, SessionTable, WorkerSession
 from node.coordinator.leader.workers.takeover import TakeOver
-from node.coordinator.state.cluster.member_sites import SITE_REFUSED
+from node.coordinator.state.cluster.members import SITE_REFUSED
 from node.coordinator.state.effects import CommandRefused
 from node.errors import RequestInvalid, ThaiyyalError
 from node.feature_levels import COST_LEVEL

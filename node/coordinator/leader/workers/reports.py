@@ -16,7 +16,9 @@ from node.coordinator.leader.scheduling.breaker_controller import BreakerControl
 from node.coordinator.leader.scheduling.dispatcher import Dispatcher
 from node.coordinator.leader.scheduling.hedging import HedgeController
 from node.coordinator.leader.scheduling.lanes import LaneEntry
-from node.coordinator.leader.scheduling.region_placement import RegionPlacement
+from node.coordinator.leader.scheduling.placement import (
+    TaskPlacer,
+)
 from node.coordinator.leader.scheduling.scheduler import Scheduler, should_run
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.leader.workers.failure_result import failure_result
@@ -52,7 +54,7 @@ class ReportHandler:
         leadership: Leadership,
         proposer: Proposer,
         scheduler: Scheduler,
-        placement: RegionPlacement,
+        placement: TaskPlacer,
         admission: AdmissionController,
         dispatcher: Dispatcher,
         breakers: BreakerController,
@@ -265,9 +267,9 @@ class ReportHandler:
             result = msgspec.structs.replace(
                 result, error=msgspec.structs.replace(result.error, in_doubt=None)
             )
-        if self._placement.latencies.is_spread and ready is not None and worker is not None:
+        if self._placement.observes_tasks and ready is not None and worker is not None:
             idle_s = time - ready.attempt.since - duration_s(result)
-            result = self._placement.with_region_latency(result, ready, worker, idle_s)
+            result = self._placement.metered(result, ready, worker, idle_s)
         self._submit(c.Completed(*key, result, heartbeat, node, held_us), size=size, receipt=receipt)
         if first is not None:
             first.settle()

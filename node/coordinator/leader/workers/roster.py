@@ -9,8 +9,10 @@ from node.coordinator.leader.proposer import CommitReceipt, Proposer
 from node.coordinator.leader.scheduling.breaker_controller import BreakerController
 from node.coordinator.leader.scheduling.dispatcher import Dispatcher
 from node.coordinator.leader.scheduling.hedging import HedgeController
+from node.coordinator.leader.scheduling.placement import (
+    TaskPlacer,
+)
 from node.coordinator.leader.scheduling.prefetch import PrefetchWindow
-from node.coordinator.leader.scheduling.region_placement import RegionPlacement
 from node.coordinator.leader.scheduling.scheduler import Scheduler, key_of
 from node.coordinator.leader.scheduling.worker_selection import Worker, WorkerSink
 from node.coordinator.leader.workers.reports import ReportHandler
@@ -30,7 +32,7 @@ class WorkerRoster:
         settings: Settings,
         proposer: Proposer,
         scheduler: Scheduler,
-        placement: RegionPlacement,
+        placement: TaskPlacer,
         dispatcher: Dispatcher,
         reports: ReportHandler,
         breakers: BreakerController,

@@ -6,7 +6,6 @@ import asyncio
 from dataclasses import dataclass
 
 from node.coordinator.leader.leader import Leader
-from node.coordinator.leader.workers.leases import lease_extensions
 from node.worker.task_protocol import Report
 
 
@@ -14,7 +13,7 @@ from node.worker.task_protocol import Report
 class RemoteSettings:
     """The leader's timeouts for workers. Those in node/worker/agent.py are chosen to match.
 
-    In a multi-region cluster, `lease_s`, `write_stop_s` and `takeover_s` are extended (see leases.py).
+    `TaskPlacer.lease_extensions` can extend `lease_s`, `write_stop_s` and `takeover_s`.
     """
 
     lease_s: float = 2.0
@@ -101,7 +100,7 @@ class SessionTable:
             and member is not None
             and not member.draining
             and member.paused is None
-            # With an extended lease, it would otherwise get tasks for seconds after its region has failed.
+            # With an extended lease, it would otherwise get tasks for seconds after it has failed.
             and not (self.lease_extension_s and self._loop.time() - remote.heard_at > self._settings.fresh_s)
         )
         self._leader.roster.set_capacity(remote.peer, remote.capacity if accepts_tasks else 0)
@@ -109,9 +108,7 @@ class SessionTable:
     def update_lease_extensions(self) -> None:
         leader = self._leader
         self.leases_level = leader.cluster_level
-        self.extended_leases, self.lease_extension_s = lease_extensions(
-            leader.membership, self.leases_level, leader.cluster_time
-        )
+        self.extended_leases, self.lease_extension_s = leader.placement.lease_extensions(leader.cluster_time)
 
     def have_all_sent_heartbeats(self) -> bool:
         """Return whether every member that is up has had a heartbeat acknowledged by this leader."""

@@ -9,7 +9,7 @@ members that are up have reported their attempts, or the wait times out:
 
 "On no member" is proven only if all reports are complete. Doubt remains if a member was unreachable, has restarted
 since it was last accepted (its earlier attempts may have run), or was removed while the attempt was ACTIVE. A member on
-which a drill has blocked writes raises no doubt about writes.
+which the `TaskPlacer` has blocked writes raises no doubt about writes.
 """
 
 from __future__ import annotations

@@ -58,7 +58,6 @@ from node.coordinator.run.commands.members import (
 )
 from node.coordinator.run.commands.operations import Fork, ForkAt, Pause, Resume, Revive, SkipStep, Terminate
 from node.coordinator.run.commands.payloads import DropPayloads, PayloadStored, PinPayload
-from node.coordinator.run.commands.regions import SetHome
 from node.coordinator.run.commands.tenants import (
     ApiTokensUsed,
     CountDroppedAttempt,
@@ -154,7 +153,6 @@ __all__ = [
     "Revive",
     "RevokeApiToken",
     "RevokeToken",
-    "SetHome",
     "SetNamedClient",
     "SetQuota",
     "SetTrust",

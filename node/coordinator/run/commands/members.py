@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from node.coordinator.run.extension_points import MemberAdmission
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.cluster.member_sites import check_member_site
 from node.coordinator.state.cluster.members import (
     ClusterMember,
     PauseInfo,
@@ -16,7 +16,7 @@ from node.coordinator.state.cluster.trust import Trust
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.refusal import Refusal
-from node.feature_levels import BASE_LEVEL, COST_LEVEL, LEVEL_0_23, REGIONS_LEVEL
+from node.feature_levels import BASE_LEVEL, COST_LEVEL, LEVEL_0_23
 from node.resource_offer import ResourceOffer
 from node.tenants import name_of
 
@@ -61,9 +61,9 @@ class AdmitMember(Command, frozen=True, tag=16):
 
     def apply(self, t: Transition) -> CommandResponse:
         _check_level(t, self.member)
-        if t.state.level >= REGIONS_LEVEL:  # token first, so that errors reveal no regions to strangers
+        for admission in _admissions(t):  # token first, so that errors reveal nothing to strangers
             t.state.membership.check_token(self.token_hash, self.member, t.now)
-            check_member_site(t.state.membership.members, self.member)
+            admission.check_member(t.state, self.member)
         return t.state.membership.admit(self.token_hash, self.member, t.now, t.state.limits.members)
 
     def audit_description(self) -> AuditDescription:
@@ -98,8 +98,8 @@ class MemberUp(InternalCommand, frozen=True, tag=17):
             offer=self.offer,
         )
         _check_level(t, member)
-        if t.state.level >= REGIONS_LEVEL:
-            check_member_site(t.state.membership.members, member)
+        for admission in _admissions(t):
+            admission.check_member(t.state, member)
         _count_node_time(t)
         return t.state.membership.mark_up(member, t.now, t.state.limits.members)
 
@@ -282,6 +282,10 @@ class PauseQueue(Command, frozen=True, tag=37):
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("pauseQueue" if self.on else "resumeQueue", self.queue, "", True)
+
+
+def _admissions(t: Transition) -> list[MemberAdmission]:
+    return [each for each in t.state.extensions[MemberAdmission] if t.state.level >= each.feature_level]
 
 
 def _check_level(t: Transition, member: ClusterMember) -> None:

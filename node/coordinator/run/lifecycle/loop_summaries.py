@@ -12,8 +12,8 @@ from typing import Final
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.cost.usage import decode_usage, encode_usage, sum_usages
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry, operation_of
+from node.coordinator.state.executions.path_meter import PathMeter
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.region_latency import region_wait_in, with_region_wait
 from node.coordinator.state.state import Attempt, Execution, LoopBody, LoopState, Scope, parent_scope
 
 PROGRESS: Final = "loop_progress"
@@ -50,7 +50,8 @@ def add_journal_entry(
             used = decode_usage(entry.usage)
             if used.meters and loop.loop is not None:  # parallel iterations wait in parallel
                 parallel = min(loop.loop.max_concurrency or len(loop.loop.items), len(loop.loop.items))
-                used = with_region_wait(used, region_wait_in(used) // max(parallel, 1))
+                for meter in t.state.extensions[PathMeter]:
+                    used = meter.share_of_iteration(used, max(parallel, 1))
             loop.used = encode_usage(
                 used if loop.used is None else sum_usages((decode_usage(loop.used), used))
             )

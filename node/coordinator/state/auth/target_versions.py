@@ -12,13 +12,14 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 from hashlib import sha256
-from typing import Final
+from typing import ClassVar, Final
 
 from msgspec.structs import asdict
 
 from node.coordinator.state.auth.change_requests import ChangeRequest
 from node.coordinator.state.auth.rbac import ALL
 from node.coordinator.state.cluster.members import PauseInfo
+from node.coordinator.state.extensions import Extension
 from node.coordinator.state.resources.workflows import LabelHistoryEntry, StoredWorkflow
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import VersionedRows, encode
@@ -29,6 +30,17 @@ RULES: Final = "rules"
 CLUSTER_RULES: Final = "cluster_rules"
 _EXECUTION_TABLES: Final = frozenset({EXECUTIONS, "dead_letters"})
 """Tables whose rows keep their original definition, so that changes to the workflow do not affect them."""
+
+
+class CompositeTarget(Extension):
+    """Computes the version of a target that spans several tables. For one table, use `VersionedRows`."""
+
+    table: ClassVar[str]
+    """The name that change requests store in place of a table's name."""
+
+    def version(self, state: State, tenant: str, name: str) -> object:
+        """Return a value that changes when a user changes the target, or None if nothing is stored about it."""
+        raise NotImplementedError
 
 
 def version_of(state: State, tenant: str, request: ChangeRequest) -> str:
@@ -116,18 +128,11 @@ def _members(state: State, tenant: str, name: str) -> object:
     return [(id, members[id].draining, _since(members[id].paused)) for id in sorted(named)]
 
 
-def _region(state: State, tenant: str, name: str) -> object:
-    """Return the region's drain, and the last drill if it was of this region.
-
-    Without either, return None, which is what a release without regions computes.
-    """
-    drained, drill = state.regions.drained.get(name), state.regions.last_drill
-    found = drained and drained.since, drill.number if drill is not None and drill.region == name else None
-    return None if found == (None, None) else found
-
-
 def _feature_row(state: State, tenant: str, table: str, name: str) -> object:
     """Return a feature row's revision. A row without one changes automatically, so only its pause counts."""
+    for target in state.extensions[CompositeTarget]:
+        if target.table == table:
+            return target.version(state, tenant, name)
     if isinstance(rows := state.more.get(table), VersionedRows):
         return rows.target_version(tenant, name)
     row = state.more[table].get((tenant, name)) if table in state.more else None
@@ -171,7 +176,6 @@ _VERSION_READERS: Final[Mapping[str, Callable[[State, str, str], object]]] = {
     "packages": _packages,
     "breakers": _breaker,
     "members": _members,
-    "regions": _region,
     "marks": lambda state, tenant, name: _feature_row(state, tenant, "data_marks", name),  # a stored alias
     "queues": lambda state, tenant, name: _since(state.paused_queues.get(name)),
     "quotas": _quota,

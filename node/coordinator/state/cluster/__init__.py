@@ -1,1 +1,1 @@
-"""The replicated state of the cluster itself: members, regions and trust. Read `members.py` first."""
+"""The replicated state of the cluster itself: members and trust. Read `members.py` first."""

@@ -27,6 +27,9 @@ from node.resource_offer import ResourceOffer
 Role = Literal["voter", "worker"]
 TokenRole = Literal["voter", "worker", "any"]
 
+SITE_REFUSED: Final = "member_site"
+"""The code with which a `MemberAdmission` refuses a node's options. The node then stops instead of retrying."""
+
 
 class MembersLimits(Struct, array_like=True, frozen=True, kw_only=True):
     """Limits on membership. `apply` enforces them, so they are replicated as part of `Limits`."""

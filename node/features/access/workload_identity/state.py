@@ -60,7 +60,7 @@ class WorkloadIssuerRows(Rows[str, WorkloadIssuerState]):
 
     __slots__ = ()
 
-    def reset_after_recovery(self) -> None:
+    def reset_after_recovery(self, now: float) -> None:
         """Drop the keys, and an issuer URL that was not configured, because both belonged to the previous voters."""
         if _ROW_KEY in self:
             issuer_state = self[_ROW_KEY].without_keys()

@@ -140,7 +140,7 @@ class AuditStreamManager(BackgroundService):
             self._reconcile_feeds(leader, source, group)
             with contextlib.suppress(ThaiyyalError):  # The next poll, or the next leader, retries.
                 await self._record_health_changes(leader)
-                if self._running and (time() >= commit_due or leader.state.regions.blocks_writes):
+                if self._running and (time() >= commit_due or leader.leader.placement.blocks_writes()):
                     commit_due = time() + self._timing.commit_s
                     await self._commit_progress(leader)
                     await self._refresh_lag()
@@ -167,7 +167,7 @@ class AuditStreamManager(BackgroundService):
                 open_sink=self._sink_factory(stream.spec),
                 backlog_per_s=stream.spec.backlog_per_s,
                 timing=self._timing,
-                is_suspended=lambda: leader.state.regions.blocks_writes,
+                is_suspended=lambda: leader.leader.placement.blocks_writes(),
             )
             task = None if stream.is_paused else group.create_task(feed.run(), name="audit stream")
             self._running[key] = _RunningFeed(stream, feed, task)

@@ -16,12 +16,9 @@ from node.coordinator.engine import ExecutionView
 from node.coordinator.leader.reads.views import nobody_runs, view_of
 from node.coordinator.state.cost.usage import sum_usages
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_of
-from node.coordinator.state.executions.region_latency import (
-    region_wait_in,
-    total_region_wait_us,
-    with_region_wait,
-)
+from node.coordinator.state.executions.path_meter import PathMeter
 from node.coordinator.state.state import Execution, scopes_of
+from node.features import schema
 from node.features.debugging.recordings.ledger import Path
 from node.features.debugging.recordings.timeline import Timeline
 from node.language.messages import ControlPlan
@@ -46,7 +43,7 @@ def view_with_steps(timeline: Timeline, x: Execution, plan: ControlPlan) -> Exec
     count = (len(x.journal) - 1) // PREFIX_INTERVAL * PREFIX_INTERVAL
     rest = x.journal[count:]
     if count <= 0 or x.status or any(map(_is_retry, rest)):  # an end or a retry affects all rounds
-        return view_of(x, plan, nobody_runs, steps=True)
+        return view_of(x, plan, nobody_runs, steps=True, meters=schema().extensions[PathMeter])
     prefix = _prefixes.get(timeline)
     if prefix is None or prefix.length != count or prefix.plan is not plan:
         prefix = _prefixes[timeline] = _build_prefix(x, plan, count)
@@ -58,8 +55,9 @@ def view_with_steps(timeline: Timeline, x: Execution, plan: ControlPlan) -> Exec
     steps.sort(key=lambda step: (numbers[step.id], step.path))
     used = prefix.view.usage, view_of(replace(x, journal=rest), plan, nobody_runs, steps=True).usage
     usage = sum_usages(filter(None, used))
-    if region_wait_in(usage):  # the critical path spans both parts
-        usage = with_region_wait(usage, total_region_wait_us(x, plan) or 0)
+    if usage.meters != usage.metered:  # the critical path spans both parts
+        for meter in schema().extensions[PathMeter]:
+            usage = meter.with_total(x, plan, usage) or usage
     return replace(view, steps=steps, usage=usage)
 
 

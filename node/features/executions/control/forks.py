@@ -143,7 +143,9 @@ async def _existing_fork(coordinator: Coordinator, id: str) -> ExecutionView | N
     if known is not None:
         return coordinator.executions.view(known)
     try:
-        return view_of(*await coordinator.executions.ended(id), nobody_runs)
+        return view_of(
+            *await coordinator.executions.ended(id), nobody_runs, meters=coordinator.executions.meters
+        )
     except NotFound:
         return None
 

@@ -131,7 +131,7 @@ class ErasureTable(VersionedRows[ErasureKey, Erasure]):
             raise Refusal("conflict", f"er-{key[1]} is {erasure.status} already")
         return erasure
 
-    def reset_after_recovery(self) -> None:
+    def reset_after_recovery(self, now: float) -> None:
         """Record in each unfinished erasure that the cluster was restored."""
         for key in list(self.unfinished):
             self[key] = replace(self[key], was_restored=True)
@@ -191,7 +191,7 @@ class ScrubTable(Rows[int, ScrubState]):
         if number <= self.last.number and not self.last.has_confirmed(node, number):
             self[1] = replace(self.last, confirmed=self.last.confirmed | {node: (number, now)})
 
-    def reset_after_recovery(self) -> None:
+    def reset_after_recovery(self, now: float) -> None:
         """Clear the confirmations after a restore. The disks are different, even if the node names are the same."""
         if self:
             self[1] = replace(self.last, confirmed={})

@@ -11,12 +11,13 @@ from typing import Final, Protocol
 from node.cluster.membership.autopilot import AutopilotMemory, AutopilotSettings, ClusterObservation
 from node.cluster.rpc.start_counter import StartCounter
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.run.commands.regions import SetHome
 from node.errors import ThaiyyalError
 from node.feature_levels import REGIONS_LEVEL
 from node.features.regions.autopilot import home, leader_placement, resilience_report
 from node.features.regions.autopilot.leader_placement import RegionObservation
 from node.features.regions.autopilot.voter_placement import SPREAD_VOTERS
+from node.features.regions.rows import RegionTables
+from node.features.regions.state import SetHome
 from node.sites import site_of
 
 log = logging.getLogger(__name__)
@@ -61,7 +62,7 @@ class RegionPlanner:
 
     def regions_now(self, now: ClusterObservation) -> RegionObservation:
         """Return the region observation that accompanies `now`."""
-        rows = self._coordinator.state.regions
+        rows = RegionTables(self._coordinator.state)
         trips = {region: dict(row) for region, row in self._table.items()}
         here = leader_placement.leader_of(now).region
         for region in {seat.region for seat in now.seats} - {here}:
@@ -96,7 +97,7 @@ class RegionPlanner:
         )
 
     def _recorded_home(self, now: ClusterObservation) -> str:
-        chosen = self._coordinator.state.regions.home.region
+        chosen = RegionTables(self._coordinator.state).home.region
         return chosen if chosen in _eligible_regions(now) else ""
 
     def _configured_home(self, now: ClusterObservation) -> home.ConfiguredHome:
@@ -124,7 +125,7 @@ class RegionPlanner:
 
     async def update_home(self, now: ClusterObservation, memory: AutopilotMemory) -> None:
         """Record which region is home, if that has changed."""
-        rows = self._coordinator.state.regions
+        rows = RegionTables(self._coordinator.state)
         if rows.drill is not None or self._coordinator.state.level < REGIONS_LEVEL:
             self._work.skip_hour()
             return
@@ -152,7 +153,7 @@ class RegionPlanner:
         slots: Counter[str] = Counter()
         for member in members:
             slots[regions[member.id]] += member.slots if member.up else 0
-        if self._coordinator.state.regions.drained or not all(
+        if RegionTables(self._coordinator.state).drained or not all(
             seat.alive for seat in now.seats if seat.vote == "voter"
         ):
             self._work.skip_hour()

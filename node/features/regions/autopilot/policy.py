@@ -21,6 +21,7 @@ from node.features.regions.autopilot.resilience_report import (
     cost_of_stopping,
     region_display_name,
 )
+from node.features.regions.rows import RegionTables
 from node.sites import MAY_BE_CUT_OFF, site_of
 
 
@@ -67,7 +68,7 @@ class RegionVoterPolicy(VoterPolicy):
             await self._planner.measure(now)
 
     def is_excused(self, member: ClusterMember) -> bool:
-        drill = self._coordinator.state.regions.drill
+        drill = RegionTables(self._coordinator.state).drill
         return drill is not None and drill.region == site_of(member.labels).region
 
     def successors(self, now: ClusterObservation, memory: AutopilotMemory) -> list[str]:
@@ -89,7 +90,7 @@ class RegionVoterPolicy(VoterPolicy):
         """
         if (regions := self._regions_now(now)) is None:
             return super().transfer_targets(now, memory)
-        drill = self._coordinator.state.regions.drill
+        drill = RegionTables(self._coordinator.state).drill
         if drill is not None and drill.phase != "returning":
             raise Conflict(
                 f"a drill of {region_display_name(drill.region)} runs, "
@@ -106,7 +107,7 @@ class RegionVoterPolicy(VoterPolicy):
             raise Conflict(
                 f"{member.id} is a witness: it votes and keeps the log, but never leads. Name another voter, or none"
             )
-        if site.region in self._coordinator.state.regions.drained:
+        if site.region in RegionTables(self._coordinator.state).drained:
             raise Conflict(
                 f"{member.id} stands in {site.region}, which is drained; end that first "
                 f"(thaiyyal-node regions undrain {site.region})"
@@ -128,7 +129,7 @@ class RegionVoterPolicy(VoterPolicy):
     def recovery_advice(self, node_id: str, advice: str) -> str:
         """Add a warning that the other regions may still have a quorum, or point to the running drill."""
         regions = {member.id: site_of(member.labels).region for member in self._coordinator.cluster.members()}
-        drill = self._coordinator.state.regions.drill
+        drill = RegionTables(self._coordinator.state).drill
         if drill is not None and drill.region == regions.get(node_id):
             return f"A drill of {drill.region} runs, and ends by itself"
         return f"{MAY_BE_CUT_OFF} {advice}" if len(set(regions.values())) > 1 else advice

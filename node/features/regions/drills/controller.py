@@ -15,7 +15,6 @@ from weakref import WeakValueDictionary
 from node.cluster.background import NodeContext
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.leader.pending_call import refusal_error
-from node.coordinator.state.cluster.regions import Drill, members_in
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.refusal import Refusal
 from node.errors import Conflict, ThaiyyalError, Unavailable
@@ -31,6 +30,7 @@ from node.features.regions.drills.protocol import (
     DrillMessageKind,
 )
 from node.features.regions.drills.simulated_partition import SimulatedPartition
+from node.features.regions.rows import Drill, RegionTables, members_in
 from node.peers import TrafficClass
 from node.sites import site_of
 
@@ -102,7 +102,7 @@ class DrillController:
         while True:
             await self._wake.wait()
             self._wake.clear()
-            drill = self._coordinator.state.regions.drill
+            drill = RegionTables(self._coordinator.state).drill
             if drill is not None and self._coordinator.is_leading:
                 await self._lead(
                     _DrillSession(self._node, self._coordinator, self._partition, drill, self._led_since)
@@ -158,7 +158,7 @@ class _DrillSession:
     @property
     def drill(self) -> Drill | None:
         """The drill's current row, or None once it has ended."""
-        drill = self._leader.state.regions.drill
+        drill = RegionTables(self._leader.state).drill
         return drill if drill is not None and drill.number == self._number else None
 
     def _region_members(self) -> dict[str, bool]:
@@ -222,7 +222,7 @@ class _DrillSession:
             and previous_leader.id in node.voters()
             and previous_leader.up
             and not previous_leader.draining
-            and site_of(previous_leader.labels).region not in leader.state.regions.drained,
+            and site_of(previous_leader.labels).region not in RegionTables(leader.state).drained,
             is_heir_ready=drill.phase == "returning"
             and drill.leader_before in _healthy_members(node)
             and all(each.id in connected for each in leader.cluster.members() if each.up),

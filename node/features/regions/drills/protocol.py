@@ -14,7 +14,7 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-from node.coordinator.state.cluster.regions import drill_s_max
+from node.features.regions.rows import drill_s_max
 from node.worker.messages import TaskKey
 
 RENEW_INTERVAL_S: Final = 1.0

@@ -6,10 +6,10 @@ from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING
 
 from node.coordinator.state.cluster.members import ClusterMember
-from node.coordinator.state.cluster.regions import Drill
 from node.coordinator.state.state import AttemptKey, State, scope_at
 from node.features.regions.autopilot.survival import RegionVote, fatal_regions
 from node.features.regions.drills.phases import format_node_ids
+from node.features.regions.rows import Drill
 from node.sites import site_of
 
 if TYPE_CHECKING:

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Annotated, Final, get_args
 
 from msgspec import Struct
 
-from node.coordinator.state.cluster.regions import Drill, DrillOutcome, DrillPhase
 from node.features.regions.drills.controller import drill_controller_of
+from node.features.regions.rows import Drill, DrillOutcome, DrillPhase
 from node.json_fields import Count, Doc, NullIfEmpty, Rounded, Schema, Seconds, Timestamp, schema_name
 
 if TYPE_CHECKING:

@@ -26,6 +26,8 @@ from node.features.regions.overview.summary import (
     build_overview,
 )
 from node.features.regions.queries import region_operations
+from node.features.regions.rows import RegionTables
+from node.features.regions.scheduling.placer import region_placer
 from node.sites import site_of
 
 if TYPE_CHECKING:
@@ -98,7 +100,7 @@ class RegionCollector:
             leader_id=self.node_id,
             round_trips_s=table,
             commit_s=distances.commit_s(),
-            tasks_per_s=leader.leader.demand.per_s_by_region(self.region),
+            tasks_per_s=region_placer(leader.leader.placement).per_s_by_region(),
         )
         return msgspec.msgpack.encode(observed)
 
@@ -128,7 +130,7 @@ class RegionCollector:
         figures: dict[str, Any] = {"round_trips_s": {(self.region, to): took_s for to, took_s in own.items()}}
         if leader is None or not leader.is_leading:
             return figures
-        regions, voters = leader.state.regions, self._node.voters()
+        regions, voters = RegionTables(leader.state), self._node.voters()
         sites = [(member, site_of(member.labels)) for member in leader.cluster.members()]
         votes = [
             RegionVote(site.region, member.up, site.is_witness)
@@ -153,5 +155,5 @@ class RegionCollector:
 def _stored_observations(replica: Coordinator) -> RegionObservations:
     operations = region_operations(replica)
     return RegionObservations(
-        home=replica.state.regions.home.region, drains=operations.drains, drills=operations.drills
+        home=RegionTables(replica.state).home.region, drains=operations.drains, drills=operations.drills
     )

@@ -14,6 +14,7 @@ from node.coordinator.leader.scheduling.scheduler import labels_of
 from node.features.triggers.message_triggers.rows import MessageTrigger
 from node.features.triggers.message_triggers.wire import AssignmentFailure, AssignmentKey, AssignmentReport
 from node.features.triggers.rows import Key
+from node.language.policies.policy import preference_score
 from node.sites import site_of
 
 if TYPE_CHECKING:
@@ -66,7 +67,7 @@ def eligible_nodes(leader: Coordinator, requirements: ConsumerRequirements) -> t
         *([SANDBOX_LABEL] if _needs_sandbox(leader, requirements) else []),
     )
     scores = {
-        id: worker.preference_score(requirements.preferred)
+        id: preference_score(worker.labels, requirements.preferred)
         for id, worker in leader.leader.scheduler.workers.items()
         if worker.capacity and worker.accepts(requirements.queue, required)
     }
@@ -87,7 +88,7 @@ def explain_no_node(leader: Coordinator, requirements: ConsumerRequirements) -> 
         elif _needs_sandbox(leader, requirements) and not worker.has_sandbox:
             texts.append(f"{id} has no walls, which `connect` rules need: {worker.why_no_sandbox}")
         elif worker.is_drained:
-            texts.append(f"{id} stands in region {worker.region}, which is drained")
+            texts.append(f"{id} stands in region {site_of(worker.labels).region}, which is drained")
         else:
             texts.append(f"{id} is paused, drains or does not answer")
     labels = "".join(f" and has the label {name}={value}" for name, value in requirements.required)

@@ -108,7 +108,7 @@ class MessageTriggerRows(Rows[Key, MessageTrigger]):
         """Return the schedules that are pinned to the package."""
         return [(key[0], "schedule", key[1]) for key, row in sorted(self.items()) if row.pin == package.pin]
 
-    def reset_after_recovery(self) -> None:
+    def reset_after_recovery(self, now: float) -> None:
         """Flag all triggers as in doubt after a restore, because their positions were rolled back too."""
         for key, row in list(self.items()):
             self[key] = replace(row, is_in_doubt=True)

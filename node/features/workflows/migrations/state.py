@@ -103,7 +103,7 @@ class MigrationRows(Rows[MigrationKey, Migration]):
 
     __slots__ = ()
 
-    def reset_after_recovery(self) -> None:
+    def reset_after_recovery(self, now: float) -> None:
         """Mark the running migrations to be stopped, after a restore or recovery.
 
         Since the backup, their dead letters may have run, or a user may have stopped them.

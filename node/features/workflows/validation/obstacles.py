@@ -10,7 +10,6 @@ from functools import partial
 from typing import Any, Final
 
 from node.coordinator.compiler import feature_requirements_of
-from node.coordinator.leader.reads.why_regions import no_such_region, regions_of
 from node.coordinator.leader.scheduling.sandbox_rules import is_python
 from node.coordinator.leader.scheduling.scheduler import labels_of
 from node.coordinator.oversized_steps import find_oversized_steps
@@ -31,6 +30,7 @@ from node.language.steps.url_rules import UrlRefused, check_url, refusal_without
 from node.language.v2.shapes import has_template
 from node.language.v2.step_types import SHAPES
 from node.language.v2.steps.http import request_url_of
+from node.sites import no_such_region, regions_of
 from node.worker.capabilities import WorkerCapabilities
 
 _NODES_NAMED: Final = 3

@@ -8,11 +8,11 @@ import threading
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.state.cluster.regions import Drill
 from node.errors import RequestInvalid, Unavailable
 from node.features.audit.storage.reader import AuditLog, AuditRecordRange
 from node.features.audit.streams.queries import DeleteAuditStreamRequest, PauseAuditStreamRequest
 from node.features.audit.streams.sink import in_flight_bytes_max
+from node.features.regions.rows import Drill, RegionTables
 from node.language.steps.base import Settings
 from node.worker.settings import WorkerSettings
 from tests.features.audit.streams.receivers import http_receiver, partial_success
@@ -334,7 +334,7 @@ async def test_a_stream_commits_its_position_and_pauses_before_a_drill_changes_t
             head = await leader.make(3)
             await leader.until(lambda view: view.confirmed_up_to == head)
             assert leader.streamer.unrecorded_sends() == transcribed("siem")
-            regions = leader.engine.state.regions
+            regions = RegionTables(leader.engine.state)
             drill = regions.put_drill(Drill(1, "eu", 10.0, "ann", 0.0, "n1", (), (), writes="ending"))
             await leader.until(lambda view: not leader.streamer.unrecorded_sends())
             assert leader.row.progress.complete_up_to == head

@@ -296,7 +296,7 @@ async def test_too_many_partitions_are_reported(tmp_path, monkeypatch):
 async def test_a_trigger_is_paused_after_a_recovery(tmp_path):
     async with world(tmp_path) as w:
         await w.put("topic")
-        TRIGGERS.of(w.cluster.coordinator.state).reset_after_recovery()
+        TRIGGERS.of(w.cluster.coordinator.state).reset_after_recovery(w.cluster.coordinator.state.now)
         w.servers.append("a")
         assert (await w.started(), (await w.schedules.view()).paused.by) == ([], "recovery")
         await w.schedules.pause(pause=False)

@@ -7,8 +7,8 @@ import contextlib
 
 import pytest
 
-from node.coordinator.leader.workers.leases import LEASE_EXTENSION_S, REMOVAL_GRACE_S, lease_extensions
 from node.feature_levels import REGIONS_LEVEL
+from node.features.regions.scheduling.leases import LEASE_EXTENSION_S, REMOVAL_GRACE_S, lease_extensions
 from node.sites import Site
 from node.worker.task_protocol import HeartbeatTakenFar
 from tests.unit.coordinator import dispatch_rig

@@ -19,9 +19,16 @@ from typing import Final
 from node.coordinator.leader.scheduling.lanes import LaneKey
 from node.coordinator.leader.scheduling.worker_selection import LOCAL_WORK_S, Worker, WorkerCandidates
 from node.coordinator.state.effects import ReadyAttempt
+from node.language.policies.policy import preference_score
+from node.language.policies.regions import REGION
 
 HOLD_S_MAX: Final = 0.5
 """How long an attempt may be held back, counted from when it became ready, since others may keep overtaking it."""
+
+
+def region_of(worker: Worker) -> str:
+    """Return the worker's region, or "" if it has none."""
+    return worker.labels.get(REGION, "")
 
 
 def spare_s(worker: Worker, within_s: float, at: float) -> float:
@@ -61,7 +68,7 @@ def _load(worker: Worker) -> tuple[float, float]:
 
 
 class MultiRegionContext:
-    """The scheduler's extra state while some workers are outside the leader's region."""
+    """The scheduler's `WorkerSelector` while some workers are outside the leader's region."""
 
     def __init__(self, workers: Mapping[str, Worker], waiting: Sized, prefetch_s: float) -> None:
         """Store live views of the workers and the backlog. `prefetch_s` is how long a task may wait at a worker."""
@@ -72,6 +79,10 @@ class MultiRegionContext:
         """Whether an attempt was held back. The dispatcher must then retry soon, as the expected report may
         not come.
         """
+
+    def candidates(self, lane: LaneKey, now: float, at: float) -> RegionalCandidates:
+        """Return the lane's candidates for one scheduling pass."""
+        return RegionalCandidates(self, lane, now, at)
 
 
 class RegionalCandidates:
@@ -86,7 +97,7 @@ class RegionalCandidates:
         self._spread, self._now, self._at = spread, now, at
         queue, required, preferred, _ = lane
         ranked = sorted(
-            (-worker.preference_score(preferred), worker.way_s, worker.region, number, worker)
+            (-preference_score(worker.labels, preferred), worker.way_s, region_of(worker), number, worker)
             for number, worker in enumerate(spread.workers.values())
             if worker.capacity and worker.accepts(queue, required)
         )

@@ -10,13 +10,14 @@ changes the rules of the state machine.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final, Literal
+from typing import Final, Literal, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.state.cluster.members import ClusterMember
-from node.coordinator.state.tables import Rows, SingleRowTable, Table
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, Table
 from node.sites import site_of
 
 drills_kept_max: Final = 20
@@ -91,16 +92,102 @@ class Drill(Struct, array_like=True, frozen=True):
         return None if self.silent_at is None else self.silent_at + self.for_s
 
 
-class RegionTables:
-    """Holds the drains, the drills and the home region. `revision` increases with each change."""
+K = TypeVar("K")
+R = TypeVar("R")
 
-    __slots__ = ("drained", "drills", "home", "revision")
+
+class _CountedRows(Rows[K, R]):
+    """Rows that count their changes in this process, so that the leader can detect them cheaply."""
+
+    __slots__ = ("changes",)
 
     def __init__(self) -> None:
-        self.drained: Rows[str, RegionDrain] = Rows()
-        self.drills: Rows[int, Drill] = Rows()  # by number, oldest first
-        self.home = HomeRegion()
-        self.revision = 0  # in this process; not replicated
+        super().__init__()
+        self.changes = 0
+
+    def __setitem__(self, key: K, row: R) -> None:
+        super().__setitem__(key, row)
+        self.changes += 1
+
+    def __delitem__(self, key: K) -> None:
+        super().__delitem__(key)
+        self.changes += 1
+
+
+class DrainRows(_CountedRows[str, RegionDrain]):
+    """The drained regions, by name."""
+
+    __slots__ = ()
+
+    def reset_after_recovery(self, now: float) -> None:
+        """Clear all drains. The recovered voter must lead and run tasks, whichever region it is in."""
+        for region in list(self):
+            del self[region]
+
+
+class HomeRows(Rows[int, HomeRegion]):
+    """The home region, in one row with the key 1. There is no row until a region is chosen."""
+
+    __slots__ = ()
+
+    @property
+    def current(self) -> HomeRegion:
+        """The home region, whose name is "" if none is chosen."""
+        return self.get(1, HomeRegion())
+
+    def put(self, region: str, now: float) -> HomeRegion:
+        """Set the home region. Setting the same region again changes nothing."""
+        if region != self.current.region:
+            self[1] = HomeRegion(region, now)
+        return self.current
+
+    def reset_after_recovery(self, now: float) -> None:
+        self.put("", now)
+
+
+class DrillRows(_CountedRows[int, Drill]):
+    """The drills by number, oldest first."""
+
+    __slots__ = ()
+
+    def reset_after_recovery(self, now: float) -> None:
+        """End the running drill, if there is one."""
+        drill = next((each for each in self.values() if each.phase != "ended"), None)
+        if drill is None:
+            return
+        if not drill.outcome:
+            outcome: DrillOutcome = "called_off" if drill.phase == "preparing" else "ended_early"
+            drill = replace(drill, outcome=outcome, reason="the cluster was recovered from one voter")
+        self[drill.number] = replace(drill, phase="ended", writes="free", ended_at=now)
+
+    def check_invariants(self) -> None:
+        """Raise `AssertionError` if the tables are inconsistent."""
+        drills = list(self.values())
+        assert [drill.number for drill in drills] == sorted(self)
+        assert len(drills) <= drills_kept_max
+        assert all(drill.phase == "ended" for drill in drills[:-1]), "two drills run"
+        assert all(drill.outcome and drill.reason for drill in drills if drill.phase == "ended")
+
+
+DRAINED: Final = Table("drained_regions", "name TEXT, row BLOB", DrainRows, home="cluster", is_copied=False)
+DRILLS: Final = Table("drills", "number INTEGER, row BLOB", DrillRows, home="cluster", is_copied=False)
+HOME: Final = Table("home_region", "one INTEGER, row BLOB", HomeRows, home="cluster", is_copied=False)
+
+
+class RegionTables:
+    """A live view of the drains, the drills and the home region in one state."""
+
+    __slots__ = ("drained", "drills", "state")
+
+    def __init__(self, state: State) -> None:
+        self.state = state
+        self.drained = DRAINED.of(state)
+        self.drills = DRILLS.of(state)
+
+    @property
+    def home(self) -> HomeRegion:
+        """The home region."""
+        return HOME.of(self.state).current
 
     @property
     def last_drill(self) -> Drill | None:
@@ -142,68 +229,16 @@ class RegionTables:
             self.drained.drop(region)
         else:
             self.drained[region] = row
-        self.revision += 1
-
-    def put_home(self, region: str, now: float) -> HomeRegion:
-        """Set the home region. Setting the same region again changes nothing."""
-        if region != self.home.region:
-            self.home = HomeRegion(region, now)
-            self.revision += 1
-        return self.home
 
     def put_drill(self, drill: Drill) -> Drill:
         """Add a drill, or update the running one."""
         self.drills[drill.number] = drill
         if len(self.drills) > drills_kept_max:
             del self.drills[next(iter(self.drills))]
-        self.revision += 1
         return drill
-
-    def reset_after_recovery(self, now: float) -> None:
-        """Clear all drains, the home region and any running drill after a recovery from one voter's log.
-
-        That voter must lead and run tasks, whichever region it is in.
-        """
-        for region in list(self.drained):
-            self.put_drained(region, None)
-        self.put_home("", now)
-        if (drill := self.drill) is not None:
-            if not drill.outcome:
-                outcome: DrillOutcome = "called_off" if drill.phase == "preparing" else "ended_early"
-                drill = replace(drill, outcome=outcome, reason="the cluster was recovered from one voter")
-            self.put_drill(replace(drill, phase="ended", writes="free", ended_at=now))
-
-    def check_invariants(self) -> None:
-        """Raise `AssertionError` if the tables are inconsistent."""
-        drills = list(self.drills.values())
-        assert [drill.number for drill in drills] == sorted(self.drills)
-        assert len(drills) <= drills_kept_max
-        assert all(drill.phase == "ended" for drill in drills[:-1]), "two drills run"
-        assert all(drill.outcome and drill.reason for drill in drills if drill.phase == "ended")
 
 
 def members_in(members: Iterable[ClusterMember], region: str) -> list[ClusterMember]:
     """Return the members in a region, sorted by id."""
     found = [member for member in members if site_of(member.labels).region == region]
     return sorted(found, key=lambda member: member.id)
-
-
-DRAINED: Final = Table(
-    "drained_regions",
-    "name TEXT, row BLOB",
-    Rows[str, RegionDrain],
-    home="cluster",
-    at="regions.drained",
-    is_copied=False,
-)
-DRILLS: Final = Table(
-    "drills",
-    "number INTEGER, row BLOB",
-    Rows[int, Drill],
-    home="cluster",
-    at="regions.drills",
-    is_copied=False,
-)
-HOME: Final = SingleRowTable(
-    "home_region", "row BLOB", HomeRegion, home="cluster", at="regions.home", is_copied=False
-)

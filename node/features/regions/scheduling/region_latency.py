@@ -1,6 +1,6 @@
 """Computes how long an execution has waited for other regions. It changes no state. From feature level 19 on.
 
-The leader adds each attempt's wait to its report (node/coordinator/leader/scheduling/region_placement.py), as a meter
+The leader adds each attempt's wait to its report (node/features/regions/scheduling/placer.py), as a meter
 with a name that no step can use. This adds no bytes within one region, and journals, recordings and replicas need no
 special handling. `Usage.metered` hides this meter from all other code.
 """

@@ -6,14 +6,11 @@ A member cannot change its region, a witness stays a witness, and there are at m
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final
 
-from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.cluster.members import SITE_REFUSED, ClusterMember
 from node.coordinator.state.refusal import Refusal
 from node.language.policies.regions import regions_max
 from node.sites import check_site, describe_site_conflict, site_of
-
-SITE_REFUSED: Final = "member_site"
 
 
 def check_member_site(members: Mapping[str, ClusterMember], member: ClusterMember) -> None:

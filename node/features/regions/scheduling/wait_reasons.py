@@ -2,36 +2,17 @@
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Iterable, Mapping
-from difflib import get_close_matches
+from collections.abc import Iterable
 from typing import Final
 
 from node.coordinator.leader.scheduling.unschedulable import UnschedulableReason
 from node.coordinator.state.cluster.members import ClusterMember
-from node.coordinator.state.cluster.regions import members_in
 from node.coordinator.state.state import State
-from node.language.policies.regions import REGION, regions_max
-from node.sites import site_of
+from node.features.regions.rows import RegionTables, members_in
+from node.language.policies.regions import REGION
+from node.sites import no_such_region, regions_of, site_of
 
 PREFER_REGION_HINT: Final = 'with "prefer" in place of "region", steps run elsewhere meanwhile'
-
-
-def regions_of(nodes: Iterable[Mapping[str, str]]) -> list[str]:
-    """Return the sorted region names in these nodes' labels."""
-    return sorted({site_of(labels).region for labels in nodes} - {""})[: regions_max + 1]
-
-
-def no_such_region(region: str, known_regions: list[str]) -> tuple[str, str]:
-    """Return the problem and the remedy for a region that has no nodes."""
-    start = f"start a node with --region {shlex.quote(region[:80])}"
-    if not known_regions:
-        return f"no node stands in region {region[:80]}: the nodes of this cluster name no regions", start
-    similar = get_close_matches(region[:80], known_regions, 1)
-    return (
-        f"no node stands in region {region[:80]}; the cluster has {', '.join(known_regions)}",
-        f"{start}, or correct the policy" + (f" (did you mean {similar[0]}?)" if similar else ""),
-    )
 
 
 def why_region_blocks(
@@ -81,7 +62,7 @@ def why_region_blocks(
 
 
 def _drain_or_drill_reason(state: State, region: str, *, writes: bool) -> UnschedulableReason | None:
-    regions, detail = state.regions, dict[str, object](region=region)
+    regions, detail = RegionTables(state), dict[str, object](region=region)
     if (drained := regions.drained.get(region)) is not None:
         text = f"region {region} is drained{f' by {drained.by}' if drained.by else ''}, and gets no new tasks"
         return UnschedulableReason("region_drained", text, f"thaiyyal-node regions undrain {region}", detail)
