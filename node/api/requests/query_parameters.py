@@ -17,7 +17,7 @@ from node.api.annotations import find_marker, split_markers, with_markers, witho
 from node.api.openapi.schema import Json, query
 from node.api.openapi.type_schemas import SchemaBuilder
 from node.api.responses.problems import invalid_query
-from node.json_fields import Doc, JsonName
+from node.json_fields import Doc, JsonName, Schema
 
 EXACT_INTEGER_MAX: Final = 1 << 53
 """The largest integer that all JSON parsers read exactly."""
@@ -116,3 +116,7 @@ def parse_flag(text: str) -> bool:
     if text not in ("0", "false", "1", "true", ""):
         raise ValueError(f"must be 1 or 0, got {text[:50]!r}")
     return text not in ("0", "false")
+
+
+BooleanFlag = Annotated[bool, Parse(parse_flag, Any), Schema(type="boolean")]
+"""A flag that is documented as a boolean. A plain `bool` accepts the same texts, and is documented as 0 or 1."""

@@ -1,24 +1,13 @@
-"""Collects the /v1/cost routes and schemas that the sub-packages define."""
+"""Collects the /v1/cost routes that the sub-packages define."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from node.api.openapi.schema import Json
-from node.features.cost.budgets import api as budgets
 from node.features.cost.budgets.api import delete_budget, get_budget, list_budgets, put_budget  # noqa: F401
-from node.features.cost.prices import api as prices
 from node.features.cost.prices.api import get_prices, set_prices  # noqa: F401
-from node.features.cost.report import api as report
 from node.features.cost.report.api import export_cost, get_cost  # noqa: F401
-from node.features.cost.sizes import api as sizes
 from node.features.cost.sizes.api import get_node_sizes, get_step_sizes  # noqa: F401
 
 TAG: Final = "cost"
 TAG_ABOUT: Final = "What steps and nodes cost: prices, reports, budgets, sizes."
-SCHEMAS: Final[dict[str, Json]] = {
-    **budgets.SCHEMAS,
-    **prices.SCHEMAS,
-    **report.SCHEMAS,
-    **sizes.SCHEMAS,
-}

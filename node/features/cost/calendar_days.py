@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import re
 from datetime import date
-from typing import Final
+from typing import Annotated, Final
+
+from node.json_fields import Convert, Schema
 
 _EPOCH_ORDINAL: Final = date(1970, 1, 1).toordinal()
 
@@ -38,3 +40,7 @@ def month_containing(day: int) -> range:
 def day_text(day: int) -> str:
     """Format a day number as an ISO date, such as `2026-12-01`."""
     return date.fromordinal(_EPOCH_ORDINAL + day).isoformat()
+
+
+Day = Annotated[int, Convert(day_text), Schema(format="date")]
+"""A day number, which the API shows as an ISO date."""

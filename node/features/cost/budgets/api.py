@@ -3,30 +3,17 @@
 from __future__ import annotations
 
 import re
-from typing import Annotated, Any, Final, get_args
+from typing import Annotated, Any, Final, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import asdict
 
 from node.api.auth.authentication import TENANT_NAME
 from node.api.openapi.schema import (
-    COUNT,
-    COUNT_OR_NULL,
-    CURSOR_QUERY,
-    LIMIT_QUERY,
-    TEXT,
-    TEXT_OR_NULL,
-    TIME,
-    TIME_OR_NULL,
     UPDATE_PROBLEMS,
-    Json,
-    object_of,
-    query,
-    ref,
 )
+from node.api.requests.query_parameters import BooleanFlag, Cursor, Limit
 from node.api.responses.problems import invalid_value
-from node.api.responses.render import range_object, time_text
-from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
@@ -41,6 +28,7 @@ from node.features.cost.budgets.queries import (
     ListBudgets,
     PutBudgetMutation,
 )
+from node.features.cost.budgets.running_executions import BudgetRunningExecutions
 from node.features.cost.budgets.spending import BudgetForecast, billionths_of, period_days
 from node.features.cost.budgets.state import budget_not_found_message
 from node.features.cost.budgets.table import (
@@ -49,11 +37,13 @@ from node.features.cost.budgets.table import (
     BudgetKey,
     BudgetNotice,
     BudgetTerms,
+    Period,
     Status,
     budget_id,
     budget_key,
 )
-from node.features.cost.money import format_fixed_point
+from node.json_fields import Count, Doc, Envelope, Flattened, NullIfEmpty, Timestamp, from_fields, schema_name
+from node.pages import Page
 from thaiyyal.api.workflows.names import format_pinned_name, split_name
 
 __all__ = ["delete_budget", "get_budget", "list_budgets", "put_budget"]
@@ -80,49 +70,70 @@ class BudgetBody(Struct, frozen=True, forbid_unknown_fields=True):
     except_priority: Annotated[int, Meta(ge=1, le=9)] | UnsetType | None = UNSET
 
 
-@Route(
-    "GET /v1/cost/budgets",
-    "listBudgets",
-    Permission.READ,
-    {200: "BudgetPage"},
-    parameters=(
-        query(
-            "all_tenants", {"type": "boolean"}, "Those of all tenants; it needs a role that holds for all."
+@schema_name("Budget")
+class BudgetResponse(Struct, frozen=True, kw_only=True):
+    """A budget, with its spending in the current period."""
+
+    id: str
+    tenant: str
+    workflow: Annotated[NullIfEmpty[str], Doc("Null: all of the tenant.")]
+    period: Period
+    terms: Flattened[BudgetTerms]
+    currency: Annotated[NullIfEmpty[str], Doc("Of the price list; null without one.")]
+    revision: Count
+    changed_at: Timestamp
+    changed_by: str
+    since: Annotated[Timestamp, Doc("Of the period under way, in UTC, as the next.")]
+    until: Timestamp
+    spent: Annotated[str | None, Doc("Decimal text; null without a price list.")]
+    state: Annotated[
+        Literal[Status, "unpriced"],
+        Doc(
+            "As the leader has found it, at most 10 seconds ago. `unpriced`: there is no price list, so "
+            "nothing is spent and nothing is stopped."
         ),
-        query("tenant", TEXT, "Those of this one; another than the caller's needs the same."),
-        LIMIT_QUERY,
-        CURSOR_QUERY,
-    ),
-    problems=(400, 409, 503),
-    resource="Some",
-)
-async def list_budgets(call: Call) -> AnyReply:
+    ]
+    held: Annotated[Count, Doc("Executions that it holds.")]
+    forecast: Annotated[
+        BudgetForecast | None,
+        Doc("Null until something was spent on two of the last seven days; of a day, before 03:00 UTC."),
+    ]
+    under_way: Annotated[
+        BudgetRunningExecutions | None,
+        Doc("Null unless it is warned or used up, and something is under way."),
+    ]
+    notices: Annotated[list[BudgetNotice], Doc("Of this period.")]
+
+
+@Route("GET /v1/cost/budgets", "listBudgets", Permission.READ, problems=(400, 409, 503), resource="Some")
+async def list_budgets(
+    call: Call,
+    *,
+    all_tenants: Annotated[
+        BooleanFlag, Doc("Those of all tenants; it needs a role that holds for all.")
+    ] = False,
+    tenant: Annotated[str, Doc("Those of this one; another than the caller's needs the same.")] = "",
+    limit: Limit = 100,
+    cursor: Cursor = None,
+) -> Annotated[Page[BudgetResponse], Envelope("BudgetPage", "items")]:
     """List budgets, with their spending and a forecast of when they will be used up."""
-    values, caller = call.query(), call.caller
-    limit, after = values.integer("limit", 100), budget_key(values.get("cursor", "")[:500])
-    all_tenants = values.flag("all_tenants")
-    tenant = values.get("tenant", "")[:100] or (None if all_tenants else caller.tenant)
-    if tenant != caller.tenant and not caller.everywhere:
+    caller = call.caller
+    selected = tenant[:100] or (None if all_tenants else caller.tenant)
+    if selected != caller.tenant and not caller.everywhere:
         text = f"{caller.subject} has a role in tenant {caller.tenant} alone"
         raise Forbidden(f"{text}; the budgets of other tenants need one that holds for all")
     call.check_level(COST_LEVEL, "budgets")
-    found = await call.call_leader(ListBudgets(tenant, after, limit + 1))
-    items = [_budget_object(found, each) for each in found.standings[:limit]]
-    cursor = items[-1]["id"] if len(found.standings) > limit else None
-    return Reply(as_json({"items": items, "cursor": cursor}))
+    found = await call.call_leader(ListBudgets(selected, budget_key((cursor or "")[:500]), limit + 1))
+    items = [_response(found, each) for each in found.standings[:limit]]
+    return Page(items, items[-1].id if len(found.standings) > limit else None)
 
 
 @Route(
-    "GET /v1/cost/budgets/{id}",
-    "getBudget",
-    Permission.READ,
-    {200: "Budget"},
-    problems=(400, 404, 409, 503),
-    resource="Some",
+    "GET /v1/cost/budgets/{id}", "getBudget", Permission.READ, problems=(400, 404, 409, 503), resource="Some"
 )
-async def get_budget(call: Call) -> AnyReply:
+async def get_budget(call: Call) -> BudgetResponse:
     """Get a budget by ID, such as `shop:month`, `shop:day`, or `shop:month:order` for one workflow."""
-    return _reply(call, await call.call_leader(GetBudget(_key(call))))
+    return _single_response(call, await call.call_leader(GetBudget(_key(call))))
 
 
 async def _previous_terms(call: Call) -> dict[str, Any]:
@@ -143,18 +154,16 @@ async def _previous_values_of_changed_fields(call: Call) -> object:
     "PUT /v1/cost/budgets/{id}",
     "putBudget",
     Permission.CLUSTER_ADMIN,
-    {200: "Budget"},
-    body=BudgetBody,
     problems=tuple(sorted({*UPDATE_PROBLEMS, 404, 409})),
     row="budgets id",
     before=_previous_values_of_changed_fields,
 )
-async def put_budget(call: Call) -> AnyReply:
+async def put_budget(call: Call, body: BudgetBody) -> BudgetResponse:
     """Create a budget, or update the given fields.
 
     The budget is evaluated before the response is sent. Executions that it no longer blocks then continue.
     """
-    body, key = await call.read(BudgetBody), _key(call)
+    key = _key(call)
     named = {name: value for name, value in asdict(body).items() if value is not UNSET}
     if body.amount is not UNSET and not (_AMOUNT.fullmatch(body.amount) and billionths_of(body.amount)):
         raise invalid_value("amount", 'is a decimal text above 0 and below a billion, as "1000" or "12.50"')
@@ -163,7 +172,7 @@ async def put_budget(call: Call) -> AnyReply:
             named["notify"] = format_pinned_name(*split_name(named["notify"]))
         except ValueError as error:
             raise invalid_value("notify", str(error)) from None
-    return _reply(
+    return _single_response(
         call,
         await call.call_leader(PutBudgetMutation(key, BudgetTerms(**{"amount": "", **named}), list(named))),
     )
@@ -173,15 +182,13 @@ async def put_budget(call: Call) -> AnyReply:
     "DELETE /v1/cost/budgets/{id}",
     "deleteBudget",
     Permission.CLUSTER_ADMIN,
-    {204: None},
     problems=(400, 404, 409, 429, 503, 507),
     row="budgets id",
     before=_previous_terms,
 )
-async def delete_budget(call: Call) -> AnyReply:
+async def delete_budget(call: Call) -> None:
     """Delete a budget. The executions that it blocks continue."""
     await call.call_leader(DeleteBudgetMutation(_key(call)))
-    return Reply(b"", status=204, content_type="")
 
 
 def _key(call: Call) -> BudgetKey:
@@ -196,125 +203,28 @@ def _key(call: Call) -> BudgetKey:
     return key
 
 
-def _reply(call: Call, found: BudgetSnapshot) -> Reply:
+def _single_response(call: Call, found: BudgetSnapshot) -> BudgetResponse:
     if not found.standings:  # The budget was deleted while its spending was computed.
         raise NotFound(budget_not_found_message(_key(call)))
-    return Reply(as_json(_budget_object(found, found.standings[0])))
+    return _response(found, found.standings[0])
 
 
-def _budget_object(found: BudgetSnapshot, summary: BudgetSummary) -> dict[str, Any]:
+def _response(found: BudgetSnapshot, summary: BudgetSummary) -> BudgetResponse:
     (tenant, workflow, period), budget = summary.key, summary.budget
-    days, running = period_days(period, found.now), summary.running
-    return {
-        "id": budget_id(summary.key),
-        "tenant": tenant,
-        "workflow": workflow or None,
-        "period": period,
-        **asdict(budget.terms),
-        "currency": found.currency or None,
-        "revision": budget.revision,
-        "changed_at": time_text(budget.changed_at),
-        "changed_by": budget.changed_by,
-        "since": time_text(days.start * DAY_S),
-        "until": time_text(days.stop * DAY_S),
-        "spent": summary.spent if found.currency else None,
-        "state": budget.status_at(found.now) if found.currency else "unpriced",
-        "held": summary.held,
-        "forecast": summary.forecast and _forecast_object(summary.forecast),
-        "under_way": running
-        and {"executions": running.executions, "expected_end": range_object(running.expected_end)},
-        "notices": [_notice_object(each) for each in budget.notices if found.now < budget.until],
-    }
-
-
-def _forecast_object(forecast: BudgetForecast) -> dict[str, Any]:
-    return {
-        "since": time_text(forecast.since),
-        "per_day": format_fixed_point(int(forecast.per_day)),
-        "at_end": format_fixed_point(int(forecast.at_end)),
-        "used_up_at": time_text(forecast.used_up_at) if forecast.used_up_at else None,
-    }
-
-
-def _notice_object(notice: BudgetNotice) -> dict[str, Any]:
-    return {
-        "what": notice.what,
-        "at": time_text(notice.at),
-        "execution_id": notice.execution_id or None,
-        "problem": notice.problem or None,
-    }
-
-
-def _with_description(schema: Json, description: str) -> Json:
-    return {**schema, "description": description}
-
-
-SCHEMAS: Final[dict[str, Json]] = {
-    "BudgetForecast": object_of(
-        {
-            "since": _with_description(
-                TIME, "It is taken to go on as it has from then on: at most seven days and today."
-            ),
-            "per_day": _with_description(TEXT, "Decimal text, as the next."),
-            "at_end": _with_description(
-                TEXT, "What will be spent when the period ends, if nothing stops it."
-            ),
-            "used_up_at": _with_description(TIME_OR_NULL, "Null: not within the period, or it is already."),
-        }
-    ),
-    "BudgetUnderWay": object_of(
-        {
-            "executions": _with_description(COUNT, "That no budget holds: they go on, and are charged."),
-            "expected_end": _with_description(
-                {"anyOf": [ref("ExpectedTime"), {"type": "null"}]},
-                "Of the one that is expected to end last. Null: not all of them have an expected end.",
-            ),
-        }
-    ),
-    "BudgetNotice": object_of(
-        {
-            "what": {"enum": ["warned", "used_up"]},
-            "at": TIME,
-            "execution_id": _with_description(TEXT_OR_NULL, "Of `notify`, once it is started."),
-            "problem": _with_description(
-                TEXT_OR_NULL, "Why that cannot be started; it is tried every 10 seconds."
-            ),
-        }
-    ),
-    "Budget": object_of(
-        {
-            "id": TEXT,
-            "tenant": TEXT,
-            "workflow": _with_description(TEXT_OR_NULL, "Null: all of the tenant."),
-            "period": {"enum": list(PERIODS)},
-            "amount": _with_description(TEXT, "Decimal text."),
-            "then": {"enum": list(get_args(BudgetAction))},
-            "warn": {"type": ["number", "null"]},
-            "notify": TEXT_OR_NULL,
-            "except_priority": COUNT_OR_NULL,
-            "currency": _with_description(TEXT_OR_NULL, "Of the price list; null without one."),
-            "revision": COUNT,
-            "changed_at": TIME,
-            "changed_by": TEXT,
-            "since": _with_description(TIME, "Of the period under way, in UTC, as the next."),
-            "until": TIME,
-            "spent": _with_description(TEXT_OR_NULL, "Decimal text; null without a price list."),
-            "state": _with_description(
-                {"enum": [*get_args(Status), "unpriced"]},
-                "As the leader has found it, at most 10 seconds ago. `unpriced`: there is no price list, so nothing "
-                "is spent and nothing is stopped.",
-            ),
-            "held": _with_description(COUNT, "Executions that it holds."),
-            "forecast": _with_description(
-                {"anyOf": [ref("BudgetForecast"), {"type": "null"}]},
-                "Null until something was spent on two of the last seven days; of a day, before 03:00 UTC.",
-            ),
-            "under_way": _with_description(
-                {"anyOf": [ref("BudgetUnderWay"), {"type": "null"}]},
-                "Null unless it is warned or used up, and something is under way.",
-            ),
-            "notices": _with_description({"type": "array", "items": ref("BudgetNotice")}, "Of this period."),
-        }
-    ),
-    "BudgetPage": object_of({"items": {"type": "array", "items": ref("Budget")}, "cursor": TEXT_OR_NULL}),
-}
+    days = period_days(period, found.now)
+    return from_fields(
+        BudgetResponse,
+        found,
+        summary,
+        budget,
+        id=budget_id(summary.key),
+        tenant=tenant,
+        workflow=workflow,
+        period=period,
+        since=days.start * DAY_S,
+        until=days.stop * DAY_S,
+        spent=summary.spent if found.currency else None,
+        state=budget.status_at(found.now) if found.currency else "unpriced",
+        under_way=summary.running,
+        notices=list(budget.notices) if found.now < budget.until else [],
+    )

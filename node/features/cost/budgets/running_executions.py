@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 from msgspec import Struct
 
+from node.api.responses.common_types import ExpectedRange
 from node.authorization.permissions import Permission
 from node.coordinator.leader.chunked_scan import scan_in_chunks
 from node.coordinator.leader.security.authorizer import workflow_of
 from node.coordinator.state.state import Execution, Gate
 from node.features.cost.budgets.table import BudgetKey
+from node.json_fields import Count, Doc, schema_name
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -21,14 +23,18 @@ etas_per_response_max: Final = 30
 """The most execution ETAs computed for one response. A budget that exceeds this reports only a count."""
 
 
+@schema_name("BudgetUnderWay")
 class BudgetRunningExecutions(Struct, array_like=True, frozen=True):
     """The number of running executions that are charged to a budget.
 
     `expected_end` is the latest ETA. It is None unless every execution has one and the caller may read them all.
     """
 
-    executions: int
-    expected_end: tuple[float, float] | None
+    executions: Annotated[Count, Doc("That no budget holds: they go on, and are charged.")]
+    expected_end: Annotated[
+        ExpectedRange,
+        Doc("Of the one that is expected to end last. Null: not all of them have an expected end."),
+    ]
 
 
 async def find_running_executions(

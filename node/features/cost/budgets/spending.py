@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from decimal import Decimal
-from typing import Final
+from typing import Annotated, Final
 
 from msgspec import Struct
 
@@ -16,8 +16,9 @@ from node.coordinator.state.cost.usage import DAY_S
 from node.coordinator.state.state import State
 from node.features.cost.budgets.table import BudgetKey, BudgetTerms, Status
 from node.features.cost.calendar_days import month_containing
-from node.features.cost.money import BILLIONTHS_PER_UNIT
+from node.features.cost.money import BILLIONTHS_PER_UNIT, format_fixed_point
 from node.features.cost.pricing import compute_bill_in_chunks
+from node.json_fields import Convert, Doc, NullIfEmpty, Timestamp, schema_name
 
 FORECAST_DAYS: Final = 7
 """The number of past days that a monthly forecast is based on. This includes each weekday once."""
@@ -30,6 +31,11 @@ SpendingByDay = Mapping[int, int]
 """Billionths by day."""
 
 
+def _decimal_text(billionths: str) -> str:
+    return format_fixed_point(int(billionths))
+
+
+@schema_name("BudgetForecast")
 class BudgetForecast(Struct, array_like=True, frozen=True):
     """A projection at the average spending rate since `since`.
 
@@ -37,10 +43,14 @@ class BudgetForecast(Struct, array_like=True, frozen=True):
     the period or is already used up.
     """
 
-    since: float
-    per_day: str
-    at_end: str
-    used_up_at: float
+    since: Annotated[
+        Timestamp, Doc("It is taken to go on as it has from then on: at most seven days and today.")
+    ]
+    per_day: Annotated[str, Convert(_decimal_text), Doc("Decimal text, as the next.")]
+    at_end: Annotated[
+        str, Convert(_decimal_text), Doc("What will be spent when the period ends, if nothing stops it.")
+    ]
+    used_up_at: Annotated[NullIfEmpty[Timestamp], Doc("Null: not within the period, or it is already.")]
 
 
 def period_days(period: str, now: float) -> range:

@@ -7,12 +7,13 @@ No costs are calculated here. The leader prices the usage and commits each budge
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final, Literal, NamedTuple, get_args
+from typing import Annotated, Final, Literal, NamedTuple, get_args
 
 from msgspec import Struct
 
 from node.coordinator.state.state import Execution
 from node.coordinator.state.tables import Table, VersionedRows
+from node.json_fields import Count, Doc, Internal, NullIfEmpty, Schema, Timestamp, schema_name
 from node.language.versions.calls import SubWorkflowCall
 from thaiyyal.api.workflows.names import split_name
 
@@ -43,28 +44,31 @@ NOTICE_INPUTS: Final = (
 class BudgetTerms(Struct, array_like=True, frozen=True):
     """The user-defined settings of a budget. `amount` is a decimal string in the currency of the price list."""
 
-    amount: str
+    amount: Annotated[str, Doc("Decimal text.")]
     then: BudgetAction = "hold"
     warn: float | None = None  # a fraction of the amount
     notify: str | None = None  # a workflow, optionally with a version or label
-    except_priority: int | None = None  # this priority and higher ones are exempt
+    except_priority: Count | None = None  # this priority and higher ones are exempt
 
 
+@schema_name("BudgetNotice")
 class BudgetNotice(Struct, array_like=True, frozen=True):
     """A record that a budget reached a threshold.
 
     `id` is unique. `spent`, `currency` and `terms` are the values at that time.
     """
 
-    id: str
-    what: Status
-    threshold: int  # in billionths
-    at: float
-    spent: str
-    currency: str
-    terms: BudgetTerms
-    execution_id: str = ""  # the execution of the `notify` workflow
-    problem: str = ""  # why that execution could not be started
+    id: Internal[str]
+    what: Annotated[Status, Schema(enum=["warned", "used_up"])]
+    threshold: Internal[int]  # in billionths
+    at: Timestamp
+    spent: Internal[str]
+    currency: Internal[str]
+    terms: Internal[BudgetTerms]
+    execution_id: Annotated[NullIfEmpty[str], Doc("Of `notify`, once it is started.")] = ""
+    problem: Annotated[NullIfEmpty[str], Doc("Why that cannot be started; it is tried every 10 seconds.")] = (
+        ""
+    )
 
 
 class Budget(Struct, array_like=True, frozen=True):

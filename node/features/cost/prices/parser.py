@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from decimal import Decimal
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta, Struct
@@ -82,30 +82,6 @@ def parse_prices(body: PricesBody) -> Prices:
         text = f"{problems[0].path}: {problems[0].message}{more}"
         raise RequestInvalid(text, code="invalid_value", problems=problems[:_PROBLEMS_MAX])
     return prices
-
-
-def prices_object(prices: Prices) -> dict[str, Any]:
-    """Return the prices in the JSON format of `PricesBody`."""
-    return {
-        "currency": prices.currency or None,
-        "nodes": [
-            {
-                "labels": row.labels,
-                "per_hour": row.per_hour,
-                "parts": row.parts,
-                "valid_from": _format_valid_from(row),
-            }
-            for row in prices.nodes
-        ],
-        "meters": [
-            {"name": row.name, "price": row.price, "per": row.per, "valid_from": _format_valid_from(row)}
-            for row in prices.meters
-        ],
-    }
-
-
-def _format_valid_from(row: NodePrice | MeterPrice) -> str | None:
-    return day_text(row.valid_from) if row.valid_from else None
 
 
 class _PriceParser:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -29,19 +31,23 @@ from node.features.debugging.breakpoints.table import (
     BreakpointKey,
     breakpoint_s_max,
     breakpoints_max,
+    held_executions_max,
 )
+from node.json_fields import Count, Doc, NullIfEmpty, Schema, Timestamp, schema_name
 from node.values.references import is_object
 
 
+@schema_name("HeldStep")
 class PausedStepView(Struct, frozen=True, array_like=True):
     """A step that is paused at a breakpoint."""
 
     execution_id: str
     step: str
-    path: tuple[int, ...]
-    since: float
+    path: tuple[Count, ...]
+    since: Timestamp
 
 
+@schema_name("Breakpoint")
 class BreakpointView(Struct, frozen=True, array_like=True):
     """A breakpoint as queries return it. `when` and `problem` may be "". `held` lists the longest-paused
     step first.
@@ -50,13 +56,15 @@ class BreakpointView(Struct, frozen=True, array_like=True):
     id: str
     workflow_id: str
     step: str
-    when: str
-    most: int
-    created_at: float
+    when: Annotated[NullIfEmpty[str], Doc("Null: always.")]
+    most: Annotated[Count, Schema(maximum=held_executions_max), Doc("Executions that it holds at once.")]
+    created_at: Timestamp
     created_by: str
-    expires_at: float
-    problem: str
-    held: list[PausedStepView]
+    expires_at: Timestamp
+    problem: Annotated[
+        NullIfEmpty[str], Doc("Why `when` could not be evaluated, the first time. There it holds nothing.")
+    ]
+    held: Annotated[list[PausedStepView], Doc("The longest held first.")]
 
 
 def view_of(state: State, key: BreakpointKey) -> BreakpointView:

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
-from node.api.openapi.schema import TEXT, query
+from node.api.requests.query_parameters import BooleanFlag, Parse
 from node.api.requests.short_ids import execution_id_of
-from node.api.responses.problems import invalid_query
 from node.api.responses.replies import AnyReply, Reply, as_json, header_lines
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
@@ -21,6 +20,7 @@ from node.errors import Conflict, RequestInvalid
 from node.features.debugging.bundles.format.value_selectors import ALL, parse_selectors
 from node.features.debugging.bundles.queries import GetBundle
 from node.features.debugging.bundles.state import RecordExport
+from node.json_fields import Doc
 from node.language import codec
 
 TAG: Final = "executions"
@@ -31,35 +31,40 @@ log_bytes_max: Final = 8 * 1024 * 1024
 _ZIP: Final = "application/zip"
 
 
+def _parse_values(text: str) -> tuple[str, ...]:
+    try:
+        return parse_selectors(text)
+    except RequestInvalid as error:
+        raise ValueError(error.message) from None
+
+
 @Route(
     "GET /v1/executions/{id}/bundle",
     "getBundle",
     Permission.READ,
     {200: ""},
-    parameters=(
-        query(
-            "values",
-            TEXT,
-            "Which values are real, with commas between: node.price, node.rows[2], inputs.total; * for all, and for "
-            "the texts of errors. All others are stand-ins.",
-        ),
-        query("logs", {"type": "boolean"}, "With values=*: adds what the steps printed and logged."),
-    ),
     problems=(400, 404, 409, 413, 422, 429, 503),
     content=_ZIP,
     resource=CHECKED_ON_LOOKUP,
 )
-async def get_bundle(call: Call) -> AnyReply:
+async def get_bundle(
+    call: Call,
+    *,
+    values: Annotated[
+        tuple[str, ...],
+        Parse(_parse_values),
+        Doc(
+            "Which values are real, with commas between: node.price, node.rows[2], inputs.total; * for all, "
+            "and for the texts of errors. All others are stand-ins."
+        ),
+    ] = (),
+    logs: Annotated[BooleanFlag, Doc("With values=*: adds what the steps printed and logged.")] = False,
+) -> AnyReply:
     """Export an execution and its children as a debug bundle.
 
     The `debug` and `replay` commands accept the file in place of an ID. The export is recorded in the audit log.
     """
-    query = call.query()
-    try:
-        values = parse_selectors(query.get("values", ""))
-    except RequestInvalid as error:
-        raise invalid_query("values", error.message) from None
-    with_logs = query.flag("logs") and ALL in values
+    with_logs = logs and ALL in values
     id = await execution_id_of(call)
     # an older leader does not support this query
     if call.node.level() < RecordExport.feature_level:
@@ -70,11 +75,11 @@ async def get_bundle(call: Call) -> AnyReply:
             "upgrade all nodes first"
         )
     made = await call.call_leader(GetBundle(id, values, with_logs))
-    logs = await _logs(call, made.ids) if with_logs else {}
-    size = len(made.file) + 200 * sum(map(len, logs.values()))
+    lines = await _logs(call, made.ids) if with_logs else {}
+    size = len(made.file) + 200 * sum(map(len, lines.values()))
     headers = header_lines({"Content-Disposition": f'attachment; filename="{id}.tnx"'})
     return Reply(
-        await offload_if_large(size, partial(_file, made.file, logs)), content_type=_ZIP, headers=headers
+        await offload_if_large(size, partial(_file, made.file, lines)), content_type=_ZIP, headers=headers
     )
 
 

@@ -5,38 +5,43 @@ Values are encoded, and encrypted as they are in storage. Field order is part of
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Annotated, Literal
 
 from msgspec import Struct
 
 from node.coordinator.engine import ExecutionEvent, ExecutionView
+from node.json_fields import Count, Doc, OmitIfNone, schema_name
 from node.language.messages import StepError
 from node.values.fields import BigValue
 
 RoundStatus = Literal["running", "completed", "failed", "cancelled"]
+RoundPath = Annotated[tuple[Count, ...], Doc("A round of a loop, the outermost first; empty outside loops.")]
+ValueName = Annotated[str, Doc("An expression that gives the value there.")]
 
 
+@schema_name("MomentRound")
 class RoundView(Struct, frozen=True, array_like=True):
     """A round of the loop `step`, or a reminder if `step` is an approval."""
 
     step: str
-    path: tuple[int, ...]
+    path: RoundPath
     status: RoundStatus
 
 
+@schema_name("MomentChange")
 class ValueChange(Struct, frozen=True, array_like=True):
     """A change in the value of the expression `name` in the round `path`. None means no value."""
 
-    name: str
-    path: tuple[int, ...]
-    before: BigValue | None
-    after: BigValue | None
+    name: ValueName
+    path: RoundPath
+    before: Annotated[OmitIfNone[BigValue], Doc("Absent if there was no value.")]
+    after: Annotated[OmitIfNone[BigValue], Doc("Absent if there is none.")]
 
 
 class StepInputValue(Struct, frozen=True, array_like=True):
     """A value that a step received. `name` is the expression that produced it."""
 
-    name: str
+    name: ValueName
     value: BigValue
 
 

@@ -9,10 +9,10 @@ from typing import Annotated, Final, TypeVar
 
 from msgspec import Meta, Struct
 
-from node.api.openapi.schema import TEXT, query
 from node.api.requests.bodies import ShortText
+from node.api.requests.query_parameters import Parse
 from node.api.requests.short_ids import execution_id_of
-from node.api.responses.problems import ApiError, invalid_query
+from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
@@ -23,7 +23,6 @@ from node.cluster.payloads.offload import offload_if_large
 from node.cluster.rpc.queries import Query
 from node.feature_levels import RECORDING_LEVEL
 from node.features.debugging.recordings.process.pool import recording_level_error
-from node.features.debugging.time_travel.openapi import SCHEMAS as SCHEMAS
 from node.features.debugging.time_travel.queries import (
     EvaluateAtEvent,
     GetStateAtEvent,
@@ -31,6 +30,9 @@ from node.features.debugging.time_travel.queries import (
     StateAtEventResponse,
 )
 from node.features.debugging.time_travel.render import evaluation_json, lineage_json, state_at_event_json
+from node.features.debugging.time_travel.responses import SCHEMAS as SCHEMAS
+from node.features.debugging.time_travel.responses import EvaluationJson, LineageJson
+from node.json_fields import Doc, Schema
 from node.values.fields import mapper_of, values_in
 
 TAG: Final = "executions"
@@ -71,32 +73,40 @@ class EvaluateAtBody(OriginBody, frozen=True, forbid_unknown_fields=True, kw_onl
     first: bool = False
 
 
+def _parse_path(text: str) -> tuple[int, ...]:
+    if not re.fullmatch(_PATH, text):
+        raise ValueError(f"must be numbers of rounds with dots between, such as 2.0, got {text[:50]!r}")
+    return tuple(map(int, text.split("."))) if text else ()
+
+
 @Route(
     "GET /v1/executions/{id}/at/{seq}",
     "getMoment",
     Permission.READ,
     {200: "Moment"},
-    parameters=(
-        query(
-            "path",
-            {"type": "string", "pattern": f"^{_PATH}$"},
-            "A round of a loop, as 2 or 2.0; empty: outside all loops. Without it, that of the event.",
-        ),
-        query("step", TEXT, "Adds the values that this step got and gave."),
-    ),
     problems=_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
 )
-async def get_state_at_event(call: Call) -> AnyReply:
+async def get_state_at_event(
+    call: Call,
+    *,
+    path: Annotated[
+        tuple[int, ...] | None,
+        Parse(_parse_path),
+        Schema(pattern=f"^{_PATH}$"),
+        Doc("A round of a loop, as 2 or 2.0; empty: outside all loops. Without it, that of the event."),
+    ] = None,
+    step: Annotated[str, Doc("Adds the values that this step got and gave.")] = "",
+) -> AnyReply:
     """Get the state of an execution after one of its events.
 
     `seq` is the event's sequence number, or `last` for the last event that can be shown.
     """
-    query, seq = call.query(), call.parameters["seq"]
+    seq = call.parameters["seq"]
     if seq != "last" and not re.fullmatch(_NUMBER, seq):
         raise ApiError("invalid_value", f"an event is named by its `seq` or by `last`, not by {seq[:50]!r}")
-    at, path = None if seq == "last" else int(seq), _path_of(query.get("path"))
-    leader_query = GetStateAtEvent(await _recorded_id(call), at, path, query.get("step") or None)
+    at = None if seq == "last" else int(seq)
+    leader_query = GetStateAtEvent(await _recorded_id(call), at, path, step or None)
     return await _query_and_render(call, leader_query, state_at_event_json)
 
 
@@ -104,14 +114,12 @@ async def get_state_at_event(call: Call) -> AnyReply:
     "POST /v1/executions/{id}/evaluate",
     "evaluateAtMoment",
     Permission.READ,
-    {200: "MomentValue"},
-    body=EvaluateAtBody,
+    {200: EvaluationJson},
     problems=(*_PROBLEMS, 408, 415),
     resource=CHECKED_ON_LOOKUP,
 )
-async def evaluate(call: Call) -> AnyReply:
+async def evaluate(call: Call, body: EvaluateAtBody) -> AnyReply:
     """Evaluate an expression at an event, or find the first event at which it is true."""
-    body = await call.read(EvaluateAtBody)
     leader_query = EvaluateAtEvent(
         await _recorded_id(call), body.expression, body.at, body.path, body.step, body.first
     )
@@ -122,26 +130,14 @@ async def evaluate(call: Call) -> AnyReply:
     "POST /v1/executions/{id}/origin",
     "findOrigin",
     Permission.READ,
-    {200: "ValueOrigin"},
-    body=OriginBody,
+    {200: LineageJson},
     problems=(*_PROBLEMS, 408, 415),
     resource=CHECKED_ON_LOOKUP,
 )
-async def find_lineage(call: Call) -> AnyReply:
+async def find_lineage(call: Call, body: OriginBody) -> AnyReply:
     """Trace where the value of an expression came from, at an event of an execution."""
-    body = await call.read(OriginBody)
     leader_query = GetValueLineage(await _recorded_id(call), body.expression, body.at, body.path, body.step)
     return await _query_and_render(call, leader_query, lineage_json)
-
-
-def _path_of(text: str | None) -> tuple[int, ...] | None:
-    if text is None:
-        return None
-    if not re.fullmatch(_PATH, text):
-        raise invalid_query(
-            "path", f"must be numbers of rounds with dots between, such as 2.0, got {text[:50]!r}"
-        )
-    return tuple(map(int, text.split("."))) if text else ()
 
 
 async def _recorded_id(call: Call) -> str:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Annotated, Literal
 
 from msgspec import Struct
 
+from node.features.debugging.recordings.responses import RoundPath, ValueName
+from node.json_fields import Count, Doc, Internal, OmitIfEmpty, OmitIfNone
 from node.values.fields import BigValue
 
 LineageKind = Literal[
@@ -33,20 +35,23 @@ class LineageLine(Struct):
     `name` is an expression that evaluates to `value` in `execution` at `event`, in the round `path`, as seen by `step`.
     """
 
-    parent: int  # index of the line that is derived from this one; -1 for the root
-    name: str
-    value: BigValue | None  # None if unknown or too large to show
+    parent: Internal[int]  # index of the line that is derived from this one; -1 for the root
+    name: ValueName
+    value: Annotated[OmitIfNone[BigValue], Doc("Absent if it is not known, or too big.")]
     kind: LineageKind
-    text: str  # display text: the expression, or `answer of GET /baskets/7`
+    text: Annotated[str, Doc("What has made it, for people.")]
+    """The display text: the expression, or `answer of GET /baskets/7`."""
     execution: str
     step: str | None
-    path: tuple[int, ...]
-    event: int
-    read_as: str = ""  # the parent line's name for it, such as `item.total`, if not `name`
-    via: tuple[str, ...] = ()  # the last steps that passed it on unchanged, nearest first
-    came: int | None = None  # the event of the signal, or of the edit
-    more: bool = False  # its children are truncated; request this line's own lineage
-    again: bool = False  # it is expanded at another line of this response
+    path: RoundPath
+    event: Count
+    read_as: Annotated[OmitIfEmpty[str], Doc("What the line above calls it, if not `name`.")] = ""
+    via: Annotated[
+        OmitIfEmpty[tuple[str, ...]], Doc("Steps that have only passed it on, the nearest first.")
+    ] = ()
+    came: Annotated[OmitIfEmpty[Count | None], Doc("The event of the signal, or of the edit.")] = None
+    more: Annotated[OmitIfEmpty[bool], Doc("`from` is cut short: ask for the origin of this line.")] = False
+    again: Annotated[OmitIfEmpty[bool], Doc("It is unfolded at another line of this answer.")] = False
 
 
 class ValueLineage(Struct, frozen=True):
