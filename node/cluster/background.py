@@ -138,6 +138,9 @@ class BackgroundService:
     async def drain(self) -> None:
         """Send remaining data to other nodes, within one second. Called at shutdown, after the runners have exited."""
 
+    async def scrub(self) -> None:
+        """Erase deleted data from this feature's files. Called on nodes with a replica, once its stores are flushed."""
+
     async def close(self) -> None:
         """Release resources after `run` has ended."""
 

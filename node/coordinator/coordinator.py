@@ -34,7 +34,6 @@ from node.coordinator.leader.payload_pins import PayloadPins
 from node.coordinator.leader.reads.execution_reads import ExecutionReader
 from node.coordinator.leader.reads.history_transfer import HistoryTransfer
 from node.coordinator.leader.reads.result_waiters import ResultWaiters
-from node.coordinator.leader.security import disk_scrub, retention_exemptions
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.leader.sweeper import Sweeper
 from node.coordinator.leader.versions.callers import CallerFinder
@@ -263,9 +262,6 @@ class Coordinator:
         """False on a witness, which proposes, dispatches and decides nothing even if it is elected."""
         self._leader_ready = False
         self._leading = asyncio.Event()
-        self._scrubbing = asyncio.Lock()
-        self.scrub_callbacks: list[Callable[[], Awaitable[None]]] = []
-        """Callbacks that scrub the files of features. `scrub` runs them once the stores are up to date."""
         self.close_callbacks: list[Callable[[], Awaitable[None]]] = []
         """Callbacks that release the resources of features. `close` runs them before it closes the stores."""
         self._singletons: dict[object, Any] = {}
@@ -483,7 +479,7 @@ class Coordinator:
 
     @property
     def has_keys(self) -> bool:
-        """Whether this node's disk may hold keys of classified data."""
+        """Whether this node's disk may hold per-execution keys."""
         return self.replica.state.vault.has_class_keys
 
     def set_relief(self, relief_s: Callable[[], float | None]) -> None:
@@ -574,9 +570,6 @@ class Coordinator:
     def cluster_level(self) -> int:
         """Return the cluster feature level."""
         return self.replica.state.level
-
-    scrub = disk_scrub.scrub
-    retention_exempt_among = retention_exemptions.retention_exempt_among
 
 
 def _ignore_payload_change(replaced: bool) -> None:

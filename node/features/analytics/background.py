@@ -40,6 +40,11 @@ class AnalyticsService(AnalyticsQueryService):
         """Run a query on this node or on another voter."""
         return await self.tables.run_query(query, scope)
 
+    async def scrub(self) -> None:
+        """Erase deleted data from this voter's tables."""
+        if self.tables.ingestion is not None:
+            await self.tables.ingestion.scrub()
+
     async def run(self) -> None:
         """Run the background tasks until cancelled."""
         tables = self.tables

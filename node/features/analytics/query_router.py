@@ -88,7 +88,6 @@ class AnalyticsQueryRouter:
             self._executor = AnalyticsQueryExecutor(
                 node, coordinator, self.ingestion, self.replicator, self.readers
             )
-            coordinator.scrub_callbacks.append(self.ingestion.scrub)
             node.calls.serve_stream(QUERY_METHOD, self._on_query)
 
     async def run_query(

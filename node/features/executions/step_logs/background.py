@@ -52,6 +52,7 @@ from node.features.executions.step_logs.lines import (
     StepLogReadResult,
 )
 from node.features.executions.step_logs.render import LogLineView
+from node.features.executions.step_logs.retention_exemptions import retention_exempt_among
 from node.features.executions.step_logs.store import FILE_NAME, LINE_BYTES, StepLogSettings, StepLogStore
 from node.peers.rpc import PeerRpc
 from node.worker.messages import LogLine
@@ -97,7 +98,7 @@ class StepLogService(BackgroundService):
     @classmethod
     def of(cls, node: NodeContext) -> Self:
         """Create the service for a node. Raises `sqlite3.Error` or `StoreDamaged`."""
-        logs = cls(
+        return cls(
             node_id=node.node_id,
             calls=node.calls,
             watch=node.watch,
@@ -106,9 +107,6 @@ class StepLogService(BackgroundService):
             coordinator=node.coordinator,
             level=node.level,
         )
-        if node.coordinator is not None:
-            node.coordinator.scrub_callbacks.append(partial(logs.scrub, node.coordinator))
-        return logs
 
     def __init__(
         self,
@@ -163,12 +161,14 @@ class StepLogService(BackgroundService):
             self._store = None
         self._thread.shutdown(wait=False)
 
-    async def scrub(self, coordinator: Coordinator) -> None:
+    async def scrub(self) -> None:
         """Erase from this disk the lines that executions printed before they were re-encrypted.
 
         Executions under legal hold are skipped. Raises `Unavailable` while the history may still have records from
         before the re-encryption, or `StorageFull`.
         """
+        coordinator = self._coordinator
+        assert coordinator is not None, "only a node with a replica scrubs"
         stores = coordinator.stores
         if stores.gap is not None:
             raise Unavailable(
@@ -182,7 +182,7 @@ class StepLogService(BackgroundService):
                 partial(HistoryReader.rewritten_after, after=after, limit=500)
             ):
                 exempt = (
-                    await coordinator.retention_exempt_among([id for _, id, _ in page])
+                    await retention_exempt_among(coordinator, [id for _, id, _ in page])
                     if stores.exemptions()
                     else ()
                 )
@@ -326,8 +326,8 @@ class StepLogService(BackgroundService):
         if coordinator is None or not coordinator.stores.exemptions():
             await self._in_thread(lambda: store.add(lines, now))
         elif due := await self._in_thread(lambda: store.add_without_evicting(lines, now)):
-            exempt = await coordinator.retention_exempt_among(
-                [id.removesuffix(REFUSALS_SUFFIX) for id in due]
+            exempt = await retention_exempt_among(
+                coordinator, [id.removesuffix(REFUSALS_SUFFIX) for id in due]
             )
             await self._in_thread(lambda: store.evict_except(due, exempt))
 

@@ -19,6 +19,7 @@ from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.store.retention_exemptions import ALL_EXEMPT, NO_EXEMPTIONS, RetentionExemptions
 from node.errors import NotFound, NotLeader, StorageFull, ThaiyyalError
 from node.features.privacy.erasure import state as c
+from node.features.privacy.erasure.disk_scrub import DiskScrubber
 from node.features.privacy.erasure.driver import ErasureDriver
 from node.features.privacy.erasure.item_rows import ROWS_PER_BATCH
 from node.features.privacy.erasure.legal_hold_payloads import record_hold_payloads
@@ -59,6 +60,7 @@ class ErasureService(BackgroundService):
         self._exemptions: tuple[LegalHolds | None, int, RetentionExemptions] = None, 0, NO_EXEMPTIONS
         if node.coordinator is not None:
             node.coordinator.stores.exemptions = self._retention_exemptions
+            self._scrubber = DiskScrubber(node.coordinator, node.background)
             node.calls.serve(HAS_KEYS, self._on_has_keys)
 
     @property
@@ -152,7 +154,7 @@ class ErasureService(BackgroundService):
         if self._scrubbed < number:
             try:
                 await self._node.payloads.scrub()
-                await self._coordinator.scrub()
+                await self._scrubber.scrub()
             except NotLeader:
                 raise
             except (ThaiyyalError, OSError, sqlite3.Error) as error:

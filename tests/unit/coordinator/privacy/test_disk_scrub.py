@@ -20,6 +20,7 @@ from node.coordinator.state.store import scrubber as store_scrubbing
 from node.coordinator.state.store.sqlite import open_database, open_reader
 from node.coordinator.state.store.vacuum import rebuild
 from node.errors import StorageFull, Unavailable
+from node.features.privacy.erasure.disk_scrub import DiskScrubber
 from node.features.privacy.protection.key_rows import key_rows_of
 from node.values.key_row_format import KeyRow
 from tests.transcripts import transcribed
@@ -56,13 +57,14 @@ async def with_erased_rows(rig: Rig, count: int) -> set[bytes]:
 @pytest.mark.parametrize("secure_delete", [0, 1])
 async def test_erased_data_is_in_no_file_and_everything_else_survives(tmp_path, secure_delete):
     async with node(tmp_path, behave, history_keep_max=1) as (rig, _):
+        scrubber = DiskScrubber(rig.engine, {})
         for store in (rig.engine.stores._live, rig.engine.stores._history):
             store._connection.execute(f"PRAGMA secure_delete={secure_delete}")  # builds of SQLite differ
         await rig.run("two", tags={"in the log and the history": "KEY00000000"})
         kept = await with_erased_rows(rig, ROWS)
         for name in ("receiving-00.part", "1-1.damaged"):
             (tmp_path / "raft" / "snapshots" / name).write_bytes(b"KEY00000001")
-        scrubbing = asyncio.create_task(rig.engine.scrub())
+        scrubbing = asyncio.create_task(scrubber.scrub())
         while not scrubbing.done():
             last = await rig.run("two")
         await scrubbing
@@ -74,37 +76,39 @@ async def test_erased_data_is_in_no_file_and_everything_else_survives(tmp_path, 
 
 async def test_open_readers_and_a_full_disk_postpone_the_scrub_with_an_error(tmp_path, monkeypatch):
     async with node(tmp_path, behave) as (rig, _):
+        scrubber = DiskScrubber(rig.engine, {})
         kept = await with_erased_rows(rig, 50)
         with closing(open_reader(tmp_path / "state" / "live.db")) as reader:
             reader.execute("BEGIN")
             reader.execute("SELECT * FROM meta").fetchall()
             await rig.engine.replica.wait_durable(30)
             with pytest.raises(Unavailable, check=transcribed("live.db")):
-                await rig.engine.scrub(wait_s=0)
+                await scrubber.scrub(wait_s=0)
         with (
             closing(await rig.engine.replica.begin_copy()),
             pytest.raises(Unavailable, check=transcribed()),
         ):
-            await rig.engine.scrub(wait_s=0)
+            await scrubber.scrub(wait_s=0)
         with monkeypatch.context() as patch:
             full = shutil.disk_usage(tmp_path)._replace(free=1 << 20)
             patch.setattr(shutil, "disk_usage", lambda _: full)
             with pytest.raises(StorageFull, check=transcribed()):
-                await rig.engine.scrub()
-        await rig.engine.scrub()
+                await scrubber.scrub()
+        await scrubber.scrub()
         assert secrets_in(tmp_path) == kept
 
 
 async def test_a_scrub_can_be_cancelled_at_any_time_and_requested_twice(tmp_path):
     async with node(tmp_path, behave) as (rig, _):
+        scrubber = DiskScrubber(rig.engine, {})
         kept = await with_erased_rows(rig, 50)
         for runs in range(12):
-            scrubbing = asyncio.create_task(rig.engine.scrub())
+            scrubbing = asyncio.create_task(scrubber.scrub())
             for _ in range(runs):
                 await rig.run("two")
             scrubbing.cancel()
             await asyncio.wait([scrubbing])
-        await asyncio.gather(rig.engine.scrub(), rig.engine.scrub())
+        await asyncio.gather(scrubber.scrub(), scrubber.scrub())
         assert secrets_in(tmp_path) == kept
         assert len(list(tmp_path.rglob("*.seg"))) == len(list(tmp_path.rglob("*.snap"))) == 1
 
@@ -135,13 +139,14 @@ async def test_a_full_disk_is_reported_and_neither_store_is_rebuilt_unless_both_
         raise OSError(errno.ENOSPC, "No space left on device")
 
     async with node(tmp_path, behave) as (rig, _):
+        scrubber = DiskScrubber(rig.engine, {})
         kept = await with_erased_rows(rig, 50)
         with monkeypatch.context() as patch:
             patch.setattr(store_scrubbing, "rebuild", fills)
             with pytest.raises(StorageFull, check=transcribed()):
-                await rig.engine.scrub()
+                await scrubber.scrub()
             patch.setattr(store_scrubbing, "check_free_space", is_full_for_history)
             with pytest.raises(StorageFull, match="no room"):
-                await rig.engine.scrub()
-        await rig.engine.scrub()
+                await scrubber.scrub()
+        await scrubber.scrub()
         assert secrets_in(tmp_path) == kept

@@ -13,6 +13,7 @@ from node.coordinator.state.store.retention_exemptions import RetentionExemption
 from node.coordinator.state.store.stores import Stores
 from node.coordinator.state.tables import encode
 from node.features.executions.step_logs.background import StepLogService
+from node.features.executions.step_logs.retention_exemptions import retention_exempt_among
 from node.features.executions.step_logs.store import StepLogSettings
 from node.tenants import key_of
 from tests.features.executions.step_logs.test_store import line
@@ -141,11 +142,11 @@ async def test_a_legal_hold_on_a_workflow_covers_live_unflushed_and_stored_execu
         (live,) = await rig.engine.starts.start([rig.request()])
         ids = [written.id, unwritten.id, live.id, "named"]
         rig.engine.stores.exemptions = lambda: LEGAL_HOLDS
-        assert await rig.engine.retention_exempt_among(ids) == {"named"}
+        assert await retention_exempt_among(rig.engine, ids) == {"named"}
         rig.engine.stores.exemptions = lambda: RetentionExemptions(
             workflows=frozenset({key_of("default", live.workflow_id)})
         )
-        assert await rig.engine.retention_exempt_among(ids) == set(ids[:3])
+        assert await retention_exempt_among(rig.engine, ids) == set(ids[:3])
 
 
 async def test_step_logs_under_legal_hold_outlast_other_logs(tmp_path):

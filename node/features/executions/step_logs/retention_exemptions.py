@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
+from node.coordinator.coordinator import Coordinator
 from node.tenants import key_of
-
-if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
 
 
 async def retention_exempt_among(coordinator: Coordinator, ids: Sequence[str]) -> set[str]:
