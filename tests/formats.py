@@ -39,11 +39,9 @@ from node.coordinator import change_feed, operations
 from node.coordinator import engine as views
 from node.coordinator.leader.operations import approvals
 from node.coordinator.leader.reads.duration_cache import DurationStats
-from node.coordinator.leader.scheduling import pool_demand
 from node.coordinator.leader.versions.node_requirements import WorkflowNodeUsage
 from node.coordinator.run import commands
 from node.coordinator.state import state
-from node.coordinator.state.audit import audit_segments
 from node.coordinator.state.auth import access, api_tokens, rbac
 from node.coordinator.state.cluster import members, trust
 from node.coordinator.state.cost import usage
@@ -69,6 +67,7 @@ from node.features.approvals.change_requests.label_moves import LabelMovePreview
 from node.features.audit.log import queries as audit_log
 from node.features.audit.log import segment_transfer as audit_voters
 from node.features.audit.storage import index as audit_index
+from node.features.audit.storage import segments as audit_segments
 from node.features.backup.format import (
     KEY_FILE_MAGIC,
     BackupDecoder,
@@ -103,6 +102,7 @@ from node.features.optimizer.estimates import analytics_queries as expecting
 from node.features.privacy.classification import candidates, payload_cleanup, recipes
 from node.features.privacy.protection import data_classes
 from node.features.privacy.protection.state import ClassifiedDataRead
+from node.features.queues import pool_demand
 from node.features.regions import rows as regions
 from node.features.regions.drills import protocol
 from node.features.regions.local_reads import wire as near

@@ -32,8 +32,8 @@ from benchmarks.harness.report import machine, print_table
 from node.caller import Caller
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.run import commands as c
+from node.coordinator.settings import AUDIT_SEGMENT_RECORDS_MAX
 from node.coordinator.state.audit.audit_records import ReportedCall
-from node.coordinator.state.audit.audit_segments import RECORDS_MAX
 from node.features.audit.log.maintenance import get_audit_maintenance
 from node.features.audit.log.state import AddFinalizedSegment
 from node.features.audit.storage.index import BLOCK_RECORDS
@@ -99,7 +99,7 @@ async def pack(coordinator: Coordinator, records: int) -> None:
                 for n in numbers
             ]
 
-    while (count := min(RECORDS_MAX, records - coordinator.state.audit.number)) > 0:
+    while (count := min(AUDIT_SEGMENT_RECORDS_MAX, records - coordinator.state.audit.number)) > 0:
         before = await custody.finalize_open_segment()
         async with write_segment(log.files, before, count, blocks(before.last + 1, count)) as segment:
             assert coordinator.state.audit.number == before.last, "a record came between"

@@ -8,9 +8,11 @@ from typing import Final
 
 import msgspec
 
-from node.coordinator.state.audit.audit_segments import RECORDS_MAX
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.limits import Limits
+
+AUDIT_SEGMENT_RECORDS_MAX: Final = 1_000_000
+"""The maximum number of records in one segment of the audit log."""
 
 MIB = 1024 * 1024
 
@@ -124,7 +126,7 @@ class Settings:
     audit_disk_bytes: int = 20 * 10**9
     """Disk space for audit segments on this node, about five days at 1,000 starts per second. Archived segments are
     deleted first, then the oldest."""
-    audit_segment_max: int = RECORDS_MAX
+    audit_segment_max: int = AUDIT_SEGMENT_RECORDS_MAX
     """Number of records at which an audit segment is closed before its hour ends. The default is also the maximum."""
     audit_archive: str = ""
     """Long-term archive for the audit log: a directory or `s3://bucket/prefix`."""
@@ -288,8 +290,8 @@ def with_limits(settings: Settings, limits: Mapping[str, str]) -> Settings:
             raise ValueError(
                 f"{name} must be a {'whole ' if is_integer else ''}number of at least {least}, not {text!r}"
             )
-        if name == "audit_segment_max" and value > RECORDS_MAX:
-            raise ValueError(f"{name} is {RECORDS_MAX} at most, not {text}")
+        if name == "audit_segment_max" and value > AUDIT_SEGMENT_RECORDS_MAX:
+            raise ValueError(f"{name} is {AUDIT_SEGMENT_RECORDS_MAX} at most, not {text}")
         if name in _DEAD_LETTER_LIMITS:
             dead_letter_changes[_DEAD_LETTER_LIMITS[name]] = value
         else:

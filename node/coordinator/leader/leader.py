@@ -44,7 +44,6 @@ from node.coordinator.leader.scheduling.placement import (
     TaskPlacer,
     create_placer,
 )
-from node.coordinator.leader.scheduling.pool_demand import PoolDemandTracker
 from node.coordinator.leader.scheduling.queue_demand import DemandTracker
 from node.coordinator.leader.scheduling.scheduler import Scheduler, is_current, key_of
 from node.coordinator.leader.timer_service import TimerService
@@ -125,7 +124,6 @@ class Leader:
             admission=self.admission,
             breakers=self.breakers,
         )
-        self.pool_demand = PoolDemandTracker(replica, self.scheduler, self.dispatcher, self.demand)
         self.eta = EtaSource()
         self.durations = DurationCache(cluster_clock.now)
         self.hedging = HedgeController(

@@ -78,7 +78,6 @@ def check_invariants(state: State) -> None:
     )
     state.deadletters.check_invariants()
     state.vault.check_invariants()
-    state.audit_segments.check_invariants()
     for rows in state.more.values():
         rows.check_invariants()
     state.usage.check_invariants()

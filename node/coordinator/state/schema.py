@@ -8,7 +8,6 @@ from typing import Any, Final, Union
 import msgspec
 
 from node.coordinator.state.audit.audit_chain import AUDIT_HEAD
-from node.coordinator.state.audit.audit_segments import SEGMENTS
 from node.coordinator.state.auth.access import API_TOKENS, QUOTAS
 from node.coordinator.state.auth.change_requests import REQUESTS
 from node.coordinator.state.auth.principals import PRINCIPALS
@@ -59,7 +58,6 @@ CORE: Final[Tables] = (
     RULE_TEXTS,
     GRANTS,
     REQUESTS,
-    SEGMENTS,
     DELETED,
     PACKAGES,
     PRINCIPALS,

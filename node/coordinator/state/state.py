@@ -19,7 +19,6 @@ import msgspec
 from msgspec import Struct
 
 from node.coordinator.state.audit.audit_chain import AuditChain
-from node.coordinator.state.audit.audit_segments import AuditSegments
 from node.coordinator.state.auth.access import AccessTables
 from node.coordinator.state.auth.change_requests import ChangeRequests
 from node.coordinator.state.auth.rbac import RbacTables
@@ -476,7 +475,6 @@ class State(TableOwner):
         "accepted",
         "access",
         "audit",
-        "audit_segments",
         "breakers",
         "changed",
         "deadletters",
@@ -545,7 +543,6 @@ class State(TableOwner):
         self.breakers = Breakers()
         self.vault = VaultTable()
         self.audit = AuditChain()
-        self.audit_segments = AuditSegments()
         self.usage = UsageTable()
         self.node_time = NodeTime()
         self.access = AccessTables()

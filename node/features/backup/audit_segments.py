@@ -7,11 +7,11 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.errors import Unavailable
 from node.features.audit.storage.files import FILE_NAME, FOLDER
 from node.features.audit.storage.index import STAMP, SUFFIXES
 from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.segments import AuditSegment
 from node.features.backup.format import BLOCK_BYTES, BackupInvalid
 
 FILES_TABLE: Final = "files"

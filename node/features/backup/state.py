@@ -1,16 +1,19 @@
-"""The command that a restored or recovered cluster applies before it resumes work."""
+"""The commands that a restored or recovered cluster applies before it resumes work."""
 
 from __future__ import annotations
 
 from typing import ClassVar
 
+from msgspec.structs import replace
+
 from node.cluster.classified_data import classified_data
 from node.coordinator.run.interventions.operator_actions import terminate
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import InternalCommand
+from node.coordinator.state.effects import CommandResponse
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.state import Execution
-from node.feature_levels import RESUME_AFTER_RESTORE_LEVEL
+from node.feature_levels import LEVEL_0_23, RESUME_AFTER_RESTORE_LEVEL
 from node.language.messages import StepError
 
 
@@ -39,3 +42,20 @@ def _terminate_without_keys(t: Transition, x: Execution) -> None:
     x.journal.append(operation_entry(t.now, "execution_terminating", by="", reason=reason))
     error = StepError("erased", f"terminated: {reason}", None, retryable=False)
     terminate(t, x, t.state.definitions[x.plan].program, error)
+
+
+class SuspendAccess(InternalCommand, frozen=True, tag=480):
+    """Suspends every unexpired token and grant, because revocations may have been lost in a restore or recovery."""
+
+    feature_level = LEVEL_0_23
+
+    def apply(self, t: Transition) -> CommandResponse:
+        tokens, rights = t.state.access.tokens, t.state.rights
+        for id, token in sorted(tokens.items()):
+            if token.expires_at > t.now:
+                tokens[id] = replace(token, suspended=True)
+        for key, grant in sorted(rights.grants.items()):
+            if grant.until > t.now:
+                rights.grants[key] = replace(grant, suspended=True)
+        rights.changes += 1
+        return None

@@ -14,6 +14,7 @@ from node.coordinator.state.auth.rbac import GRANTS
 from node.coordinator.state.cluster.members import ClusterMember
 from node.coordinator.state.state import State
 from node.coordinator.state.store.copies import Frame
+from node.features.backup.state import SuspendAccess
 
 
 @dataclass(slots=True)
@@ -55,10 +56,10 @@ def suspension_commands(state: State, survivor: ClusterMember | None = None) -> 
     counts = CredentialCounts.of(state)
     if not counts.tokens and not counts.grants:
         return []
-    level, commands = c.SuspendAccess.feature_level, list[c.Command]()
+    level, commands = SuspendAccess.feature_level, list[c.Command]()
     if survivor is not None and survivor.level < level:  # It last ran an earlier release.
         fields = {name: getattr(survivor, name) for name in c.MemberUp.__struct_fields__}
         commands.append(c.MemberUp(**fields | {"level": level}))
     if state.level < level:
         commands.append(c.RaiseLevel(level))
-    return [*commands, c.SuspendAccess()]
+    return [*commands, SuspendAccess()]

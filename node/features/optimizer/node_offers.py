@@ -53,8 +53,8 @@ class NodeOffer(Struct, frozen=True):
 
 def offers_of(state: State, now: float) -> tuple[NodeOffer, ...]:
     """Return one offer for each group of identical members."""
-    from node.coordinator.state.cost.prices import PriceLookup, price_list_of
     from node.coordinator.state.cost.usage import DAY_S
+    from node.features.cost.prices.price_list import PriceLookup, price_list_of
 
     chooser, found = PriceLookup(price_list_of(state).prices), dict[str, NodeOffer]()
     for _, member in sorted(state.membership.members.items()):

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.leader.scheduling.pool_demand import PoolDemand
 from node.coordinator.operations import (
     BreakerView,
     ForcedState,
@@ -16,6 +15,7 @@ from node.coordinator.operations import (
 )
 from node.coordinator.run import commands as c
 from node.errors import Conflict, NotFound, Unavailable
+from node.features.queues.pool_demand import PoolDemand, PoolDemandTracker
 from node.features.queues.views import queue_views, with_regional_backlog
 from node.tenants import may_see
 
@@ -57,7 +57,7 @@ class GetPoolDemand(Query[PoolDemand], frozen=True):
 
     async def execute(self, leader: Coordinator) -> PoolDemand:
         _check_demand_known(leader)
-        return leader.leader.pool_demand.snapshot()
+        return leader.singleton(PoolDemandTracker).snapshot()
 
 
 def _check_demand_known(leader: Coordinator) -> None:

@@ -14,7 +14,6 @@ import pytest
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.operations import RetryOperation
 from node.coordinator.settings import Settings
-from node.coordinator.state.cost.prices import NodePrice, Prices, price_list_of
 from node.coordinator.state.cost.usage import DAY_S
 from node.coordinator.state.state import Stage
 from node.errors import Overloaded
@@ -29,6 +28,7 @@ from node.features.backup.state import ResumeAfterRestore
 from node.features.backup.writer import write_backup
 from node.features.cost.budgets.queries import GetBudget, PutBudgetMutation
 from node.features.cost.budgets.table import BudgetTerms
+from node.features.cost.prices.price_list import NodePrice, Prices, price_list_of
 from node.features.cost.prices.state import SetPrices
 from node.features.cost.pricing import compute_bill
 from node.features.dead_letters.queries import ListDeadLetters, change_one

@@ -8,7 +8,6 @@ import contextlib
 from msgspec.structs import replace
 
 from node.coordinator.run.commands import Batch
-from node.coordinator.state.cost.prices import MeterPrice, Prices
 from node.coordinator.state.cost.usage import DAY_S
 from node.coordinator.state.state import Gate
 from node.errors import Overloaded
@@ -18,6 +17,7 @@ from node.features.cost.budgets.monitor import CHECK_EVERY_S, BudgetMonitor
 from node.features.cost.budgets.queries import DeleteBudgetMutation, GetBudget, PutBudgetMutation
 from node.features.cost.budgets.state import RecordBudgetNotification, ReleaseBlockedExecutions
 from node.features.cost.budgets.table import BudgetTerms
+from node.features.cost.prices.price_list import MeterPrice, Prices
 from node.features.cost.prices.state import SetPrices
 from node.features.executions.explanations.why import explain_execution
 from node.language.messages import Usage

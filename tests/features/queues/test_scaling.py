@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.leader.scheduling.pool_demand import MemberCapacity, PoolDemand, WorkGroup
 from node.coordinator.operations import QueueDemand
+from node.features.queues.pool_demand import MemberCapacity, PoolDemand, WorkGroup
 from node.features.queues.queries import GetPoolDemand, GetQueueDemand
 from node.language.messages import ResourceSize
 from tests.support.nodes.api_server import Served

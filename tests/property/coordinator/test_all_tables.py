@@ -28,6 +28,7 @@ from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.tables import SingleRowTable
 from node.features import schema
+from node.features.access.tokens.state import ApiTokensUsed, CreateApiToken, RevokeApiToken
 from node.features.kv.state import DeleteKv, PutKv
 from node.language import codec
 from node.language.messages import StepPolicy, Usage
@@ -129,9 +130,9 @@ class CommandGenerator:
             c.PutVaultRow(tenant, "secret", name, value),
             c.PutVaultRow(tenant, "key", name, value, vault.value if vault is not None else b""),
             c.DeleteSecret(tenant, name),
-            c.CreateApiToken(token),
-            c.RevokeApiToken(name),
-            c.ApiTokensUsed([name]),
+            CreateApiToken(token),
+            RevokeApiToken(name),
+            ApiTokensUsed([name]),
             c.SetQuota(tenant, self.one(Quota(), Quota(3))),
             c.PinPayload(manifest.size, manifest.head, b"".join(manifest.chunks), 10.0, tenant),
             c.PayloadStored(manifest.reference.hash, 20.0),

@@ -23,10 +23,10 @@ from msgspec.structs import replace
 
 from node.coordinator.engine import ExecutionView
 from node.coordinator.state.cost.node_time import labels_in
-from node.coordinator.state.cost.prices import NodePrice, Prices
 from node.coordinator.state.cost.usage import DAY_S, add_quantities, per_second
 from node.coordinator.state.state import State
 from node.feature_levels import COST_LEVEL
+from node.features.cost.prices.price_list import NodePrice, Prices
 from node.features.cost.prices.state import SetPrices
 from node.features.cost.pricing import compute_bill
 from node.language.messages import Resources, ResourceSize, StepPolicy

@@ -322,7 +322,7 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
         },
     },
     "autoscaling": {
-        "node.coordinator.leader.scheduling.pool_demand": {
+        "node.features.queues.pool_demand": {
             "needs_max": "Groups of tasks with equal requirements that `autoscale --pool` reads, largest first"
         },
         "cli.queues.pool_options": {"pools_max": "Node pools per `autoscale` command"},

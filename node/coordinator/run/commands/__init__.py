@@ -11,15 +11,7 @@ from typing import Final
 from node.coordinator.run.commands.approvals import PostApprovalMessage
 from node.coordinator.run.commands.breakers import ForceBreaker, MoveBreaker, ParkAttempts, ReleaseAttempts
 from node.coordinator.run.commands.change_requests import (
-    AddChangeApproval,
     ClaimChangeRequest,
-    CloseChangeRequest,
-    EraseChangeRequestKeys,
-    ExpediteChangeRequest,
-    RefreshRequestLogin,
-    RequireMoreApprovals,
-    StoreChangeRequest,
-    StoreChangeResponse,
 )
 from node.coordinator.run.commands.children import ContinueChild
 from node.coordinator.run.commands.dead_letters import (
@@ -59,16 +51,12 @@ from node.coordinator.run.commands.members import (
 from node.coordinator.run.commands.operations import Fork, ForkAt, Pause, Resume, Revive, SkipStep, Terminate
 from node.coordinator.run.commands.payloads import DropPayloads, PayloadStored, PinPayload
 from node.coordinator.run.commands.tenants import (
-    ApiTokensUsed,
     CountDroppedAttempt,
-    CreateApiToken,
     DeleteSecret,
     PutVaultRow,
     ReportCalls,
-    RevokeApiToken,
     SetQuota,
     StorePrincipal,
-    SuspendAccess,
 )
 from node.coordinator.run.commands.workflows import (
     Configure,
@@ -94,22 +82,18 @@ CORE: Final = Schema(
 
 __all__ = [
     "CORE",
-    "AddChangeApproval",
     "AdmitMember",
-    "ApiTokensUsed",
     "AttemptWithheld",
     "Batch",
     "BatchPart",
     "Cancel",
     "ClaimChangeRequest",
-    "CloseChangeRequest",
     "Command",
     "Completed",
     "Configure",
     "ContinueChild",
     "CountDroppedAttempt",
     "CountNodeTime",
-    "CreateApiToken",
     "CreateToken",
     "DeleteNamedClient",
     "DeleteSecret",
@@ -119,8 +103,6 @@ __all__ = [
     "DropDefinitions",
     "DropPayloads",
     "DropVersions",
-    "EraseChangeRequestKeys",
-    "ExpediteChangeRequest",
     "ForceBreaker",
     "Fork",
     "ForkAt",
@@ -142,16 +124,13 @@ __all__ = [
     "PutVaultRow",
     "RaiseLevel",
     "RedriveDeadLettersCommand",
-    "RefreshRequestLogin",
     "RegisterWorkflow",
     "ReleaseAttempts",
     "RemoveMember",
     "ReportCalls",
-    "RequireMoreApprovals",
     "ResolveDeadLetterCommand",
     "Resume",
     "Revive",
-    "RevokeApiToken",
     "RevokeToken",
     "SetNamedClient",
     "SetQuota",
@@ -159,10 +138,7 @@ __all__ = [
     "Signal",
     "SkipStep",
     "Start",
-    "StoreChangeRequest",
-    "StoreChangeResponse",
     "StorePrincipal",
-    "SuspendAccess",
     "Terminate",
     "TimerFired",
     "Withdrawn",

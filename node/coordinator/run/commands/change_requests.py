@@ -1,248 +1,29 @@
-"""Commands for change requests: API calls that wait for four-eyes approval."""
+"""Claims an approved change request, atomically with the commands of its API call.
+
+The proposer places the claim before each of those commands. The approvals feature has the other commands.
+"""
 
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Final
 
 from msgspec.structs import replace
 
-from node.caller import Caller
 from node.coordinator.run.approvals.decisions import login_of
 from node.coordinator.run.transition import Transition
-from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.auth.change_requests import (
     AGREED,
     DONE,
     DUE_S,
-    EXPIRED,
     WAITING,
-    ChangeApproval,
     ChangeRequest,
-    RequiredApproval,
 )
 from node.coordinator.state.auth.rbac import TemporaryGrant
 from node.coordinator.state.auth.target_versions import void_reason
-from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.refusal import Refusal
-from node.feature_levels import CHANGE_REQUESTS_LEVEL, DATA_SUBJECTS_LEVEL
-from node.language.messages import NewDataKey
-from node.values.classified_format import key_scope_of
-
-
-class StoreChangeRequest(Command, frozen=True, tag=150):
-    """Store a call as a change request, and respond with its number. A repeated call gets the same number."""
-
-    feature_level = CHANGE_REQUESTS_LEVEL
-    tenant: str
-    request: ChangeRequest
-    key: NewDataKey | None = None  # the key of `request.encrypted_body`; from feature level 8 on
-
-    def apply(self, t: Transition) -> CommandResponse:
-        request, key = replace(self.request, at=t.now), self.key
-        number = t.state.requests.add(self.tenant, request, t.state.limits.requests)
-        if key is not None and t.state.requests[self.tenant, number] is request:
-            until = int(request.until + DUE_S)  # the key must not expire while the request can be executed
-            t.state.extensions.only(ValueProtection).create_value_keys(
-                t.state, self.tenant, f"rq-{number}", key, until=until
-            )
-        return number
-
-    def audit_description(self) -> AuditDescription:
-        return AuditDescription("holdCall", self.request.operation, self.request.thing)
-
-
-class EraseChangeRequestKeys(InternalCommand, frozen=True, tag=222):
-    """Erase the encrypted bodies and the keys of change requests that have ended or expired."""
-
-    feature_level = DATA_SUBJECTS_LEVEL
-    requests: list[tuple[str, int]]
-
-    def apply(self, t: Transition) -> None:
-        for key in self.requests:
-            request = t.state.requests.get(key)
-            if (
-                request is not None
-                and request.is_over(t.now)
-                and (lock := key_scope_of(request.encrypted_body))
-            ):
-                t.state.extensions.only(ValueProtection).forget_value_keys(t.state, lock.row)
-                status = EXPIRED if request.is_open else request.status
-                ended_at = request.ended_at or request.until
-                t.state.requests[key] = replace(
-                    request, status=status, ended_at=ended_at, body=b"", encrypted_body=b""
-                )
-
-
-class AddChangeApproval(Command, frozen=True, tag=151):
-    """Add one approval to a change request. `lost` names earlier approvers who no longer count."""
-
-    feature_level = CHANGE_REQUESTS_LEVEL
-    tenant: str
-    number: int
-    agreed: ChangeApproval
-    lost: tuple[str, ...] = ()
-    about: str = ""  # describes the requested call
-
-    def apply(self, t: Transition) -> CommandResponse:
-        request = t.state.requests.require_status(self.tenant, self.number, WAITING)
-        valid = [each for each in request.agreed if each.by not in self.lost]
-        if any(self.agreed.may_be_same_person(each) for each in valid):
-            raise Refusal("conflict", f"{self.agreed.by} has agreed already")
-        request = replace(request, agreed=(*valid, replace(self.agreed, at=t.now)))
-        if request.urgent and not request.missing():  # it has already been executed
-            request = replace(request, status=DONE, ended_at=t.now, body=b"")
-        elif not request.missing():
-            request = replace(request, status=AGREED, agreed_at=t.now)
-        t.state.requests[self.tenant, self.number] = request
-        return request
-
-    def audit_description(self) -> AuditDescription:
-        return AuditDescription("agree", f"rq-{self.number}", self.about)
-
-
-class ExpediteChangeRequest(Command, frozen=True, tag=157):
-    """Allow an urgent change request to be executed now and approved afterwards.
-
-    The requester may make similar calls until `until`.
-    """
-
-    feature_level = CHANGE_REQUESTS_LEVEL
-    tenant: str
-    number: int
-    reason: str
-    until: float
-    about: str = ""
-
-    def apply(self, t: Transition) -> CommandResponse:
-        request = t.state.requests.require_status(self.tenant, self.number, WAITING)
-        if request.urgent:
-            raise Refusal("conflict", f"rq-{self.number} was carried out already")
-        request = replace(
-            request, status=AGREED, urgent=self.reason, agreed_at=t.now, urgent_until=self.until
-        )
-        if not request.is_sent_again:  # a resent call would use the grant instead of this request
-            _add_urgent_grant(t, self.tenant, self.number, request)
-        t.state.requests[self.tenant, self.number] = request
-        return request
-
-    def audit_description(self) -> AuditDescription:
-        return AuditDescription("urgentDecision", f"rq-{self.number}", self.about)
-
-
-class CloseChangeRequest(Command, frozen=True, tag=152):
-    """End a change request as refused, withdrawn, expired or void.
-
-    An urgent request can still be refused after it was executed, which revokes the permission for similar calls.
-    """
-
-    feature_level = CHANGE_REQUESTS_LEVEL
-    tenant: str
-    number: int
-    status: str
-    outcome: str
-    about: str = ""
-
-    def apply(self, t: Transition) -> CommandResponse:
-        request = t.state.requests.require_status(
-            self.tenant, self.number, *_ALLOWED_FROM.get(self.status, (WAITING,))
-        )
-        is_unsent = request.is_sent_again and request.status == AGREED
-        if request.urgent and self.status == "withdrawn" and not is_unsent:
-            text = (
-                f"rq-{self.number} was urgent, and is carried out: others have to agree to it, or refuse it"
-            )
-            raise Refusal("conflict", text)
-        _revoke_urgent_grant(t, self.tenant, self.number)
-        request = replace(request, status=self.status, outcome=self.outcome, ended_at=t.now, body=b"")
-        t.state.requests[self.tenant, self.number] = request
-        return request
-
-    def audit_description(self) -> AuditDescription | None:
-        action = _AUDIT_ACTIONS.get(self.status)
-        return AuditDescription(action, f"rq-{self.number}", self.about) if action is not None else None
-
-
-class RequireMoreApprovals(Command, frozen=True, tag=159):
-    """Make an approved request wait again, because more policy rules apply than were known when it was made.
-
-    `counts` has an (approver, rule) pair for each existing approval that also counts for a new rule.
-    """
-
-    feature_level = CHANGE_REQUESTS_LEVEL
-    tenant: str
-    number: int
-    asked: tuple[RequiredApproval, ...]
-    counts: tuple[tuple[str, str], ...]
-    until: float
-    about: str = ""
-    lost: tuple[str, ...] = ()  # as in `AddChangeApproval`
-
-    def apply(self, t: Transition) -> CommandResponse:
-        request = t.state.requests.require_status(self.tenant, self.number, AGREED)
-        known = {each.rule for each in request.asked}
-        more = tuple(each for each in self.asked if each.rule not in known)
-        approvals = tuple(
-            replace(each, rules=(*each.rules, *(rule for by, rule in self.counts if by == each.by)))
-            for each in request.agreed
-            if each.by not in self.lost
-        )
-        if not more:  # another node has already added them
-            return request
-        request = replace(request, asked=(*request.asked, *more), agreed=approvals)
-        if request.missing():
-            _revoke_urgent_grant(t, self.tenant, self.number)
-            request = replace(request, status=WAITING, urgent="", until=self.until, agreed_at=0.0)
-        t.state.requests[self.tenant, self.number] = request
-        return request
-
-    def audit_description(self) -> AuditDescription:
-        return AuditDescription("holdCall", f"rq-{self.number}", self.about)
-
-
-class RefreshRequestLogin(InternalCommand, frozen=True, tag=160):
-    """Update the role and groups of a change request's requester or approver."""
-
-    feature_level = CHANGE_REQUESTS_LEVEL
-    tenant: str
-    number: int
-    login: Caller
-
-    def apply(self, t: Transition) -> CommandResponse:
-        request = t.state.requests.require_status(self.tenant, self.number, WAITING, AGREED)
-        approvals = tuple(
-            replace(each, login=self._refreshed(each.login)) if each.login is not None else each
-            for each in request.agreed
-        )
-        t.state.requests[self.tenant, self.number] = replace(
-            request, caller=self._refreshed(request.caller), agreed=approvals
-        )
-        return None
-
-    def _refreshed(self, before: Caller) -> Caller:
-        now = self.login
-        if before.subject != now.subject or before.issued_at > now.issued_at:
-            return before
-        return replace(
-            before, role=now.role, everywhere=now.everywhere, groups=now.groups, issued_at=now.issued_at
-        )
-
-
-class StoreChangeResponse(InternalCommand, frozen=True, tag=161):
-    """Store the response of a change request's call, if this `carrier` executed it."""
-
-    feature_level = CHANGE_REQUESTS_LEVEL
-    tenant: str
-    number: int
-    carrier: str
-    answer: bytes
-
-    def apply(self, t: Transition) -> CommandResponse:
-        request = t.state.requests.get((self.tenant, self.number))
-        if request is not None and request.was_executed and request.carrier in (self.carrier, ""):
-            t.state.requests[self.tenant, self.number] = replace(request, answer=self.answer)
-        return None
+from node.feature_levels import CHANGE_REQUESTS_LEVEL
 
 
 class ClaimChangeRequest(InternalCommand, frozen=True, tag=153):
@@ -271,7 +52,7 @@ class ClaimChangeRequest(InternalCommand, frozen=True, tag=153):
         if request.urgent:
             if request.is_sent_again:
                 with suppress(Refusal):  # the call itself proceeds even without the grant
-                    _add_urgent_grant(t, self.tenant, self.number, request)
+                    add_urgent_grant(t, self.tenant, self.number, request)
             done = replace(request, status=WAITING, until=t.now + DUE_S, carrier=self.carrier)
         else:
             done = replace(request, status=DONE, ended_at=t.now, body=b"", carrier=self.carrier)
@@ -288,10 +69,10 @@ def revert_unused_claims(t: Transition) -> None:
         if before is not None and key not in passed:
             t.state.requests[key] = before
             if before.is_sent_again:
-                _revoke_urgent_grant(t, *key)
+                revoke_urgent_grant(t, *key)
 
 
-def _add_urgent_grant(t: Transition, tenant: str, number: int, request: ChangeRequest) -> None:
+def add_urgent_grant(t: Transition, tenant: str, number: int, request: ChangeRequest) -> None:
     """Allow the requester to make similar calls before approval. Raises `Refusal`."""
     caller, rules = request.caller, tuple(required.rule for required in request.asked)
     who, until = login_of(caller.subject), request.urgent_until
@@ -301,7 +82,7 @@ def _add_urgent_grant(t: Transition, tenant: str, number: int, request: ChangeRe
     t.state.rights.grant(tenant, urgent_grant_id(number), grant, t.now, t.state.limits.rights)
 
 
-def _revoke_urgent_grant(t: Transition, tenant: str, number: int) -> None:
+def revoke_urgent_grant(t: Transition, tenant: str, number: int) -> None:
     """Revoke the requester's permission to make similar calls before approval."""
     if (tenant, urgent_grant_id(number)) in t.state.rights.grants:
         t.state.rights.revoke_grant(tenant, urgent_grant_id(number))
@@ -310,8 +91,3 @@ def _revoke_urgent_grant(t: Transition, tenant: str, number: int) -> None:
 def urgent_grant_id(number: int) -> str:
     """Return the id of the grant that belongs to an urgent change request."""
     return f"g-rq-{number}"
-
-
-_AUDIT_ACTIONS: Final = {"refused": "refuseDecision", "withdrawn": "withdrawDecision", "void": "voidDecision"}
-_ALLOWED_FROM: Final = {"void": (AGREED,), "withdrawn": (WAITING, AGREED)}
-"""The statuses from which each final status can be reached. The default is `WAITING`."""

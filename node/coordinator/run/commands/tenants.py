@@ -1,4 +1,4 @@
-"""Commands for tenants' keys, secrets, API tokens and quotas, and for auditing rejected calls."""
+"""Commands for tenants' keys, secrets and quotas, and for auditing rejected calls."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from msgspec.structs import replace
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.audit.audit_records import ReportedCall
 from node.coordinator.state.auth.access import NO_QUOTA, Quota
-from node.coordinator.state.auth.api_tokens import ApiToken
 from node.coordinator.state.auth.principals import PRINCIPALS, Principal
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandResponse
@@ -47,61 +46,6 @@ class DeleteSecret(Command, frozen=True, tag=71):
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("deleteSecret", self.name)
-
-
-class CreateApiToken(Command, frozen=True, tag=100):
-    """Store a new API token."""
-
-    token: ApiToken
-
-    def apply(self, t: Transition) -> CommandResponse:
-        return t.state.access.create(self.token, t.now, t.state.limits.access)
-
-    def audit_description(self) -> AuditDescription:
-        only = ", documents only" if self.token.documents_only else ""
-        return AuditDescription(
-            "createApiToken", self.token.id, f"{self.token.role} in {self.token.tenant}{only}"
-        )
-
-
-class RevokeApiToken(Command, frozen=True, tag=101):
-    """Revoke an API token."""
-
-    id: str
-
-    def apply(self, t: Transition) -> CommandResponse:
-        t.state.access.revoke(self.id)
-        return None
-
-    def audit_description(self) -> AuditDescription:
-        return AuditDescription("revokeApiToken", self.id)
-
-
-class ApiTokensUsed(InternalCommand, frozen=True, tag=102):
-    """Record the API tokens that were used since the previous such command."""
-
-    ids: list[str]
-
-    def apply(self, t: Transition) -> CommandResponse:
-        t.state.access.record_use(self.ids, t.now)
-        return None
-
-
-class SuspendAccess(InternalCommand, frozen=True, tag=480):
-    """Suspends every unexpired token and grant, because revocations may have been lost in a restore or recovery."""
-
-    feature_level = LEVEL_0_23
-
-    def apply(self, t: Transition) -> CommandResponse:
-        tokens, rights = t.state.access.tokens, t.state.rights
-        for id, token in sorted(tokens.items()):
-            if token.expires_at > t.now:
-                tokens[id] = replace(token, suspended=True)
-        for key, grant in sorted(rights.grants.items()):
-            if grant.until > t.now:
-                rights.grants[key] = replace(grant, suspended=True)
-        rights.changes += 1
-        return None
 
 
 class StorePrincipal(InternalCommand, frozen=True, tag=490):

@@ -19,6 +19,7 @@ from node.coordinator.state.auth.access import (
 from node.coordinator.state.auth.api_tokens import ApiToken
 from node.errors import Forbidden
 from node.feature_levels import APPROVAL_QUORUM_LEVEL, COST_LEVEL, GRAPHQL_LEVEL
+from node.features.access.tokens.state import ApiTokensUsed, CreateApiToken, RevokeApiToken
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -53,7 +54,7 @@ class AccessRegistry:
             else ""
         )
         token = replace(token, expires_at=now + ttl_s, above_until=above_until, made_through=through)
-        command = c.CreateApiToken(token)
+        command = CreateApiToken(token)
         created: ApiToken = await self._coordinator.commands.propose(command, size=len(token.name) + 200)
         return created
 
@@ -81,11 +82,11 @@ class AccessRegistry:
 
     async def revoke(self, id: str) -> None:
         """Revoke a token. Raises `NotFound`."""
-        await self._coordinator.commands.propose(c.RevokeApiToken(id))
+        await self._coordinator.commands.propose(RevokeApiToken(id))
 
     async def record_usage(self, ids: list[str]) -> None:
         """Update the time of last use of these tokens."""
-        await self._coordinator.commands.propose(c.ApiTokensUsed(ids), size=16 * len(ids))
+        await self._coordinator.commands.propose(ApiTokensUsed(ids), size=16 * len(ids))
 
     async def quotas(self) -> dict[str, Quota]:
         """Return the quotas of the tenants that have their own limits."""

@@ -1,11 +1,13 @@
-"""Commands that confirm suspended API tokens and temporary grants."""
+"""Commands that create and revoke API tokens, and confirm suspended tokens and temporary grants."""
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
 from node.coordinator.state.apply_context import ApplyContext
-from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.auth.api_tokens import ApiToken
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.effects import CommandResponse
 from node.coordinator.state.refusal import Refusal
 from node.feature_levels import LEVEL_0_23
 
@@ -42,3 +44,41 @@ class ConfirmGrant(Command, frozen=True, tag=482):
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("confirmGrant", self.id)
+
+
+class CreateApiToken(Command, frozen=True, tag=100):
+    """Store a new API token."""
+
+    token: ApiToken
+
+    def apply(self, context: ApplyContext) -> CommandResponse:
+        return context.state.access.create(self.token, context.now, context.state.limits.access)
+
+    def audit_description(self) -> AuditDescription:
+        only = ", documents only" if self.token.documents_only else ""
+        return AuditDescription(
+            "createApiToken", self.token.id, f"{self.token.role} in {self.token.tenant}{only}"
+        )
+
+
+class RevokeApiToken(Command, frozen=True, tag=101):
+    """Revoke an API token."""
+
+    id: str
+
+    def apply(self, context: ApplyContext) -> CommandResponse:
+        context.state.access.revoke(self.id)
+        return None
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("revokeApiToken", self.id)
+
+
+class ApiTokensUsed(InternalCommand, frozen=True, tag=102):
+    """Record the API tokens that were used since the previous such command."""
+
+    ids: list[str]
+
+    def apply(self, context: ApplyContext) -> CommandResponse:
+        context.state.access.record_use(self.ids, context.now)
+        return None

@@ -31,7 +31,6 @@ from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.rpc.queries import LeaderCaller
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.leader.security.login_cache import LoginClaims
-from node.coordinator.run.commands import EraseChangeRequestKeys, RefreshRequestLogin
 from node.coordinator.state.auth.change_requests import AGREED
 from node.coordinator.state.auth.target_versions import EXECUTIONS
 from node.errors import AgreementNeeded, Conflict, ThaiyyalError
@@ -47,6 +46,7 @@ from node.features.approvals.change_requests.queries import (
     SubmitChangeRequest,
 )
 from node.features.approvals.change_requests.render import decode_stored_call, encode_response, waiting_reply
+from node.features.approvals.change_requests.state import EraseChangeRequestKeys, RefreshRequestLogin
 from node.features.approvals.change_requests.views import ChangeRequestView
 
 log = logging.getLogger(__name__)

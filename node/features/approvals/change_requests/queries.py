@@ -30,6 +30,15 @@ from node.features.approvals.change_requests.pending_approvals import (
     PendingApprovalView,
     pending_approvals_for,
 )
+from node.features.approvals.change_requests.state import (
+    AddChangeApproval,
+    CloseChangeRequest,
+    ExpediteChangeRequest,
+    RefreshRequestLogin,
+    RequireMoreApprovals,
+    StoreChangeRequest,
+    StoreChangeResponse,
+)
 from node.features.approvals.change_requests.views import (
     RULE_OPERATIONS,
     ChangeRequestView,
@@ -126,7 +135,7 @@ class SubmitChangeRequest(Mutation[ChangeRequestView], frozen=True, tag=154):
             key = classified_data(leader.state).with_sources(leader.state, caller.tenant, key, sources)
         size = len(self.body) + len(self.encrypted_body) + len(self.target) + len(repr(self.headers)) + 1000
         number: int = await leader.commands.propose(
-            c.StoreChangeRequest(caller.tenant, request, key), size=size
+            StoreChangeRequest(caller.tenant, request, key), size=size
         )
         return view_of(leader, number, leader.state.requests[caller.tenant, number])
 
@@ -224,7 +233,7 @@ class ApproveChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, tag
         agreed = replace(
             approval_by(leader, caller), rules=rules, comment=self.comment, of_cluster=of_cluster
         )
-        command = c.AddChangeApproval(
+        command = AddChangeApproval(
             caller.tenant, self.number, agreed, lapsed_approvers(leader, view), _audit_summary(view)
         )
         request: ChangeRequest = await leader.commands.propose(
@@ -260,9 +269,7 @@ class ExpediteChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, ta
             text = f"{', '.join(rules)} lets nothing go before its agreement; a rule that does says @urgent"
             raise Forbidden(text)
         until = leader.cluster_clock.now() + urgent_s
-        command = c.ExpediteChangeRequest(
-            caller.tenant, self.number, self.reason, until, _audit_summary(view)
-        )
+        command = ExpediteChangeRequest(caller.tenant, self.number, self.reason, until, _audit_summary(view))
         request: ChangeRequest = await leader.commands.propose(command, size=len(self.reason) + 300)
         return view_of(leader, self.number, request)
 
@@ -296,7 +303,7 @@ class EndChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, tag=156
         outcome = f"by {caller.subject}" + (f": {self.reason}" if self.reason else "")
         if self.status == "void":
             outcome = self.reason
-        command = c.CloseChangeRequest(caller.tenant, self.number, self.status, outcome, _audit_summary(view))
+        command = CloseChangeRequest(caller.tenant, self.number, self.status, outcome, _audit_summary(view))
         request: ChangeRequest = await leader.commands.propose(command, size=len(outcome))
         return view_of(leader, self.number, request)
 
@@ -357,7 +364,7 @@ class RequireMoreApprovalsMutation(Mutation[ChangeRequestView], frozen=True, tag
             for rule in rules_approvable_by(leader, login, view.thing, required)
         )
         until = leader.cluster_clock.now() + REQUEST_TTL_S
-        command = c.RequireMoreApprovals(
+        command = RequireMoreApprovals(
             tenant, self.number, required, counts, until, _audit_summary(view), lapsed_approvers(leader, view)
         )
         return view_of(leader, self.number, await leader.commands.propose(command, size=len(repr(command))))
@@ -374,7 +381,7 @@ class StoreCallResponseMutation(Mutation[None], frozen=True, tag=161):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         await leader.commands.propose(
-            c.StoreChangeResponse(self.tenant, self.number, self.carrier, self.kept), size=len(self.kept)
+            StoreChangeResponse(self.tenant, self.number, self.carrier, self.kept), size=len(self.kept)
         )
 
 
@@ -404,7 +411,7 @@ class ReportLogin(Mutation[None], frozen=True, tag=160):
             if replace(now, issued_at=before.issued_at) != before:
                 with suppress(Conflict, NotFound):  # the request ended meanwhile
                     await leader.commands.propose(
-                        c.RefreshRequestLogin(tenant, number, now), size=len(repr(now))
+                        RefreshRequestLogin(tenant, number, now), size=len(repr(now))
                     )
 
 

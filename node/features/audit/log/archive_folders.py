@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from io import BytesIO
 from typing import BinaryIO, Final, TypeVar
 
-from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.errors import Unavailable
 from node.features.audit.log.archive_stores import ArchiveStore, open_archive_store
 from node.features.audit.storage.segment_copy import read_timeout_s
+from node.features.audit.storage.segments import AuditSegment
 
 T = TypeVar("T")
 

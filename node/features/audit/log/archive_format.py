@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from node.coordinator.state.audit.audit_segments import AuditSegment
+from node.features.audit.storage.segments import AuditSegment
 from node.identity.chain_signatures import SignedHead
 
 SEGMENT_FORMAT: Final = "thaiyyal-segment-1"

@@ -18,7 +18,6 @@ from cryptography import x509
 from msgspec.structs import replace
 
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.errors import Conflict
 from node.features.audit.log.archive_folders import ArchiveFolder
 from node.features.audit.log.archive_format import (
@@ -46,6 +45,7 @@ from node.features.audit.storage.index import (
 )
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.segment_copy import SegmentCopy, SegmentSource
+from node.features.audit.storage.segments import AuditSegment
 from node.identity.chain_signatures import SignedHeadInvalid, verify_signed_head
 
 ENCLOSED: Final = ("FORMAT.md", "verify.py")

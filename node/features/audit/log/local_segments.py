@@ -15,7 +15,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.audit.audit_segments import BEFORE_ALL, AuditSegment
 from node.coordinator.state.store.audit import ChainPosition
 from node.errors import Conflict, ThaiyyalError, Unavailable
 from node.features.audit.log.archive_format import build_statement
@@ -33,6 +32,7 @@ from node.features.audit.storage.index import BLOCK_RECORDS, STAMP, SegmentDamag
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.segment_copy import SegmentCopy
 from node.features.audit.storage.segment_writer import write_segment
+from node.features.audit.storage.segments import BEFORE_ALL, AuditSegment
 
 log = logging.getLogger(__name__)
 

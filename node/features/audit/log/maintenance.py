@@ -21,7 +21,6 @@ from node.caller import Caller
 from node.cluster.background import NodeContext
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.audit.audit_records import CLUSTER
-from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.errors import NotLeader, ThaiyyalError, Unavailable
 from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.log.archive_folders import ArchivePool, BestEffortArchiveSource
@@ -44,6 +43,7 @@ from node.features.audit.log.state import (
 from node.features.audit.log.timestamps.timestamper import SegmentTimestamper
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.segment_copy import SegmentSource
+from node.features.audit.storage.segments import AuditSegment
 
 log = logging.getLogger(__name__)
 

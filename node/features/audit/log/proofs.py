@@ -7,7 +7,6 @@ import asyncio
 import msgspec
 
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.errors import NotFound
 from node.features.audit.log.archive_format import (
     CHAIN_COMPLETE,
@@ -23,6 +22,7 @@ from node.features.audit.storage.corruption import decode_audit_row
 from node.features.audit.storage.merkle import leaves_of, path_of, root_of
 from node.features.audit.storage.reader import AuditLog, AuditRecordRange
 from node.features.audit.storage.segment_copy import SegmentCopy
+from node.features.audit.storage.segments import AuditSegment
 
 
 async def build_inclusion_proof(leader: Coordinator, number: int, tenant: str | None) -> InclusionProof:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
-from node.coordinator.state.audit.audit_segments import AuditSegment
+from node.features.audit.storage.segments import AuditSegment
 
 RESERVE_BYTES: Final = 1 << 30
 """The disk space reserved for the cluster's other work. At most a tenth of the disk is reserved."""

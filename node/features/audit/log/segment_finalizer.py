@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from node.caller import Caller
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.audit.audit_segments import BEFORE_ALL, AuditSegment
 from node.coordinator.state.store.audit import ChainPosition
 from node.features.audit.log.local_segments import LocalSegmentManager, read_record_blocks
 from node.features.audit.log.state import AddFinalizedSegment, DropSegments, RestoreSegment
@@ -17,6 +16,7 @@ from node.features.audit.storage.corruption import decode_audit_row, report_corr
 from node.features.audit.storage.index import INDEX, RECORDS, SegmentDamaged
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.segment_writer import write_segment
+from node.features.audit.storage.segments import BEFORE_ALL, AuditSegment
 
 log = logging.getLogger(__name__)
 

@@ -11,13 +11,13 @@ import msgspec
 from msgspec import Struct
 
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.coordinator.state.store.history_copy import chunks_of
 from node.errors import RequestInvalid, Unavailable
 from node.features.audit.storage.files import FILE_NAME
 from node.features.audit.storage.index import STAMP
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.segment_copy import read_timeout_s
+from node.features.audit.storage.segments import AuditSegment
 from node.peers import PeerRpc
 
 SEGMENT_RANGE_METHOD: Final = "audit.piece"

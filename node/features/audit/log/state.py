@@ -8,11 +8,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.state.apply_context import ApplyContext
-from node.coordinator.state.audit.audit_segments import SEGMENTS, AuditSegment, follows
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
 from node.feature_levels import AUDIT_LOG_LEVEL
+from node.features.audit.storage.segments import SEGMENTS, AuditSegment, follows
 
 STORED_STAMPS_MAX: Final = 32
 """The number of recent timestamps that are replicated, so that none is lost with a leader.

@@ -6,10 +6,10 @@ from typing import Annotated, Any
 
 from msgspec import Struct
 
-from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.log.maintenance import AuditMaintenance
 from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.segments import AuditSegment
 from node.json_fields import Count, Doc
 
 _DAY_MS = 86_400_000

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.features.audit.storage.index import INDEX, RECORDS, STAMP, SUFFIXES
+from node.features.audit.storage.segments import AuditSegment
 from node.identity.identity import sync_directory
 
 FOLDER: Final = "audit"

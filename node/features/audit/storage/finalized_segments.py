@@ -6,11 +6,11 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeVar
 
-from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.errors import ThaiyyalError, Unavailable
 from node.features.audit.storage.files import SegmentFiles
 from node.features.audit.storage.index import SegmentDamaged
 from node.features.audit.storage.segment_copy import SegmentCopy, SegmentSource
+from node.features.audit.storage.segments import AuditSegment
 
 log = logging.getLogger(__name__)
 

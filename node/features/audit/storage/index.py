@@ -23,7 +23,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from node.coordinator.state.audit.audit_segments import RECORDS_MAX
+from node.coordinator.settings import AUDIT_SEGMENT_RECORDS_MAX
 from node.features.audit.storage.record_filter import AuditRecordFilter
 
 RECORDS: Final = ".jsonl.gz"
@@ -33,7 +33,7 @@ SUFFIXES: Final = (RECORDS, INDEX, STAMP)
 
 BLOCK_RECORDS: Final = 4096
 """Records per block. It is a power of two, so that a block is a subtree of the segment's Merkle tree."""
-BLOCKS_MAX: Final = -(-RECORDS_MAX // BLOCK_RECORDS)
+BLOCKS_MAX: Final = -(-AUDIT_SEGMENT_RECORDS_MAX // BLOCK_RECORDS)
 NAMES_MAX: Final = 2_000
 """Maximum number of callers, actions or tenants that an index lists. Blocks with further names are always searched."""
 HEAD_BYTES_MAX: Final = 8 << 20

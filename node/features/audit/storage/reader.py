@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.coordinator.state.audit.audit_chain import digest, extend_chain, link
 from node.coordinator.state.audit.audit_records import record_of
-from node.coordinator.state.audit.audit_segments import SEGMENTS, AuditSegment, AuditSegments
 from node.coordinator.state.store.audit import ChainPosition
 from node.errors import Unavailable
 from node.features.audit.storage.corruption import report_corruption
@@ -18,6 +17,7 @@ from node.features.audit.storage.index import BLOCK_RECORDS
 from node.features.audit.storage.record_filter import AuditRecordFilter
 from node.features.audit.storage.search import AuditSearch, AuditSearchPage
 from node.features.audit.storage.segment_copy import SegmentCopy
+from node.features.audit.storage.segments import SEGMENTS, AuditSegment, AuditSegments
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator

@@ -6,12 +6,12 @@ import asyncio
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.errors import Unavailable
 from node.features.audit.storage.corruption import decode_audit_row
 from node.features.audit.storage.index import BLOCK_RECORDS
 from node.features.audit.storage.record_filter import AuditRecordFilter
 from node.features.audit.storage.segment_copy import SegmentCopy
+from node.features.audit.storage.segments import AuditSegment
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from typing import BinaryIO, Final, Protocol, Self
 
-from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.errors import Unavailable
 from node.features.audit.storage.files import SegmentDrafts
 from node.features.audit.storage.index import (
@@ -19,6 +18,7 @@ from node.features.audit.storage.index import (
     front_size,
 )
 from node.features.audit.storage.record_filter import AuditRecordFilter
+from node.features.audit.storage.segments import AuditSegment
 
 _COPIED_BYTES: Final = 4 << 20  # The size of one read when copying.
 

@@ -16,12 +16,12 @@ from typing import BinaryIO, Final
 
 import msgspec
 
-from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.errors import Unavailable
 from node.features.audit.storage import segmenter
 from node.features.audit.storage.files import SegmentFiles
 from node.features.audit.storage.index import BLOCK_RECORDS, SegmentDamaged
 from node.features.audit.storage.segmenter import Segmenter, SegmenterRequest, SegmenterResponse
+from node.features.audit.storage.segments import AuditSegment
 from node.framing import (
     encode_frame,
 )

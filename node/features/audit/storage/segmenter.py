@@ -18,10 +18,10 @@ from msgspec import Struct
 
 from node.coordinator.state.audit.audit_chain import extend_chain
 from node.coordinator.state.audit.audit_records import DONE, REPEATED
-from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.features.audit.storage import index
 from node.features.audit.storage.index import BLOCK_RECORDS, GZIP, SegmentBlock, SegmentDamaged
 from node.features.audit.storage.merkle import leaves_of, root_of
+from node.features.audit.storage.segments import AuditSegment
 from node.framing import (
     read_from_node,
     report_ready,

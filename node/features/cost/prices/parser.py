@@ -9,9 +9,9 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from node.coordinator.state.cost.prices import MeterPrice, NodePrice, Prices
 from node.errors import Problem, RequestInvalid
 from node.features.cost.calendar_days import day_text, parse_day
+from node.features.cost.prices.price_list import MeterPrice, NodePrice, Prices
 from node.language.policies.resources import CPU, MEMORY, NAME, RESERVED_NAMES, names_max
 
 price_rows_max: Final = 1000

@@ -1,11 +1,11 @@
-"""The command that sets the price list (node/coordinator/state/cost/prices.py)."""
+"""The command that sets the price list (node/features/cost/prices/price_list.py)."""
 
 from __future__ import annotations
 
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command
-from node.coordinator.state.cost.prices import PRICE_LIST_KEY, PRICES, PriceList, Prices, price_list_of
 from node.feature_levels import COST_LEVEL
+from node.features.cost.prices.price_list import PRICE_LIST_KEY, PRICES, PriceList, Prices, price_list_of
 
 __all__ = ["PRICES", "SetPrices"]
 

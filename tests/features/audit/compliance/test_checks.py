@@ -17,15 +17,15 @@ import pytest
 from cli.audit.commands.compliance import report_command
 from node.authorization.evaluator import UNNAMED
 from node.caller import RECOVERY, Caller
-from node.coordinator.run.commands import CreateApiToken, PutVaultRow, ReportCalls, SetTrust
+from node.coordinator.run.commands import PutVaultRow, ReportCalls, SetTrust
 from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_records import AuditRecord, ReportedCall
-from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.coordinator.state.auth.api_tokens import ApiToken
 from node.coordinator.state.cluster.trust import RotationRing, Trust
 from node.coordinator.state.feature_levels import LEVEL
 from node.errors import Conflict, Overloaded
 from node.features.access.policies.state import PutPolicies
+from node.features.access.tokens.state import CreateApiToken
 from node.features.audit.compliance import evidence_collector, findings, log_checks, state
 from node.features.audit.compliance.checks import CHECKS
 from node.features.audit.compliance.csv_report import render_csv_files
@@ -36,6 +36,7 @@ from node.features.audit.compliance.standards import STANDARDS
 from node.features.audit.compliance.state_checks import ClusterStateChecker
 from node.features.audit.events.queries import ReportNodeSettings
 from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.segments import AuditSegment
 from node.features.audit.streams.state import AuditStreamSpec, PutStream
 from tests.features.privacy.erasure.rig import MovedClock
 from tests.transcripts import transcribed

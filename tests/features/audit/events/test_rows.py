@@ -5,6 +5,7 @@ from __future__ import annotations
 from node.caller import Caller
 from node.coordinator.run import commands as c
 from node.coordinator.state.auth.api_tokens import ApiToken
+from node.features.access.tokens.state import CreateApiToken, RevokeApiToken
 from node.features.audit.events.state import EXPIRED_TOKENS, NODE_SETTINGS, ExpireApiToken, RecordNodeSettings
 from tests.unit.coordinator.plans import Machine
 
@@ -25,7 +26,7 @@ def test_settings_are_recorded_once_and_stored_only_for_members():
 def test_a_token_expiry_is_recorded_once_and_forgotten_with_the_token():
     machine = Machine()
     for id in "xyz":
-        machine.do(c.CreateApiToken(ApiToken(id, b"h", id, "shop", "viewer", 0.0, 1.0)))
+        machine.do(CreateApiToken(ApiToken(id, b"h", id, "shop", "viewer", 0.0, 1.0)))
         assert [len(machine.do(ExpireApiToken(id, ""), by=NODE).audited) for _ in range(2)] == [1, 0]
-        machine.do(c.RevokeApiToken(id))
+        machine.do(RevokeApiToken(id))
     assert list(EXPIRED_TOKENS.of(machine.state)) == ["z"]

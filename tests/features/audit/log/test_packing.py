@@ -18,12 +18,12 @@ from pathlib import Path
 import pytest
 
 from node.coordinator.state.audit.audit_chain import START, extend_chain
-from node.coordinator.state.audit.audit_segments import BEFORE_ALL
 from node.errors import Unavailable
 from node.features.audit.storage import segment_writer, segmenter
 from node.features.audit.storage.files import SegmentFiles
 from node.features.audit.storage.index import BLOCK_RECORDS, SegmentDamaged
 from node.features.audit.storage.merkle import leaves_of, root_of
+from node.features.audit.storage.segments import BEFORE_ALL
 from node.helper_process import HelperProcess
 from tests.features.audit.log.voters_rig import HOUR_S, voters
 from tests.transcripts import transcribed

@@ -17,7 +17,6 @@ import pytest
 
 from cli.doctor.audit_checks import findings
 from node.caller import Caller
-from node.coordinator.state.audit import audit_segments
 from node.coordinator.state.audit.audit_chain import START, extend_chain
 from node.coordinator.state.audit.audit_records import AuditRecord, ReportedCall
 from node.errors import Conflict, NotFound, RequestInvalid, Unavailable
@@ -29,6 +28,7 @@ from node.features.audit.log.state import AddFinalizedSegment
 from node.features.audit.log.status import build_audit_status
 from node.features.audit.log.verification.export_verifier import verify
 from node.features.audit.storage import index, search
+from node.features.audit.storage import segments as audit_segments
 from node.features.audit.storage.merkle import leaves_of, root_of
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.record_filter import AuditRecordFilter

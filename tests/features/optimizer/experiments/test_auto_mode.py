@@ -6,8 +6,8 @@ It acts with the permissions of the user who enabled it, and only while they las
 import pytest
 
 from node.coordinator.leader.security.login_cache import LoginClaims
-from node.coordinator.run import commands as c
 from node.coordinator.state.auth.api_tokens import ApiToken
+from node.features.access.tokens.state import CreateApiToken, RevokeApiToken
 from tests.features.optimizer.experiment_rig import WRITE, experiment_rig, found, order
 from tests.support.rigs.approvals_rig import request_as
 from tests.support.rigs.releases_rig import refused
@@ -116,7 +116,7 @@ async def test_an_operator_cannot_enable_auto_mode(rig):
 async def test_auto_mode_and_its_release_end_when_its_user_loses_permission(rig, end):
     now = rig.leader.cluster_clock.now()
     await rig.leader.commands.propose(
-        c.CreateApiToken(ApiToken("ci", b"x", "ci", "default", "author", now, now + 60 * DAY))
+        CreateApiToken(ApiToken("ci", b"x", "ci", "default", "author", now, now + 60 * DAY))
     )
     async with rig.node.client("ci", "authors", *["inside"] * (end == "revoked")) as ci:
         await ci.optimizing.set_auto("order", True)
@@ -126,7 +126,7 @@ async def test_auto_mode_and_its_release_end_when_its_user_loses_permission(rig,
     assert (await auto_of(rig))["on"]
     assert rig.workflow.running is not None
     if end == "revoked":
-        await rig.leader.commands.propose(c.RevokeApiToken("ci"))
+        await rig.leader.commands.propose(RevokeApiToken("ci"))
     elif end == "demoted":
         rig.leader.authorizer.logins.record(LoginClaims("jwt:ci", {"default": "viewer"}, (), now))
     else:

@@ -14,7 +14,7 @@ from cli.queues.fleets import CommandFleet
 from cli.queues.pool_options import read_pools
 from cli.queues.pool_scaler import ManagedPool, PoolScaler, price_of
 from cli.queues.pool_sizing import PoolSizer, unschedulable_demands
-from node.coordinator.state.cost.prices import NodePrice, PriceLookup, Prices
+from node.features.cost.prices.price_list import NodePrice, PriceLookup, Prices
 from node.language.policies.resources import GIB
 from node.worker.autoscaling.scaler import ScalingLimits
 from tests.transcripts import Transcribed, transcribed

@@ -21,6 +21,7 @@ from node.errors import NotFound, RequestInvalid, Unavailable
 from node.features import schema
 from node.features.access.tokens.background import AccessServiceSettings, ApiAccess
 from node.features.access.tokens.leader import AccessRegistry
+from node.features.access.tokens.state import ApiTokensUsed, CreateApiToken, RevokeApiToken
 from tests.transcripts import transcribed
 from tests.unit.cluster.test_certificate_signer import Handler, Wire
 from tests.unit.coordinator.plans import Machine
@@ -45,13 +46,13 @@ def test_a_token_contains_its_id_and_a_secret_that_is_stored_only_as_a_hash() ->
 
 def test_a_token_is_made_once_used_and_revoked() -> None:
     machine = Machine()
-    made = machine.do(c.CreateApiToken(token())).answers[-1]
+    made = machine.do(CreateApiToken(token())).answers[-1]
     assert isinstance(made, ApiToken)
-    assert machine.do(c.CreateApiToken(token())).answers[-1] == made
-    machine.do(c.ApiTokensUsed(["aa", "gone"]), after=60.0)
+    assert machine.do(CreateApiToken(token())).answers[-1] == made
+    machine.do(ApiTokensUsed(["aa", "gone"]), after=60.0)
     assert machine.state.access.tokens["aa"].used_at == machine.state.now
-    assert machine.do(c.RevokeApiToken("aa")).answers[-1] is None
-    refused = machine.do(c.RevokeApiToken("aa")).answers[-1]
+    assert machine.do(RevokeApiToken("aa")).answers[-1] is None
+    refused = machine.do(RevokeApiToken("aa")).answers[-1]
     assert isinstance(refused, CommandRefused)
     assert refused.code == "not_found"
 
@@ -74,11 +75,9 @@ def test_expired_tokens_are_evicted_before_the_token_limit_applies() -> None:
 
 def test_tokens_and_quotas_are_there_after_a_restart(tmp_path: Path) -> None:
     machine = Machine()
-    machine.do(
-        c.CreateApiToken(token()), c.CreateApiToken(token("bb")), c.SetQuota("acme", Quota(5, None, 7))
-    )
+    machine.do(CreateApiToken(token()), CreateApiToken(token("bb")), c.SetQuota("acme", Quota(5, None, 7)))
     store = LiveStore(tmp_path / "live.db", schema())
-    for index, command in enumerate((None, c.RevokeApiToken("bb")), start=1):
+    for index, command in enumerate((None, RevokeApiToken("bb")), start=1):
         if command is not None:
             machine.do(command)
         job = FlushJob(machine.state, index=index, term=1, ended=[], accepted_before=0)

@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Final
 
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.errors import Unavailable
 from node.features.audit.log.archive_format import build_statement
 from node.features.audit.log.state import StoreTimestamp
 from node.features.audit.log.timestamps.tsa_client import fetch_timestamp
 from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.segments import AuditSegment
 
 _AGE_MS_MAX: Final = 23 * 3_600_000
 """The maximum age at which a segment gets its own timestamp.

@@ -9,12 +9,11 @@ from __future__ import annotations
 import math
 from collections import Counter, defaultdict
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 from msgspec import Struct
 
-from node.coordinator.leader.scheduling.dispatcher import Dispatcher
 from node.coordinator.leader.scheduling.lanes import (
     NON_PREEMPTIBLE_LABEL,
     PACKAGE_LABEL,
@@ -23,17 +22,17 @@ from node.coordinator.leader.scheduling.lanes import (
 )
 from node.coordinator.leader.scheduling.queue_demand import (
     BACKLOG_CLEAR_S,
-    DemandTracker,
     runners_for_backlog,
     slots_busy,
 )
-from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.scheduling.worker_selection import Worker
-from node.coordinator.replica import Replica
 from node.coordinator.state.cluster.members import ClusterMember
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.state import size_of
 from node.language.messages import ResourceSize
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
 
 needs_max: Final = 1000
 """Maximum number of groups in one response. Those with the most attempts are included."""
@@ -99,13 +98,11 @@ class _Sums:
 class PoolDemandTracker:
     """Computes the `PoolDemand` from the leader's scheduler."""
 
-    def __init__(
-        self, replica: Replica, scheduler: Scheduler, dispatcher: Dispatcher, demand: DemandTracker
-    ) -> None:
-        self._replica = replica
-        self._scheduler = scheduler
-        self._dispatcher = dispatcher
-        self._demand = demand
+    def __init__(self, coordinator: Coordinator) -> None:
+        self._replica = coordinator.replica
+        self._scheduler = coordinator.leader.scheduler
+        self._dispatcher = coordinator.leader.dispatcher
+        self._demand = coordinator.leader.demand
         self._mixes: dict[str, Counter[_Requirements]] = {}
         """The last non-empty mix of tasks in each worker's slots. A snapshot rarely catches short tasks running."""
 

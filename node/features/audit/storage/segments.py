@@ -17,8 +17,6 @@ SEGMENTS_MAX: Final = 200_000
 
 This is about 60 MB, and covers 22 years of hourly segments, or 6 years at 1,000 records a second.
 """
-RECORDS_MAX: Final = 1_000_000
-"""The maximum number of records in one segment."""
 
 
 class AuditSegment(Struct, array_like=True, frozen=True, gc=False):
@@ -135,6 +133,4 @@ def follows(before: AuditSegment, segment: AuditSegment) -> bool:
     return (segment.number, segment.first, segment.previous) == expected and segment.count > 0
 
 
-SEGMENTS: Final = Table(
-    "audit_segments", "number INTEGER, row BLOB", AuditSegments, home="cluster", at="audit_segments"
-)
+SEGMENTS: Final = Table("audit_segments", "number INTEGER, row BLOB", AuditSegments, home="cluster")
