@@ -57,6 +57,11 @@ def site_of(labels: Mapping[str, str]) -> Site:
     )
 
 
+def has_site(labels: Mapping[str, str]) -> bool:
+    """Return whether any of the labels encodes a part of a site, even an invalid one."""
+    return not _NAMES.isdisjoint(labels)
+
+
 def _valid_region_or_empty(name: str) -> str:
     try:
         return name and checked_region(name)

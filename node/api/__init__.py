@@ -11,7 +11,7 @@ Start with `server.py`.
     dependencies.py    the node's services, which handlers access as `call.node`
     connections.py     connection limits and malformed HTTP
     tls.py             server and client certificates
-    regions.py         read consistency and failover hints
+    consistency.py     read consistency and failover hints
     counters.py        request metrics
     ids.py             new execution and workflow ids
     auth/              authentication, authorization and rate limits

@@ -79,7 +79,7 @@ class RouteSpec:
     is_tenantless: bool = False
     """The route concerns only the caller's credential, so a user with several tenants need not name one."""
     is_region_local: bool = False
-    """A region-local replica may serve the reads (`regions.py`). This adds the `consistency` parameter."""
+    """A region-local replica may serve the reads (`consistency.py`). This adds the `consistency` parameter."""
     method: str = field(init=False)
     path: str = field(init=False)
     permission_name: str = field(init=False)

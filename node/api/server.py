@@ -34,14 +34,14 @@ from node.api.auth.request_guard import RequestGuard
 from node.api.change_requests.capture import CallReplayer, CapturedCall
 from node.api.change_requests.replay import ReplayedRequest
 from node.api.connections import HttpServer, error_reply
-from node.api.counters import RequestCounters
-from node.api.dependencies import ApiDependencies
-from node.api.regions import (
+from node.api.consistency import (
     add_freshness_headers,
     add_topology_header,
     read_context_of,
     with_failover_hint,
 )
+from node.api.counters import RequestCounters
+from node.api.dependencies import ApiDependencies
 from node.api.requests.bodies import Body, check_depth, reader_of
 from node.api.requests.body_receiver import BodyReceiver
 from node.api.requests.consistency import STRONG_ONLY

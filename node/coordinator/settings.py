@@ -69,13 +69,13 @@ class Settings:
     """Commit latency below which only one batch is in flight. This halves the number of batches, each as costly as ten
     starts."""
     far_proposals_max: int = 32
-    """Maximum batches in flight when commits cross regions. Half are spread over the round trip, so none waits for an
+    """Maximum batches in flight when voters are far apart. Half are spread over the round trip, so none waits for an
     earlier commit."""
     far_bytes_max: int = 8 * MIB
-    """Maximum total size of in-flight batches when commits cross regions. Matches the amount that the Raft log sends
+    """Maximum total size of in-flight batches when voters are far apart. Matches the amount that the Raft log sends
     unacknowledged."""
     far_gap_s: float = 0.002
-    """Minimum interval between batches when commits cross regions. More frequent batches would cost more than they
+    """Minimum interval between batches when voters are far apart. More frequent batches would cost more than they
     gain."""
     parts_max: int = 8
     """Maximum parts of one large batch that are in flight at once."""

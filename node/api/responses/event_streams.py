@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 
 from msgspec import json as msgspec_json
 
-from node.api.regions import with_failover_hint
+from node.api.consistency import with_failover_hint
 from node.api.responses.problems import problem_object
 from node.api.responses.replies import StreamReply
 from node.api.server import Call

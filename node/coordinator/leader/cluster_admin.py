@@ -10,6 +10,7 @@ from node.coordinator.clock import ClusterClock
 from node.coordinator.leader.command_log import CommandLog
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
+from node.coordinator.run.commands.members import check_site_supported
 from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.cluster.members import (
@@ -83,6 +84,7 @@ class ClusterAdmin:
         Raises Overloaded, or RequestInvalid with the `detail_code` token_unknown, token_expired, token_used,
         token_role, member_exists, member_removed, member_site or level_too_low.
         """
+        check_site_supported(self._replica.state, member.labels)
         admitted: ClusterMember = await self._commands.propose(
             c.AdmitMember(token_hash, member),
             size=self._settings.limits.members.member_bytes_max,
@@ -108,6 +110,7 @@ class ClusterAdmin:
         Raises RequestInvalid with the `detail_code` member_unknown, member_removed, member_role, member_site or
         level_too_low.
         """
+        check_site_supported(self._replica.state, labels or {})
         command = c.MemberUp(id, address, api_address, role, version, slots, queues, labels or {}, level)
         member: ClusterMember = await self._commands.propose(
             command, size=self._settings.limits.members.member_bytes_max

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from node.coordinator.state.state import Gate, State, paused_attempts_of
+from node.sites import has_site
 
 _IS_IN_USE: Final[Mapping[str, Callable[[State], bool]]] = {
     "breakpoints": lambda state: any(any(paused_attempts_of(x)) for x in state.executions.values()),
@@ -18,6 +19,7 @@ _IS_IN_USE: Final[Mapping[str, Callable[[State], bool]]] = {
     ),
     "budgets": lambda state: any(x.gate == Gate.BUDGET for x in state.executions.values()),
     "key_rows": lambda state: any(x.key_rows for x in state.executions.values()),
+    "home_region": lambda state: any(has_site(each.labels) for each in state.membership.members.values()),
 }
 """Whether a feature's fields are in use, by the name of its table."""
 

@@ -11,10 +11,10 @@ from msgspec import json as msgspec_json
 from msgspec.structs import asdict, replace
 
 from node.api.change_requests.capture import BodyClassification
+from node.api.consistency import stale_read_headers
 from node.api.openapi.schema import (
     CREATE_PROBLEMS,
 )
-from node.api.regions import stale_read_headers
 from node.api.requests.bodies import AnyValue, ShortText, encode_raw_json, reader_of
 from node.api.requests.consistency import Consistency
 from node.api.requests.idempotency import idempotency_key_of

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from node.coordinator.state.cluster.members import ClusterMember
 from node.coordinator.state.state import State
-from node.coordinator.state.tables import Rows, Table
+from node.coordinator.state.tables import Columns, Rows, Table, TableOwner
 from node.sites import site_of
 
 drills_kept_max: Final = 20
@@ -169,9 +169,18 @@ class DrillRows(_CountedRows[int, Drill]):
         assert all(drill.outcome and drill.reason for drill in drills if drill.phase == "ended")
 
 
+class _HomeTable(Table[HomeRows]):
+    """Writes its row in every flush, like the core's `SingleRowTable`, which needs an attribute of `State`."""
+
+    def take(self, state: TableOwner) -> tuple[list[Columns], list[Columns]]:
+        rows = self.of(state)
+        rows.changed = dict.fromkeys(rows)
+        return super().take(state)
+
+
 DRAINED: Final = Table("drained_regions", "name TEXT, row BLOB", DrainRows, home="cluster", is_copied=False)
 DRILLS: Final = Table("drills", "number INTEGER, row BLOB", DrillRows, home="cluster", is_copied=False)
-HOME: Final = Table("home_region", "one INTEGER, row BLOB", HomeRows, home="cluster", is_copied=False)
+HOME: Final = _HomeTable("home_region", "one INTEGER, row BLOB", HomeRows, home="cluster", is_copied=False)
 
 
 class RegionTables:

@@ -174,7 +174,6 @@ def test_the_store_has_all_rows_and_a_backup_none():
         assert not table.is_copied
     RegionTables(machine.state).drained.changed = {"ap": None}
     RegionTables(machine.state).drills.changed = {1: None}
-    HOME.of(machine.state).changed = {1: None}
     for table in (DRAINED, HOME, DRILLS):
         table.load(loaded, table.take(machine.state)[0])
     regions = RegionTables(loaded)

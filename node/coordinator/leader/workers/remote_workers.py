@@ -33,6 +33,7 @@ from node.coordinator.leader.workers.outcome_receiver import OutcomeReceiver
 from node.coordinator.leader.workers.session_sink import SessionSink
 from node.coordinator.leader.workers.sessions import RemoteSettings, SessionTable, WorkerSession
 from node.coordinator.leader.workers.takeover import TakeOver
+from node.coordinator.run.commands.members import check_site_supported
 from node.coordinator.state.cluster.members import SITE_REFUSED
 from node.coordinator.state.effects import CommandRefused
 from node.errors import RequestInvalid, ThaiyyalError
@@ -346,6 +347,7 @@ class RemoteWorkers:
                 break
             up = self._members.up_command(peer, report.info)
             try:
+                check_site_supported(self._leader.state, up.labels)
                 answer = await self._members.propose(up)
             except RequestInvalid as error:  # For example, a role that no replica could decode.
                 answer = CommandRefused("invalid", error.message)

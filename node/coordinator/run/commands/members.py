@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from node.coordinator.run.extension_points import MemberAdmission
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.cluster.members import (
+    SITE_REFUSED,
     ClusterMember,
     PauseInfo,
     Role,
@@ -16,8 +19,11 @@ from node.coordinator.state.cluster.trust import Trust
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
+from node.errors import RequestInvalid
 from node.feature_levels import BASE_LEVEL, COST_LEVEL, LEVEL_0_23
 from node.resource_offer import ResourceOffer
+from node.sites import has_site
 from node.tenants import name_of
 
 
@@ -61,7 +67,8 @@ class AdmitMember(Command, frozen=True, tag=16):
 
     def apply(self, t: Transition) -> CommandResponse:
         _check_level(t, self.member)
-        for admission in _admissions(t):  # token first, so that errors reveal nothing to strangers
+        for admission in _admissions(t, self.member):
+            # The token comes first, so that errors reveal nothing to strangers.
             t.state.membership.check_token(self.token_hash, self.member, t.now)
             admission.check_member(t.state, self.member)
         return t.state.membership.admit(self.token_hash, self.member, t.now, t.state.limits.members)
@@ -98,7 +105,7 @@ class MemberUp(InternalCommand, frozen=True, tag=17):
             offer=self.offer,
         )
         _check_level(t, member)
-        for admission in _admissions(t):
+        for admission in _admissions(t, member):
             admission.check_member(t.state, member)
         _count_node_time(t)
         return t.state.membership.mark_up(member, t.now, t.state.limits.members)
@@ -284,7 +291,19 @@ class PauseQueue(Command, frozen=True, tag=37):
         return AuditDescription("pauseQueue" if self.on else "resumeQueue", self.queue, "", True)
 
 
-def _admissions(t: Transition) -> list[MemberAdmission]:
+def check_site_supported(state: State, labels: Mapping[str, str]) -> None:
+    """Raise `RequestInvalid` if a node has a site, and no extension here can interpret that.
+
+    The leader calls this before it proposes a member. Inside `apply`, the error stops the replica, which might
+    otherwise admit a node that the other replicas refuse.
+    """
+    if has_site(labels) and not state.extensions[MemberAdmission]:
+        text = "the node has a site (--region), which needs a feature that this build does not include"
+        raise RequestInvalid(text, code=SITE_REFUSED)
+
+
+def _admissions(t: Transition, member: ClusterMember) -> list[MemberAdmission]:
+    check_site_supported(t.state, member.labels)
     return [each for each in t.state.extensions[MemberAdmission] if t.state.level >= each.feature_level]
 
 

@@ -11,8 +11,8 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec import json as msgspec_json
 from msgspec.structs import replace
 
+from node.api.consistency import check_not_cut_off, stale_read_headers
 from node.api.openapi.schema import CREATE_PROBLEMS, Json
-from node.api.regions import check_not_cut_off, stale_read_headers
 from node.api.requests.consistency import Consistency
 from node.api.requests.idempotency import key_as_sent
 from node.api.requests.query_parameters import Cursor, IfInvalid, Limit, Parse, parse_integer

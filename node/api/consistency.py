@@ -1,4 +1,4 @@
-"""Multi-region behaviour of the API: read consistency, and the errors of a region that is cut off.
+"""The read consistency of API requests, and the errors of a node that is cut off (node/cluster/topology.py).
 
 A region-local replica serves a read if both the route and its queries allow that, unless the caller requests `strong`
 consistency. All other reads go to the leader.
