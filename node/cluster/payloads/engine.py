@@ -484,6 +484,8 @@ class PayloadEngine(ClusterEngine):
         inputs, results = fork.inputs, fork.results
         encryptor = await self._crypto.encryptor_for_new(tenant)
         fork_content = msgspec.msgpack.encode([inputs, sorted(results.items())])
+        if len(fork_content) > VALUE_INLINE_MAX // 2:  # encryption adds to the size
+            await self._transform.check_large_fork(fork, tenant)
         entry = await self._transform.entry_for(request, tenant, is_big=True)
         class_encryptor = entry.encryptor(await self._crypto.class_key(tenant)) if entry is not None else None
         hasher = encryptor or (await self._transform.hasher(tenant) if entry is not None else None)

@@ -9,6 +9,7 @@ from node.cluster.classified_data import InboundEncryption
 from node.cluster.payloads.queries import GetInputClassification, GetValueClassification
 from node.cluster.rpc.queries import LeaderCaller
 from node.coordinator.engine import StartRequest
+from node.coordinator.operations import ForkOperation
 from node.coordinator.run.value_protection import UNSUPPORTED
 from node.coordinator.state.extensions import Extension
 from node.errors import Conflict, NotFound
@@ -52,6 +53,19 @@ class InputTransform:
         return await self._call_leader(
             GetValueClassification(id, getattr(request, "step", ""), getattr(request, "name", ""))
         )
+
+    async def check_large_fork(self, fork: ForkOperation, tenant: str) -> None:
+        """Check a fork's new definition, before its large values are stored.
+
+        Only the leader knows the workflow of a `version`, so that is refused if the tenant has any classified data.
+        """
+        if fork.workflow is None:
+            if fork.version is not None and self._crypto.may_have_marks(tenant):
+                raise Conflict(UNSUPPORTED)
+        elif self._crypto.may_have_marks(tenant, or_unheard=True) and await self._call_leader(
+            GetInputClassification(tenant, fork.workflow, "", None)
+        ):
+            raise Conflict(UNSUPPORTED)
 
     async def register_values(self, entry: InboundEncryption | None, values: list[bytes]) -> None:
         """Check and record the values that a request sends to an execution. Raises `RequestInvalid`."""

@@ -12,5 +12,5 @@ import the class that assembles it. Requests propose their commands through comm
 - operations/: signals, approvals, retries and forks
 - reads/: views, explanations and ETAs
 - versions/: the workflow registry and releases
-- security/: authorization and classified data
+- security/: authorization, and checks of encrypted values
 """

@@ -15,7 +15,7 @@ Each rule is a function that takes the batch's `Transition`, and imports the rul
 - `interventions/`: Pausing, skipping and forking.
 - `recordings/`: The events from which `replay/` recomputes any earlier state.
 
-Features add their own rules through `extension_points.py`.
+Features add their own rules through `extension_points.py` and `value_protection.py`.
 
 No code here reads a clock or a random source. `Transition` takes both values from the batch.
 """

@@ -5,13 +5,14 @@ They are written after the Raft log, in batches. Each store has its own applied 
 - `stores.py`: Opens both stores, flushes them in the background, and reports their progress. Read this first.
 - `flush.py`: One flush, which is encoded in slices on the event loop and written in a thread.
 - `live.py`: `live.db`, with the live executions and all tables. Snapshots are copies of it.
+- `live_reader.py`: Reads the tables that are too large for memory.
 - `history.py`: `history.db`, with the finished executions and their searches.
 - `audit.py`, `records.py`: Audit records and feature records, also in `history.db`.
 - `recordings.py`, `recording_rows.py`: The recordings of live and finished executions.
 - `history_copy.py`: Fills the gaps that a snapshot leaves in history, audit log and recordings.
 - `copies.py`: Consistent copies of both stores, for backups.
 - `rewritten.py`: Records that were encrypted after their execution ended.
-- `retention.py`, `retention_exemptions.py`: Deletion of old history, and the exceptions for legal holds.
+- `retention.py`, `retention_exemptions.py`: Deletion of old history, and the executions that features exempt.
 - `analytics_backlog.py`: Executions that analytics has not ingested yet.
 - `scrubber.py`, `vacuum.py`: Rewrite both files so that no deleted bytes remain.
 

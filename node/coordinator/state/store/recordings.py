@@ -4,7 +4,7 @@ This runs within the thread and the transactions of `HistoryStore`. Events may a
 from a flush, a log replay or a copy. What is stored depends only on the events themselves.
 
 Events after a hole are useless, and are stored only while a copy may still fill it. So a recording that was truncated,
-dropped or omitted from a backup stays that way without a marker. Legal holds protect an execution's record, but not its
+dropped or omitted from a backup stays that way without a marker. Exemptions protect an execution's record, but not its
 recording.
 """
 

@@ -1,6 +1,6 @@
 """Deletes executions and feature records from `history.db` when they are too old or too many.
 
-Executions under legal hold and those in the analytics backlog (analytics_backlog.py) are exempt. Each flush deletes a
+Executions in `RetentionExemptions` or in the analytics backlog (analytics_backlog.py) are exempt. Each flush deletes a
 bounded number, in the same transaction as its writes.
 """
 

@@ -1,4 +1,4 @@
-"""The executions under legal hold, whose data is exempt from all age and count limits."""
+"""The executions whose data a feature exempts from all age and count limits."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class RetentionExemptions:
 
     executions: frozenset[str] = frozenset()
     workflows: frozenset[str] = frozenset()
-    is_unknown: bool = False  # holds are still being indexed, so any execution may be exempt
+    is_unknown: bool = False  # the feature is still searching, so any execution may be exempt
 
     def __bool__(self) -> bool:
         return bool(self.executions or self.workflows or self.is_unknown)

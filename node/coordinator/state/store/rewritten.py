@@ -1,5 +1,4 @@
-"""Tracks when the records of ended executions were rewritten to encrypt their values
-(node/features/privacy/classification).
+"""Tracks when the records of ended executions were rewritten to encrypt their values.
 
 This runs within the thread and the transactions of `HistoryStore`. Each row belongs to its execution. It ensures that
 the newer record wins, in whichever order a flush, a replay and a copy from another node deliver them.
