@@ -539,8 +539,8 @@ class Coordinator:
             "dead_letters": state.deadletters.stats(),
             "audit": {"records_total": state.audit.number, "head": state.audit.hash.hex()},
             "tasks_queued": len(scheduler),
-            "tasks_queued_by_queue": scheduler.backlog(),
-            "waiting_reasons": [reason.to_stats() for reason in scheduler.waiting_reasons()],
+            "tasks_queued_by_queue": scheduler.inspector.backlog(),
+            "waiting_reasons": [reason.to_stats() for reason in scheduler.inspector.waiting_reasons()],
             "tasks_running": scheduler.running,
             "slots": scheduler.capacity,
             "workers": {

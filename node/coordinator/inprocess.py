@@ -19,7 +19,7 @@ import msgspec
 from node.clocks import RECHECK_S
 from node.coordinator.clock import Clock
 from node.coordinator.definition_cache import CompiledDefinition
-from node.coordinator.leader.scheduling.scheduler import is_current, key_of
+from node.coordinator.leader.scheduling.ready_attempts import is_current, key_of
 from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import BatchTransition, TransitionFactory, apply

@@ -48,7 +48,7 @@ async def report_progress(coordinator: Coordinator, caller: str, payload: bytes)
     return wire.encode(
         LeaderProgress(
             coordinator.replica.applied_index,
-            scheduler.running_keys() if include_running else None,
+            scheduler.assignments.running_keys() if include_running else None,
             {id: end for id, end in ends.items() if end is not None},
         )
     )

@@ -45,7 +45,8 @@ from node.coordinator.leader.scheduling.placement import (
     create_placer,
 )
 from node.coordinator.leader.scheduling.queue_demand import DemandTracker
-from node.coordinator.leader.scheduling.scheduler import Scheduler, is_current, key_of
+from node.coordinator.leader.scheduling.ready_attempts import is_current, key_of
+from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.timer_service import TimerService
 from node.coordinator.leader.versions.definition_cleaner import DefinitionCleaner
 from node.coordinator.leader.workers.recovery import AttemptRecovery
@@ -272,7 +273,7 @@ class Leader:
         """
         attempt = ready.attempt
         key = (ready.execution.id, attempt.segment, ready.scope.path, attempt.number)
-        worker = self.scheduler.worker_of(key)
+        worker = self.scheduler.assignments.worker_of(key)
         handed = worker.dispatched.get(key) if worker is not None else None
         return self.loop_time - handed[0] if handed is not None else self.cluster_time - attempt.since
 

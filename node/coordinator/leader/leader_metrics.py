@@ -19,7 +19,7 @@ def coordinator_metrics(leader: Leader) -> dict[str, Any]:
     dead_letters = state.deadletters.stats()
     return {
         "tasks": leader.dispatcher.metrics.snapshot(),
-        "queue_ages_s": queue_ages(scheduler.waiting_reasons(), leader.cluster_time),
+        "queue_ages_s": queue_ages(scheduler.inspector.waiting_reasons(), leader.cluster_time),
         "executions_by_status": leader.dispatcher.metrics.statuses,
         "workers_count": len(scheduler.workers),
         "queues_paused": len(state.paused_queues),

@@ -9,7 +9,7 @@ from node.beat import until_beat
 from node.clocks import RECHECK_S
 from node.coordinator.leader.leadership import Leadership
 from node.coordinator.leader.reads.views import IsRunning, status_of
-from node.coordinator.leader.scheduling.scheduler import key_of
+from node.coordinator.leader.scheduling.ready_attempts import key_of
 from node.coordinator.leader.task_metrics import TaskMetrics
 from node.coordinator.leader.timer_service import TimerService
 from node.coordinator.leader.versions.definition_cleaner import DefinitionCleaner

@@ -148,7 +148,7 @@ class PollChanges(Query[ChangeSummary], frozen=True, tag=3):
 
 def _running(leader: Coordinator) -> list[RunningFingerprint]:
     fingerprints: dict[str, int] = {}
-    for key in leader.leader.scheduler.running_keys():
+    for key in leader.leader.scheduler.assignments.running_keys():
         # hashes of integers are the same in every process
         fingerprints[key[0]] = fingerprints.get(key[0], 0) ^ hash(key[1:])
     live = leader.state.executions

@@ -114,7 +114,7 @@ class PoolDemandTracker:
         active_workers = [worker for worker in scheduler.workers.values() if worker.capacity]
         sums: defaultdict[_Requirements, _Sums] = defaultdict(_Sums)
         self._mixes = {worker.id: self._count_running(worker, sums) for worker in active_workers}
-        for lane in scheduler.waiting_reasons():
+        for lane in scheduler.inspector.waiting_reasons():
             if not lane.is_bounded and lane.queue not in scheduler.paused_queues:
                 labels = tuple(sorted(lane.labels.items()))
                 sums[

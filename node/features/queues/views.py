@@ -23,10 +23,10 @@ from node.language.policies.regions import REGION
 
 def queue_views(state: State, scheduler: Scheduler) -> list[QueueView]:
     """Return a view of each queue that is paused, has a backlog, or is named by a worker."""
-    backlog = scheduler.backlog()
-    oldest, handed_out = scheduler.oldest(), scheduler.dispatched_by_queue()
+    backlog = scheduler.inspector.backlog()
+    oldest, handed_out = scheduler.inspector.oldest(), scheduler.inspector.dispatched_by_queue()
     unfit: dict[str, int] = {}
-    lanes = scheduler.waiting_reasons()
+    lanes = scheduler.inspector.waiting_reasons()
     for lane in lanes:
         if (lane.labels or lane.needs_walls or lane.package) and not lane.workers_fitting:
             unfit[lane.queue] = unfit.get(lane.queue, 0) + lane.waiting
@@ -57,7 +57,7 @@ def queue_views(state: State, scheduler: Scheduler) -> list[QueueView]:
 
 def with_regional_backlog(demands: list[QueueDemand], scheduler: Scheduler) -> list[QueueDemand]:
     """Add the backlog by region to the queues that have one."""
-    lanes = scheduler.waiting_reasons()
+    lanes = scheduler.inspector.waiting_reasons()
     return [
         QueueDemandInRegions(**asdict(each), by_region=found)
         if (found := backlog_by_region(lanes, each.name))

@@ -10,7 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from node.coordinator.leader.scheduling.lanes import LaneClaim
-from node.coordinator.leader.scheduling.scheduler import Scheduler, key_of
+from node.coordinator.leader.scheduling.ready_attempts import key_of
+from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.state.cost.usage import add_quantities, per_second
 from node.coordinator.state.effects import ReadyAttempt
@@ -58,7 +59,7 @@ def waits_on(nodes, tasks):
                 ReadyAttempt(own, own, attempt, 1, program), "default", 5, claim=size and LaneClaim(size, "")
             )
         else:
-            scheduler.release(worker.id, key_of(ready))
+            scheduler.assignments.release(worker.id, key_of(ready))
         for worker, batch in scheduler.assign(now, at=now)[0] + scheduler.assign_sized(now, at=now)[0]:
             for ready in batch:
                 place = int(ready.execution.id)

@@ -8,9 +8,10 @@ from typing import Any
 
 import pytest
 
-from node.coordinator.leader.scheduling.lanes import LaneClaim
+from node.coordinator.leader.scheduling.lanes import LaneClaim, labels_of
 from node.coordinator.leader.scheduling.prefetch import PrefetchWindow
-from node.coordinator.leader.scheduling.scheduler import Scheduler, key_of, labels_of
+from node.coordinator.leader.scheduling.ready_attempts import key_of
+from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.state import Attempt
@@ -129,8 +130,8 @@ def test_a_hedge_goes_to_the_nearest_other_worker() -> None:
     world = World()
     world.given(1)
     world.scheduler.workers["far"].capacity = 1
-    [key] = world.scheduler.running_keys()
-    assert world.scheduler.hedge_worker_for(key, "default", ()).id == "far"
+    [key] = world.scheduler.assignments.running_keys()
+    assert world.scheduler.assignments.hedge_worker_for(key, "default", ()).id == "far"
 
 
 def worked(world: World, task_s: float, seconds: float, *, waiting: int) -> Counter[str]:
@@ -148,7 +149,7 @@ def worked(world: World, task_s: float, seconds: float, *, waiting: int) -> Coun
         now, id, key = heapq.heappop(reports)
         worker = scheduler.workers[id]
         handed_at, in_flight = worker.dispatched[key][0], len(worker.running)
-        scheduler.release(id, key)
+        scheduler.assignments.release(id, key)
         world.program.record_duration(0, task_s)
         worker.window.on_attempt_ended(now - handed_at - task_s, task_s, handed_at, in_flight, now)
         done[id] += now > seconds / 2

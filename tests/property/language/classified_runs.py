@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from node.coordinator.compiler import language_compiler
 from node.coordinator.definition_cache import CompiledDefinition
-from node.coordinator.leader.scheduling.scheduler import is_current, key_of
+from node.coordinator.leader.scheduling.ready_attempts import is_current, key_of
 from node.coordinator.leader.security.value_guard import ValueGuard
 from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c

@@ -306,7 +306,7 @@ def undelivered_tasks_are_forgotten() -> Patches:
 
     def requeue_undelivered(self: AttemptRecovery, worker_id: str, has: Any) -> None:
         for key in [key for key in self._scheduler.workers[worker_id].running if key not in has]:
-            self._scheduler.release(worker_id, key)
+            self._scheduler.assignments.release(worker_id, key)
 
     return [(AttemptRecovery, "requeue_undelivered", requeue_undelivered)]
 

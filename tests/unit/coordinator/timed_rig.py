@@ -132,7 +132,7 @@ class Cluster:
         await self.rig.engine.commands.propose(c.SetQuota(tenant, Quota(**fields)))
 
     def lack(self, id: str) -> StepWaitReason:
-        return self.leader.scheduler.queue_position((id, 0, (), 1)).lack
+        return self.leader.scheduler.inspector.queue_position((id, 0, (), 1)).lack
 
     def of(self, name: str) -> list[Run]:
         return [run for run in self.runs if run.workflow == name]

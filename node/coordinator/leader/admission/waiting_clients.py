@@ -131,10 +131,10 @@ class WaitingClients:
         if is_calm and group.waiting < self._min:
             return True
         if now - group.capacity_at > CAPACITY_TTL_S:
-            group.capacity, group.capacity_at = self._scheduler.capacity_for(queues), now
+            group.capacity, group.capacity_at = self._scheduler.inspector.capacity_for(queues), now
         if group.waiting < group.capacity:
             return True
-        oldest = self._scheduler.oldest()
+        oldest = self._scheduler.inspector.oldest()
         since = min([oldest[queue] for queue in queues if queue in oldest], default=cluster_time)
         if is_calm:
             return not group.is_standing_queue(cluster_time - since, now)

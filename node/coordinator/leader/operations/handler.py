@@ -254,7 +254,7 @@ class OperationHandler:
             attempt_key = (x.id, segment, scope.path, attempt.number)
             taken = self._dispatcher.set_aside(attempt_key)
             if taken is None:
-                worker = self._scheduler.worker_of(attempt_key)
+                worker = self._scheduler.assignments.worker_of(attempt_key)
                 at = f" at worker {worker.id}" if worker is not None else ""
                 raise Conflict(
                     f"step {operation.step} runs{at}; only a step that waits or has failed is skipped"

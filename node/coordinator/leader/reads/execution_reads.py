@@ -87,7 +87,7 @@ class ExecutionReader:
     def is_running(self, key: AttemptKey) -> bool:
         """Return whether the attempt is at a worker, as far as this node knows."""
         if self._leadership.is_leading:
-            return self._scheduler.is_running(key)
+            return self._scheduler.assignments.is_running(key)
         is_running = running_per_leader.get()
         return is_running is not None and is_running(key)
 

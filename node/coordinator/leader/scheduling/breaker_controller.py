@@ -10,7 +10,7 @@ from node.coordinator.clock import ClusterClock
 from node.coordinator.engine import is_test_run
 from node.coordinator.leader.leadership import Leadership
 from node.coordinator.leader.proposer import Proposer
-from node.coordinator.leader.scheduling.scheduler import key_of
+from node.coordinator.leader.scheduling.ready_attempts import key_of
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.operations import BreakerState, BreakerView
 from node.coordinator.replica import Replica

@@ -19,13 +19,15 @@ from node.coordinator.leader.scheduling.lanes import (
     PACKAGE_LABEL,
     Labels,
     LaneClaim,
+    labels_of,
     with_sandbox_label,
 )
 from node.coordinator.leader.scheduling.placement import (
     TaskPlacer,
 )
+from node.coordinator.leader.scheduling.ready_attempts import is_current, key_of, should_run
 from node.coordinator.leader.scheduling.sandbox_rules import StepRuleCache
-from node.coordinator.leader.scheduling.scheduler import Scheduler, is_current, key_of, labels_of, should_run
+from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.leader.security.value_guard import ValueGuard
 from node.coordinator.leader.task_metrics import TaskMetrics
@@ -257,7 +259,7 @@ class Dispatcher:
         ready = self._scheduler.waiting(key)
         if ready is None or ready.attempt.stage != Stage.ACTIVE or not is_current(ready):
             return  # A write that waits for its grant is checked again once it has it.
-        why = self._scheduler.why_not_taken(key)
+        why = self._scheduler.inspector.why_not_taken(key)
         self._scheduler.withdraw(key)
         text = f"no worker took the step within its schedule_to_start_s: {why}"
         self._submit(c.Completed(*key, failure_result(self._replica.state, key, "schedule_to_start", text)))
@@ -266,24 +268,24 @@ class Dispatcher:
         """Withdraw or stop an attempt whose result is no longer needed."""
         if not self._withdraw(key):
             # If no worker has it, it was already reported, or a requeue will soon see that it is ending.
-            self._scheduler.stop(key)
+            self._scheduler.assignments.stop(key)
 
     def let_end(self, key: AttemptKey) -> None:
         """Let a running write finish, so that its result is known, but do not start one that is still waiting.
 
         A cancelled execution waits for the write. After a failure, the write is interrupted after `writes_end_s`.
         """
-        if self._withdraw(key) or not self._scheduler.is_running(key):
+        if self._withdraw(key) or not self._scheduler.assignments.is_running(key):
             return
         cancelled = self._is_cancelled(key)
-        self._scheduler.let_finish(key, cancelled=cancelled)
+        self._scheduler.assignments.let_finish(key, cancelled=cancelled)
         if not cancelled:
             self._leadership.later(self._settings.writes_end_s, lambda: self._stop_unless_cancelled(key))
 
     def _stop_unless_cancelled(self, key: AttemptKey) -> None:
         """Interrupt a write after `writes_end_s`, unless its execution was cancelled meanwhile and waits for it."""
         if not self._is_cancelled(key):
-            self._scheduler.stop(key)
+            self._scheduler.assignments.stop(key)
 
     def _is_cancelled(self, key: AttemptKey) -> bool:
         x = self._replica.state.executions.get(key[0])
@@ -344,7 +346,7 @@ class Dispatcher:
                 )
                 worker.capacity = worker.credits = 0  # Until the worker reports capacity again.
                 for ready in batch:
-                    self._scheduler.release(worker.id, key_of(ready))
+                    self._scheduler.assignments.release(worker.id, key_of(ready))
                     self.push(ready, again=True)
                 continue
             if worker.window is not None and len(worker.running) - len(worker.holding) == len(batch):
@@ -414,7 +416,7 @@ class Dispatcher:
         now = self._loop.time()
         for beat in heartbeats:
             key = (beat.execution_id, beat.segment, beat.path, beat.attempt)
-            worker = self._scheduler.worker_of(key)
+            worker = self._scheduler.assignments.worker_of(key)
             if worker is None:
                 continue
             self.heartbeats.record(key, beat.details, now)
@@ -428,7 +430,7 @@ class Dispatcher:
 
     def waits_for(self, key: AttemptKey) -> str:
         """Return what the attempt waits for, if its worker reported that recently, or ""."""
-        worker = self._scheduler.worker_of(key)
+        worker = self._scheduler.assignments.worker_of(key)
         text, heard_at = ("", 0.0) if worker is None else worker.waiting.get(key, ("", 0.0))
         return text if self._loop.time() - heard_at < WAIT_REPORT_TTL_S else ""
 
@@ -447,7 +449,7 @@ class Dispatcher:
         """Cancel attempts that have missed their heartbeat. They are then reported with the error `timeout`."""
         self._heartbeat_check, self._heartbeat_check_at = None, math.inf
         for key in self.heartbeats.overdue(self._loop.time()):
-            self._scheduler.cancel(key)
+            self._scheduler.assignments.cancel(key)
         due = self.heartbeats.next_due()
         if due is not None:
             self._check_heartbeats_by(due)

@@ -28,7 +28,8 @@ from node.coordinator.leader.reads.duration_cache import (
 )
 from node.coordinator.leader.scheduling.breaker_controller import BreakerController
 from node.coordinator.leader.scheduling.dispatcher import Dispatcher
-from node.coordinator.leader.scheduling.scheduler import Scheduler, is_current, key_of
+from node.coordinator.leader.scheduling.ready_attempts import is_current, key_of
+from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.replica import Replica
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import ReadyAttempt
@@ -170,7 +171,7 @@ class HedgeController:
         self._alarm_at = float("inf")
         while self._due and self._due[0][0] <= now:
             _, key = heapq.heappop(self._due)
-            worker = self._scheduler.worker_of(key)
+            worker = self._scheduler.assignments.worker_of(key)
             if key not in self.dispatched_at or worker is None:
                 continue  # The attempt has ended.
             ready = worker.running[key]
@@ -188,14 +189,14 @@ class HedgeController:
             return False
         key = key_of(ready)
         required, _ = self._dispatcher.labels_for(ready)
-        worker = self._scheduler.hedge_worker_for(key, queue, required)
+        worker = self._scheduler.assignments.hedge_worker_for(key, queue, required)
         if worker is None:
             return False
         try:
             worker.sink.submit([self._dispatcher.frame(ready, self._cluster_clock.now())])
         except ThaiyyalError:  # The peer connection's buffer is full.
             return False
-        self._scheduler.assign_hedge(ready, worker)
+        self._scheduler.assignments.assign_hedge(ready, worker)
         self._tokens -= 1.0
         self.sent_total += 1
         log.debug(
@@ -229,7 +230,7 @@ class HedgeController:
             receipt.add()
 
         def committed() -> None:
-            self._scheduler.stop(key, gently=True)
+            self._scheduler.assignments.stop(key, gently=True)
             if receipt is not None:
                 receipt.settle()
 

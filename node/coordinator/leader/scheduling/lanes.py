@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import heapq
 from collections import deque
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from msgspec import Struct
@@ -15,6 +16,7 @@ from msgspec import Struct
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.state import AttemptKey
 from node.language.messages import ResourceSize
+from node.language.policies.policy import PREFER
 
 PRIORITIES: Final = 10
 WEIGHT_MIN: Final = 0.001
@@ -445,3 +447,14 @@ class Lane:
             0.0 if entry.front or entry.inner is None else entry.inner.virtual_time,
             entry.number,
         )
+
+
+def labels_of(labels: Mapping[str, str]) -> tuple[Labels, Labels]:
+    """Split the labels of a step's policy into (required, preferred)."""
+    if not labels:
+        return (), ()
+    required = {name: value for name, value in labels.items() if not name.startswith(PREFER)}
+    preferred = {
+        name.removeprefix(PREFER): value for name, value in labels.items() if name.startswith(PREFER)
+    }
+    return tuple(sorted(required.items())), tuple(sorted(preferred.items()))

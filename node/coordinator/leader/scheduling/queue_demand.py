@@ -79,7 +79,8 @@ class DemandTracker:
         """Sample the dispatch counters if the interval has passed. `now` is monotonic time."""
         if self._sampled_at is None:
             self._rates = {
-                name: DispatchRate(total) for name, total in self._scheduler.dispatched_by_queue().items()
+                name: DispatchRate(total)
+                for name, total in self._scheduler.inspector.dispatched_by_queue().items()
             }
             self._sampled_at = now
             return
@@ -87,7 +88,7 @@ class DemandTracker:
         if span_s < SAMPLE_INTERVAL_S:
             return
         self._sampled_at = now
-        totals = self._scheduler.dispatched_by_queue()
+        totals = self._scheduler.inspector.dispatched_by_queue()
         for name in [name for name, rate in self._rates.items() if name not in totals and rate.per_s < 0.001]:
             del self._rates[name]
         for name in {**self._rates, **totals}:
@@ -104,15 +105,15 @@ class DemandTracker:
         A queue is listed if it has or recently had work, if a worker names it, or if it is `also`.
         """
         scheduler = self._scheduler
-        backlog = scheduler.backlog()
+        backlog = scheduler.inspector.backlog()
         names = {DEFAULT_QUEUE, *backlog, *self._rates}
         if also is not None:
             names.add(also)
         for worker in scheduler.workers.values():
             names.update(worker.queues or ())
-        oldest = scheduler.oldest()
+        oldest = scheduler.inspector.oldest()
         scalable_backlog = dict(backlog)  # The backlog that more nodes would reduce.
-        lanes = scheduler.waiting_reasons()
+        lanes = scheduler.inspector.waiting_reasons()
         for lane in lanes:
             if lane.is_bounded or lane.queue in scheduler.paused_queues:
                 scalable_backlog[lane.queue] -= lane.waiting

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 import msgspec
 from msgspec import Struct
@@ -16,12 +16,14 @@ from node.coordinator.leader.scheduling.lanes import (
     Lane,
     LaneEntry,
     LaneKey,
+    ReadyQueue,
     with_sandbox_label,
 )
 from node.coordinator.leader.scheduling.resource_allocator import ResourceAllocator, can_contain, could_take
 from node.coordinator.leader.scheduling.resource_quota import ResourceQuotas
 from node.coordinator.leader.scheduling.unschedulable import UnschedulableReason, why_unschedulable
 from node.coordinator.leader.scheduling.worker_selection import Worker
+from node.coordinator.state.state import AttemptKey
 from node.language.messages import ResourceSize
 from node.language.policies.placement import FIELD_LABELS, describe_placement, to_policy_fields
 from node.language.policies.resources import size_text
@@ -84,17 +86,53 @@ class QueueInspector:
 
     def __init__(
         self,
+        queues: Mapping[str, ReadyQueue],
         busy: Mapping[LaneKey, Lane],
+        waiting: Mapping[AttemptKey, LaneEntry],
         workers: Mapping[str, Worker],
         allocator: ResourceAllocator,
         quotas: ResourceQuotas,
         aging_s: float,
     ) -> None:
+        self._queues = queues
         self._busy = busy
+        self._waiting = waiting
         self._workers = workers
         self._allocator = allocator
         self._quotas = quotas
         self._aging_s = aging_s
+
+    def backlog(self) -> dict[str, int]:
+        """Waiting attempts per queue."""
+        counts: dict[str, int] = {}
+        for (name, *_), lane in self._busy.items():
+            counts[name] = counts.get(name, 0) + lane.count
+        return counts
+
+    def dispatched_by_queue(self) -> dict[str, int]:
+        """Return the dispatch count of each queue. The count of a long-idle queue may restart from zero."""
+        return {name: queue.dispatched_total for name, queue in self._queues.items()}
+
+    def capacity_for(self, queues: Iterable[str]) -> int:
+        """Return how many attempts the workers of these queues can be given at once.
+
+        A prefetch window that has shrunk after a pause counts at its target size, because it regrows only if there is
+        enough work to fill it.
+        """
+        return sum(
+            max(worker.prefetch_limit, min(worker.capacity, int(worker.window.aim)) if worker.window else 0)
+            for worker in self._workers.values()
+            if worker.queues is None or not worker.queues.isdisjoint(queues)
+        )
+
+    def oldest(self) -> dict[str, float]:
+        """Return, for each queue, the cluster time since which its oldest attempt has been waiting."""
+        found: dict[str, float] = {}
+        for (name, *_), lane in self._busy.items():
+            entry = lane.oldest()
+            if entry is not None:
+                found[name] = min(found.get(name, entry.since), entry.since)
+        return found
 
     def waiting_reasons(self) -> list[WaitingReason]:
         """Return each lane's backlog and the workers that could run it."""
@@ -146,8 +184,11 @@ class QueueInspector:
             return [worker for worker in self._workers.values() if could_take(worker, lane)]
         return [worker for worker in self._workers.values() if worker.accepts(*lane.key[:2])]
 
-    def queue_position(self, entry: LaneEntry) -> AttemptQueuePosition:
-        """Return the entry's position in its queue."""
+    def queue_position(self, key: AttemptKey) -> AttemptQueuePosition | None:
+        """Return the attempt's queue position, or None if it is not queued. This is linear in its flow's backlog."""
+        entry = self._waiting.get(key)
+        if entry is None:
+            return None
         name, required = entry.lane.key[:2]
         lanes = [lane for lane in self._busy.values() if lane.queue is entry.lane.queue]
         levels = [
@@ -204,8 +245,9 @@ class QueueInspector:
             if worker.slots > 0 and not worker.has_sandbox and worker.accepts(queue, labels)
         }
 
-    def why_not_taken(self, entry: LaneEntry) -> str:
+    def why_not_taken(self, key: AttemptKey) -> str:
         """Return a message that explains why the entry has not been dispatched."""
+        entry = self._waiting[key]
         if (lack := self._why_unschedulable(entry)) is not None:
             return lack.text
         queue, required = entry.lane.key[:2]

@@ -1,4 +1,4 @@
-"""The scheduler: tracks ready attempts, worker capacity and running attempts, and decides what is dispatched next.
+"""The scheduler: queues ready attempts, and decides what is dispatched next.
 
 Attempts of one queue with the same labels wait in one lane. A worker gets the attempts that it may run in this order:
 
@@ -25,16 +25,19 @@ was reserved for it.
 *Sized* attempts, which declare `resources`, use no slot. They follow the same order among themselves, and
 resource_allocator.py chooses their worker. A tenant's attempts wait while its quota is used up (resource_quota.py).
 
+assignments.py tracks the attempts after dispatch, and queue_position.py describes the queues.
+
 Nothing here is durable. A new leader rebuilds it from the state's ACTIVE attempts and the workers' reports.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Mapping
 from itertools import islice
 from typing import Final
 
+from node.coordinator.leader.scheduling.assignments import Assignments
 from node.coordinator.leader.scheduling.lane_order import LaneOrder
 from node.coordinator.leader.scheduling.lanes import (
     IDLE_LANES_MAX,
@@ -49,10 +52,9 @@ from node.coordinator.leader.scheduling.lanes import (
     ReadyQueue,
 )
 from node.coordinator.leader.scheduling.queue_position import (
-    AttemptQueuePosition,
     QueueInspector,
-    WaitingReason,
 )
+from node.coordinator.leader.scheduling.ready_attempts import is_current, key_of
 from node.coordinator.leader.scheduling.resource_allocator import ResourceAllocator
 from node.coordinator.leader.scheduling.resource_quota import ResourceQuotas
 from node.coordinator.leader.scheduling.worker_selection import (
@@ -64,41 +66,11 @@ from node.coordinator.leader.scheduling.worker_selection import (
 )
 from node.coordinator.state.auth.access import Quota
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE, STAGE_QUEUED
-from node.coordinator.state.state import AttemptKey, Stage, is_doomed, size_of
-from node.language.policies.policy import PREFER
+from node.coordinator.state.executions.enum_constants import STAGE_QUEUED
+from node.coordinator.state.state import AttemptKey, Stage
 
 SIZED_AT_ONCE: Final = 32
 """Maximum number of sized attempts that one pass dispatches, because each one compares all workers."""
-
-
-def labels_of(labels: Mapping[str, str]) -> tuple[Labels, Labels]:
-    """Split the labels of a step's policy into (required, preferred)."""
-    if not labels:
-        return (), ()
-    required = {name: value for name, value in labels.items() if not name.startswith(PREFER)}
-    preferred = {
-        name.removeprefix(PREFER): value for name, value in labels.items() if name.startswith(PREFER)
-    }
-    return tuple(sorted(required.items())), tuple(sorted(preferred.items()))
-
-
-def key_of(ready: ReadyAttempt) -> AttemptKey:
-    """Return the key that identifies the attempt across the cluster."""
-    return (ready.execution.id, ready.attempt.segment, ready.scope.path, ready.number)
-
-
-def is_current(ready: ReadyAttempt) -> bool:
-    """Return whether the state still expects this attempt to be dispatched or granted."""
-    attempt = ready.attempt
-    return (
-        attempt.number == ready.number
-        and attempt.stage <= STAGE_ACTIVE
-        and ready.scope.attempts.get(attempt.segment) is attempt
-        and ready.scope.failed is None
-        and not ready.execution.ending
-        and not ready.execution.status
-    )
 
 
 def _accounts(
@@ -127,18 +99,17 @@ class Scheduler:
         """Whether a sized attempt has arrived, or capacity may have been freed, since the last `assign_sized`."""
         self.quotas = ResourceQuotas(aging_s=aging_s, aging_every=aging_every)
         self._allocator = ResourceAllocator(self.quotas, aging_s=aging_s, aging_every=aging_every)
-        self.charged: dict[AttemptKey, LaneEntry] = {}
-        """Dispatched attempts whose flow had competitors, so that their charge needs correcting when they end."""
         self._awaiting_grant: dict[AttemptKey, Worker] = {}
-        self._assigned: dict[AttemptKey, Worker] = {}  # The worker of each running attempt.
-        self._hedged: dict[AttemptKey, Worker] = {}  # The second worker of a hedged attempt.
         self._by_tenant: defaultdict[str, int] = defaultdict(int)  # Number of waiting attempts.
         self._number = 0  # Counts pushes.
         self._turn = 0  # Counts dispatches.
         self.workers: dict[str, Worker] = {}
         self.selector: WorkerSelector | None = None
         """Replaces `WorkerCandidates` while the `TaskPlacer` sets it."""
-        self._inspector = QueueInspector(self._busy, self.workers, self._allocator, self.quotas, aging_s)
+        self.assignments = Assignments(self.workers, self.quotas, self._request_sized_pass)
+        self.inspector = QueueInspector(
+            self._queues, self._busy, self._waiting, self.workers, self._allocator, self.quotas, aging_s
+        )
         self.on_worker_added: Callable[[], None] = lambda: None
         self.on_withdrawn: Callable[[], None] = lambda: None
         """Called when a withdrawn attempt may have freed reserved capacity or quota, so that others can be
@@ -164,113 +135,19 @@ class Scheduler:
         for key in worker.reserved:
             self._awaiting_grant.pop(key, None)
             self.quotas.release(key)
-        return [ready for key, ready in worker.running.items() if self._unassign(worker, key)]
+        return [ready for key, ready in worker.running.items() if self.assignments.unassign(worker, key)]
 
-    def release(self, worker_id: str, key: AttemptKey) -> ReadyAttempt | None:
-        """Free the slot of an ended attempt. Returns the attempt, or None if it was not assigned to this worker."""
-        worker = self.workers.get(worker_id)
-        ready = worker.running.pop(key, None) if worker is not None else None
-        if worker is not None and ready is not None:
-            if self._hedged:
-                self._unassign(worker, key)
-            else:
-                del self._assigned[key]
-                if self.charged:
-                    self.charged.pop(key, None)
-                if self.quotas.claims:
-                    self.quotas.release(key)
-            if worker.holding and worker.holding.pop(key, None) is not None:
-                self.needs_sized_pass = True
-            handed = worker.dispatched.pop(key, None)
-            if handed is not None:
-                worker.work_s = worker.work_s - handed[1] if worker.dispatched else 0.0
-            if worker.stopping:
-                worker.stopping.pop(key, None)
-            if worker.finishing:
-                worker.finishing.pop(key, None)
-            if worker.waiting:
-                worker.waiting.pop(key, None)
-        return ready
-
-    def _unassign(self, worker: Worker, key: AttemptKey) -> bool:
-        """Unassign the attempt from the worker, and return whether that was its only worker."""
-        other = self._hedged.pop(key, None) if self._hedged else None
-        if other is None:
-            self._assigned.pop(key, None)
-            self.charged.pop(key, None)
-            self.quotas.release(key)
-            return True
-        if self._assigned[key] is worker:
-            self._assigned[key] = other
-        return False
-
-    def hedge_worker_for(self, key: AttemptKey, queue: str, required: Labels) -> Worker | None:
-        """Return a second worker for the attempt: the nearest one with the most free capacity, or None."""
-        if key in self._hedged:
-            return None
-        current = self._assigned[key]
-        fitting = [
-            w for w in self.workers.values() if w is not current and w.free > 0 and w.accepts(queue, required)
-        ]
-        return max(fitting, key=lambda worker: (-worker.way_s, worker.free), default=None)
-
-    def assign_hedge(self, ready: ReadyAttempt, worker: Worker) -> None:
-        """Record that a second worker runs the attempt."""
-        key = key_of(ready)
-        assert key in self._assigned, "somebody has it"
-        assert key not in self._hedged, "two are enough"
-        worker.running[key] = ready
-        self._hedged[key] = worker
-
-    def cancel(self, key: AttemptKey) -> None:
-        """Send a cancellation to the attempt's workers, without repeating it."""
-        for where in (self._assigned, self._hedged):
-            worker = where.get(key)
-            if worker is not None:
-                worker.sink.cancel(*key)
-
-    def stop(self, key: AttemptKey, *, gently: bool = False) -> None:
-        """Make the attempt's workers stop it. Messages can be lost, so `resend_stops` repeats this until it ends."""
-        for where in (self._assigned, self._hedged):
-            worker = where.get(key)
-            if worker is not None:
-                worker.stopping[key] = gently and worker.stopping.get(key, True)
-                worker.sink.cancel(*key, gently=gently)
-
-    def let_finish(self, key: AttemptKey, *, cancelled: bool) -> None:
-        """Tell the worker of a write not to start it, but to let it finish if it is running."""
-        worker = self._assigned[key]
-        worker.finishing[key] = cancelled
-        worker.sink.give_back(key, cancelled=cancelled)
-
-    def resend_stops(self, worker_id: str) -> None:
-        """Repeat `let_finish` and `stop` for the attempts that a worker still has, because messages can be lost."""
-        worker = self.workers[worker_id]
-        for key, cancelled in worker.finishing.items():
-            worker.sink.give_back(key, cancelled=cancelled)
-        for key, gently in worker.stopping.items():
-            worker.sink.cancel(*key, gently=gently)
+    def _request_sized_pass(self) -> None:
+        self.needs_sized_pass = True
 
     def undo_dispatch(self, key: AttemptKey) -> None:
         """Undo an assignment by `assign` that will not be sent to the worker."""
-        self.release(self._assigned[key].id, key)
+        self.assignments.release(self.assignments.assigned[key].id, key)
         self.dispatched_total -= 1
-
-    def adopt(self, worker_id: str, ready: ReadyAttempt) -> Worker:
-        """Record that an attached worker already runs the attempt, which must not be assigned elsewhere."""
-        worker = self.workers[worker_id]
-        key = key_of(ready)
-        assert key not in self._assigned, "an attempt is with one worker"
-        worker.running[key] = ready
-        self._assigned[key] = worker
-        self.quotas.claim(key, ready)
-        if (size := size_of(ready.program, ready.attempt)) is not None:
-            worker.holding[key] = size, worker.since
-        return worker
 
     def set_quotas(self, quotas: Mapping[str, Quota]) -> None:
         """Replace the tenants' quotas. Waiting attempts must then be pushed again with `anew`."""
-        dispatched = [(key, ready) for _, key, ready in self.all_running()]
+        dispatched = [(key, ready) for _, key, ready in self.assignments.all_running()]
         dispatched += [
             (key, reservation.ready)
             for worker in self.workers.values()
@@ -278,14 +155,6 @@ class Scheduler:
         ]
         self.quotas.set_quotas(quotas, dispatched)
         self.needs_sized_pass = True
-
-    @staticmethod
-    def correct_charge(entry: LaneEntry, occupied_s: float) -> None:
-        """Replace the estimated charge of an ended attempt from `charged` with the time that it actually occupied."""
-        assert entry.charged_s is not None, "it had its turn"
-        entry.account.correct_charge(occupied_s - entry.charged_s)
-        if entry.inner is not None:
-            entry.inner.correct_charge(occupied_s - entry.charged_s)
 
     @property
     def capacity(self) -> int:
@@ -295,20 +164,7 @@ class Scheduler:
     @property
     def running(self) -> int:
         """The number of dispatched attempts."""
-        return len(self._assigned)
-
-    def is_running(self, key: AttemptKey) -> bool:
-        """Return whether the attempt is assigned to any worker."""
-        return key in self._assigned
-
-    def running_keys(self) -> list[AttemptKey]:
-        """Return the keys of all dispatched attempts."""
-        return list(self._assigned)
-
-    def has(self, worker_id: str, key: AttemptKey) -> bool:
-        """Return whether the attempt is assigned to this worker."""
-        worker = self.workers.get(worker_id)
-        return worker is not None and key in worker.running
+        return len(self.assignments.assigned)
 
     # ---- Queueing and dispatch -----------------------------------------------------------------------------
 
@@ -457,16 +313,7 @@ class Scheduler:
 
     def knows(self, key: AttemptKey) -> bool:
         """Return whether the attempt is queued, waits for a grant, or is at a worker."""
-        return key in self._waiting or key in self._awaiting_grant or key in self._assigned
-
-    def worker_of(self, key: AttemptKey) -> Worker | None:
-        """Return the worker that runs the attempt, if any."""
-        return self._assigned.get(key)
-
-    def who_runs(self, key: AttemptKey) -> str | None:
-        """Return the id of the attempt's worker for display, or both ids if it is hedged."""
-        found = [where[key].id for where in (self._assigned, self._hedged) if key in where]
-        return " and ".join(found) or None
+        return key in self._waiting or key in self._awaiting_grant or key in self.assignments.assigned
 
     def assign(
         self, now: float = float("-inf"), count_max: int | None = None, *, at: float = 0.0
@@ -535,11 +382,11 @@ class Scheduler:
             work_s = 0.0 if ready.program.awaits[ready.attempt.segment] else cost_s
             best.dispatched[key] = at, work_s
             best.work_s += work_s
-            self._assigned[key] = best
+            self.assignments.assigned[key] = best
             self.dispatched_total += 1
             lane.queue.dispatched_total += 1
             if entry.charged_s is not None:
-                self.charged[key] = entry
+                self.assignments.charged[key] = entry
             batch = batches.get(best.id)
             if batch is None:
                 batches[best.id] = [ready]
@@ -577,11 +424,11 @@ class Scheduler:
                 continue
             worker.running[key] = ready
             worker.dispatched[key] = at, 0.0
-            self._assigned[key] = worker
+            self.assignments.assigned[key] = worker
             self.dispatched_total += 1
             self._queues[entry.lane.key[0]].dispatched_total += 1
             if entry.charged_s is not None:
-                self.charged[key] = entry
+                self.assignments.charged[key] = entry
             batches.setdefault(worker, []).append(ready)
         self.needs_sized_pass = count_max != 0 and (
             self._allocator.has_released or self._turn == turn + SIZED_AT_ONCE
@@ -662,53 +509,6 @@ class Scheduler:
         self._remove(entry)
         return is_due
 
-    # ---- Statistics ----------------------------------------------------------------------------------------
-
-    def backlog(self) -> dict[str, int]:
-        """Waiting attempts per queue."""
-        counts: dict[str, int] = {}
-        for (name, *_), lane in self._busy.items():
-            counts[name] = counts.get(name, 0) + lane.count
-        return counts
-
-    def dispatched_by_queue(self) -> dict[str, int]:
-        """Return the dispatch count of each queue. The count of a long-idle queue may restart from zero."""
-        return {name: queue.dispatched_total for name, queue in self._queues.items()}
-
-    def capacity_for(self, queues: Iterable[str]) -> int:
-        """Return how many attempts the workers of these queues can be given at once.
-
-        A prefetch window that has shrunk after a pause counts at its target size, because it regrows only if there is
-        enough work to fill it.
-        """
-        return sum(
-            max(worker.prefetch_limit, min(worker.capacity, int(worker.window.aim)) if worker.window else 0)
-            for worker in self.workers.values()
-            if worker.queues is None or not worker.queues.isdisjoint(queues)
-        )
-
-    def oldest(self) -> dict[str, float]:
-        """Return, for each queue, the cluster time since which its oldest attempt has been waiting."""
-        found: dict[str, float] = {}
-        for (name, *_), lane in self._busy.items():
-            entry = lane.oldest()
-            if entry is not None:
-                found[name] = min(found.get(name, entry.since), entry.since)
-        return found
-
-    def waiting_reasons(self) -> list[WaitingReason]:
-        """Return each lane's backlog and the workers that could run it."""
-        return self._inspector.waiting_reasons()
-
-    def queue_position(self, key: AttemptKey) -> AttemptQueuePosition | None:
-        """Return the attempt's queue position, or None if it is not queued. This is linear in its flow's backlog."""
-        entry = self._waiting.get(key)
-        return self._inspector.queue_position(entry) if entry is not None else None
-
-    def why_not_taken(self, key: AttemptKey) -> str:
-        """Return a message that explains why a waiting attempt has not been dispatched."""
-        return self._inspector.why_not_taken(self._waiting[key])
-
     def clear(self) -> None:
         """Drop all waiting attempts and pending grants. The workers and their running attempts remain."""
         self._queues.clear()
@@ -720,20 +520,6 @@ class Scheduler:
         self._busy_sized.clear()
         self._allocator.reservations.clear()
         self.quotas.unknown_tenants.clear()
-        self.charged.clear()
+        self.assignments.charged.clear()
         for key in list(self._awaiting_grant):
             self._release_grant_reservation(key)
-
-    def all_running(self) -> Iterator[tuple[Worker, AttemptKey, ReadyAttempt]]:
-        """Yield every dispatched attempt with its worker."""
-        for worker in self.workers.values():
-            for key, ready in worker.running.items():
-                yield worker, key, ready
-
-
-def should_run(ready: ReadyAttempt) -> bool:
-    """Return whether the attempt is still current and no enclosing loop has failed."""
-    if not is_current(ready):
-        return False
-    is_nested = len(ready.scope.path) > 1
-    return not (is_nested and is_doomed(ready.execution, ready.program, ready.scope))

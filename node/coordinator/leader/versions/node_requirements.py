@@ -8,11 +8,10 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from node.coordinator.leader.chunked_scan import scan_in_chunks
-from node.coordinator.leader.scheduling.lanes import Labels
+from node.coordinator.leader.scheduling.lanes import Labels, labels_of
 from node.coordinator.leader.scheduling.placement import (
     placement_allows,
 )
-from node.coordinator.leader.scheduling.scheduler import labels_of
 from node.coordinator.leader.versions.callers import live_executions_of
 from node.coordinator.leader.versions.registry import find_registered
 from node.coordinator.state.state import State

@@ -174,9 +174,9 @@ class DrainDeadlines:
 
     def _release(self, worker: Worker, key: AttemptKey) -> bool:
         """Release the attempt from the worker. Return False if it is hedged and still runs on another worker."""
-        ready = self._scheduler.release(worker.id, key)
+        ready = self._scheduler.assignments.release(worker.id, key)
         assert ready is not None, "it was the worker's"
-        if self._scheduler.is_running(key):
+        if self._scheduler.assignments.is_running(key):
             return False
         self._leader.breakers.release_probe(key)
         self._leader.hedging.on_ended(ready, succeeded=False)

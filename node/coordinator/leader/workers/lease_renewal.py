@@ -90,7 +90,7 @@ class LeaseRenewer:
             self._leader.scheduler.workers[peer].busy = beat.busy
             if now - remote.stops_sent_at > self._settings.stop_again_s:
                 remote.stops_sent_at = now
-                self._leader.scheduler.resend_stops(peer)
+                self._leader.scheduler.assignments.resend_stops(peer)
         self._table.set_capacity(remote)
         if beat.left_s is not None:
             self._departures.note_stop(remote, beat.left_s, now)

@@ -10,7 +10,8 @@ from node.coordinator.leader.scheduling.dispatcher import Dispatcher
 from node.coordinator.leader.scheduling.placement import (
     TaskPlacer,
 )
-from node.coordinator.leader.scheduling.scheduler import Scheduler, is_current, key_of, should_run
+from node.coordinator.leader.scheduling.ready_attempts import is_current, key_of, should_run
+from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.workers.reports import ReportHandler
 from node.coordinator.leader.workers.takeover import TakeOver
 from node.coordinator.replica import Replica
@@ -53,7 +54,7 @@ class AttemptRecovery:
 
     def take_over(self, ready: Iterable[ReadyAttempt]) -> None:
         """Queue the attempts that a new leader finds in the state, but hold back those that may be running."""
-        running = {key for _, key, _ in self._scheduler.all_running()}
+        running = {key for _, key, _ in self._scheduler.assignments.all_running()}
         takeover = self._takeover = self.begin_takeover()
         no_write_is_out = self._placement.no_writes_in_flight()
         for item in ready:
@@ -87,8 +88,8 @@ class AttemptRecovery:
         return to_stop
 
     def _adopt(self, worker_id: str, key: AttemptKey, *, runs: bool) -> bool:
-        if self._scheduler.is_running(key):
-            if not self._scheduler.has(worker_id, key):
+        if self._scheduler.assignments.is_running(key):
+            if not self._scheduler.assignments.has(worker_id, key):
                 return False
             if runs:
                 self._dispatcher.watch_heartbeats(self._scheduler.workers[worker_id].running[key])
@@ -101,19 +102,23 @@ class AttemptRecovery:
         self._scheduler.withdraw(key)
         if ready.scope.attempts.get(ready.attempt.segment) is not ready.attempt:
             return False  # It has ended in the meantime, so this entry was stale.
-        self._scheduler.adopt(worker_id, ready)
+        self._scheduler.assignments.adopt(worker_id, ready)
         if runs:
             self._dispatcher.watch_heartbeats(ready)
             if not should_run(ready):
-                (self._dispatcher.let_end if ready.program.writes[key[1]] else self._scheduler.stop)(key)
+                (
+                    self._dispatcher.let_end
+                    if ready.program.writes[key[1]]
+                    else self._scheduler.assignments.stop
+                )(key)
         return True
 
     def requeue_undelivered(self, worker_id: str, received: set[AttemptKey]) -> None:
         """Dispatch again the attempts that were sent to the worker but are missing from its report."""
         worker = self._scheduler.workers[worker_id]
         for key in [key for key in worker.running if key not in received]:
-            ready = self._scheduler.release(worker_id, key)
-            if not self._scheduler.is_running(key):
+            ready = self._scheduler.assignments.release(worker_id, key)
+            if not self._scheduler.assignments.is_running(key):
                 self._dispatcher.heartbeats.pop(key)
             reason = "the link to the worker broke before the task reached it"
             self._reports.handle_loss(key, ready, AttemptLoss("not_taken", reason, False, False))

@@ -260,7 +260,7 @@ class RemoteWorkers:
             self._leader.scheduler.workers[peer].capabilities = report.info.means
             self._leader.recovery.requeue_undelivered(peer, {*report.running, *report.ended})
             self._adopt(remote)
-            self._leader.scheduler.resend_stops(peer)
+            self._leader.scheduler.assignments.resend_stops(peer)
         elif report.accepted and member is not None and member.up and peer not in self._members.losing:
             self._attach(remote)
         takeover = self._leader.recovery.takeover
@@ -309,7 +309,7 @@ class RemoteWorkers:
         if to_stop and self._departures.left_s(remote) is not None:  # It may have missed their handover.
             self._departures.give_up(remote.peer, to_stop)
             return
-        hedged = [key for key in to_stop if self._leader.scheduler.is_running(key)]
+        hedged = [key for key in to_stop if self._leader.scheduler.assignments.is_running(key)]
         if hedged:
             self._port.send(remote.peer, CancelAttempts(self._table.term, hedged, True))
         if len(to_stop) > len(hedged):
@@ -576,7 +576,9 @@ class RemoteWorkers:
             "lost_total": self.lost_total,
             "handed_over_total": self._departures.deadlines.handed_over_total,
             "stale_total": self.stale_total,
-            "waiting_reasons": [each.to_stats() for each in self._leader.scheduler.waiting_reasons()],
+            "waiting_reasons": [
+                each.to_stats() for each in self._leader.scheduler.inspector.waiting_reasons()
+            ],
             "workers": {
                 id: {
                     "status": self.status_of(id),

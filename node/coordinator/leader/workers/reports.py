@@ -19,7 +19,8 @@ from node.coordinator.leader.scheduling.lanes import LaneEntry
 from node.coordinator.leader.scheduling.placement import (
     TaskPlacer,
 )
-from node.coordinator.leader.scheduling.scheduler import Scheduler, should_run
+from node.coordinator.leader.scheduling.ready_attempts import should_run
+from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.leader.workers.failure_result import failure_result
 from node.coordinator.leader.workers.input_hashes import InputHasher
@@ -66,6 +67,7 @@ class ReportHandler:
         self._leadership = leadership
         self._submit = proposer.submit
         self._scheduler = scheduler
+        self._assignments = scheduler.assignments
         self._placement = placement
         self._admission = admission
         self._dispatcher = dispatcher
@@ -88,7 +90,7 @@ class ReportHandler:
         now = self._loop.time()
         time = self._cluster_clock.now()
         node = worker_id if self._replica.state.level >= ANALYTICS_LEVEL else None
-        charged = self._scheduler.charged
+        charged = self._assignments.charged
         for outcome in outcomes:
             key = (outcome.execution_id, outcome.segment, outcome.path, outcome.attempt)
             in_flight = len(worker.running) - len(worker.holding) if worker is not None else 0
@@ -97,9 +99,9 @@ class ReportHandler:
             lost_us = 0
             if outcome.lost is not None and outcome.lost.started and worker is not None:
                 lost_us = self.count_lost(worker, key, entry)
-            ready = self._scheduler.release(worker_id, key)
+            ready = self._assignments.release(worker_id, key)
             details, silent = None, False
-            elsewhere = self._scheduler.is_running(key)  # If so, its heartbeats are still monitored.
+            elsewhere = self._assignments.is_running(key)  # If so, its heartbeats are still monitored.
             if not elsewhere:
                 details, silent = self._dispatcher.heartbeats.pop(key)
             if not self._leadership.is_leading:
@@ -152,12 +154,12 @@ class ReportHandler:
             return 0
         held_s = self._loop.time() - worker.dispatched.get(key, (worker.since,))[0]
         if entry is not None and size is not None:
-            self._scheduler.correct_charge(
+            self._assignments.correct_charge(
                 entry, ready.program.record_occupancy(key[1], held_s) * worker.dominant_share(size)
             )
         elif entry is not None:
             # Not a sample of the step's cost: it may have waited for a slot.
-            self._scheduler.correct_charge(entry, held_s)
+            self._assignments.correct_charge(entry, held_s)
         self._count_if_dropped(ready, worker, int(held_s * 1e6))
         return int(held_s * 1e6)
 
@@ -237,7 +239,7 @@ class ReportHandler:
         first: CommitReceipt | None = None
         hedging = self._hedging
         if hedging.dispatched_at and ready is not None:
-            if self._scheduler.is_running(key):  # The attempt is hedged.
+            if self._assignments.is_running(key):  # The attempt is hedged.
                 if result.error is not None:
                     return None
                 receipt = first = hedging.on_first_result(ready, receipt)
@@ -316,7 +318,7 @@ class ReportHandler:
             slot_equivalent = worker.dominant_share(size)
         occupied_s = program.record_occupancy(segment, held_us / 1e6)
         if entry is not None:
-            self._scheduler.correct_charge(entry, occupied_s * slot_equivalent)
+            self._assignments.correct_charge(entry, occupied_s * slot_equivalent)
         if not has_level:
             return result, 0
         self._count_if_dropped(ready, worker, held_us)
@@ -349,7 +351,7 @@ class ReportHandler:
     ) -> None:
         """Handle an attempt without a result. It is recorded as lost if it started, and requeued otherwise."""
         if ready is not None:
-            if self._scheduler.is_running(key):
+            if self._assignments.is_running(key):
                 return  # It is hedged, and still runs on the other worker.
             self._hedging.on_ended(ready, succeeded=False)
         if lost.started:

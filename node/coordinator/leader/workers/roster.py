@@ -13,7 +13,8 @@ from node.coordinator.leader.scheduling.placement import (
     TaskPlacer,
 )
 from node.coordinator.leader.scheduling.prefetch import PrefetchWindow
-from node.coordinator.leader.scheduling.scheduler import Scheduler, key_of
+from node.coordinator.leader.scheduling.ready_attempts import key_of
+from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.scheduling.worker_selection import Worker, WorkerSink
 from node.coordinator.leader.workers.reports import ReportHandler
 from node.coordinator.replica import Replica

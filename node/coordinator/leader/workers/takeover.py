@@ -18,7 +18,7 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from node.coordinator.leader.scheduling.scheduler import key_of
+from node.coordinator.leader.scheduling.ready_attempts import key_of
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.state import AttemptKey
 

@@ -109,7 +109,7 @@ class _Scan:
                 is_ready = attempt.stage in _READY
                 if not is_ready and attempt.stage not in _THROTTLED:
                     continue
-                if is_ready and self._view.scheduler.who_runs(
+                if is_ready and self._view.scheduler.assignments.who_runs(
                     (x.id, attempt.segment, scope.path, attempt.number)
                 ):
                     continue

@@ -42,7 +42,7 @@ def explain_ready(
     key = (x.id, attempt.segment, scope.path, attempt.number)
     since = attempt.since
     queue = program.queues[attempt.segment]
-    worker = view.scheduler.who_runs(key)
+    worker = view.scheduler.assignments.who_runs(key)
     ending = bool(x.ending) or scope.failed is not None
     if worker is not None:
         if ending:
@@ -71,7 +71,7 @@ def explain_ready(
         )
     if key in view.in_transit:
         return reason("report_under_way", "its report is on the way to the log", since=since)
-    position = view.scheduler.queue_position(key)
+    position = view.scheduler.inspector.queue_position(key)
     if position is None:
         if view.scheduler.knows(key):
             return reason("grant_under_way", "the leave to run it is on the way to the log", since=since)

@@ -12,7 +12,8 @@ from typing import Any, Final
 
 from node.coordinator.leader.scheduling.lanes import Labels, LaneClaim
 from node.coordinator.leader.scheduling.prefetch import PrefetchWindow
-from node.coordinator.leader.scheduling.scheduler import Scheduler, key_of
+from node.coordinator.leader.scheduling.ready_attempts import key_of
+from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import ReadyAttempt
@@ -286,9 +287,11 @@ class VirtualCluster:
         scheduler, ready = self._scheduler, task.ready
         worker = None
         if self._hedge_budget >= 1.0 and not self._waiting:
-            worker = scheduler.hedge_worker_for(task.key, ready.program.queues[task.key[1]], task.labels[0])
+            worker = scheduler.assignments.hedge_worker_for(
+                task.key, ready.program.queues[task.key[1]], task.labels[0]
+            )
         if worker is not None:
-            scheduler.assign_hedge(ready, worker)
+            scheduler.assignments.assign_hedge(ready, worker)
             self._hedge_budget -= 1.0
             self.hedges += 1
             self._take(task, self._pools[worker.id], task.hedge[1])
@@ -354,8 +357,8 @@ class VirtualCluster:
         program, segment = task.ready.program, task.key[1]
         in_flight = len(pool.worker.running) - len(pool.worker.holding)
         occupied_s = program.record_occupancy(segment, 0.0 if task.awaits else ran_s)
-        if (entry := self._scheduler.charged.get(task.key)) is not None:
-            self._scheduler.correct_charge(entry, occupied_s)
+        if (entry := self._scheduler.assignments.charged.get(task.key)) is not None:
+            self._scheduler.assignments.correct_charge(entry, occupied_s)
         program.record_duration(segment, ran_s, is_io=task.awaits)
         if task.claim is None and task.awaits:
             pool.window.on_io_attempt_ended(running.dispatched_at, in_flight, now)
@@ -372,7 +375,7 @@ class VirtualCluster:
     def _release(self, running: _RunningTask) -> None:
         task, pool, service = running.task, running.pool, running.task.service
         running.is_over = self._needs_dispatch = True
-        self._scheduler.release(pool.worker.id, task.key)
+        self._scheduler.assignments.release(pool.worker.id, task.key)
         if service is not None and running.started_at is not None:
             service.calls.append((running.started_at, self.now, task.ready.execution.number))
             if service.curve is not None:

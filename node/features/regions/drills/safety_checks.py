@@ -80,7 +80,7 @@ def pending_write(node: Coordinator, among: Collection[str] | None = None) -> st
     leader = node.leader
     if leader.recovery.takeover is not None:
         return "the reports of all workers to the new leader"
-    for worker, key, ready in leader.scheduler.all_running():
+    for worker, key, ready in leader.scheduler.assignments.all_running():
         if ready.program.writes[key[1]] and (among is None or worker.id in among):
             return f"{_describe_step(node.state, key)} on {worker.id}"
     for key in (

@@ -153,7 +153,7 @@ class RegionPlacer(TaskPlacer):
 
     def waiting_for(self, region: str) -> int:
         """Return the number of waiting attempts that can run only in this region."""
-        lanes = self._scheduler.waiting_reasons()
+        lanes = self._scheduler.inspector.waiting_reasons()
         return sum(lane.waiting for lane in lanes if lane.labels.get(REGION) == region)
 
     # ---- Latencies -----------------------------------------------------------------------------------------

@@ -9,8 +9,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
-from node.coordinator.leader.scheduling.lanes import PACKAGE_LABEL, SANDBOX_LABEL, Labels
-from node.coordinator.leader.scheduling.scheduler import labels_of
+from node.coordinator.leader.scheduling.lanes import PACKAGE_LABEL, SANDBOX_LABEL, Labels, labels_of
 from node.features.triggers.message_triggers.rows import MessageTrigger
 from node.features.triggers.message_triggers.wire import AssignmentFailure, AssignmentKey, AssignmentReport
 from node.features.triggers.rows import Key

@@ -10,8 +10,8 @@ from functools import partial
 from typing import Any, Final
 
 from node.coordinator.compiler import feature_requirements_of
+from node.coordinator.leader.scheduling.lanes import labels_of
 from node.coordinator.leader.scheduling.sandbox_rules import is_python
-from node.coordinator.leader.scheduling.scheduler import labels_of
 from node.coordinator.oversized_steps import find_oversized_steps
 from node.coordinator.remote_step_types import PythonStep, python_steps
 from node.coordinator.state.resources.connections import HTTP

@@ -14,7 +14,7 @@ from typing import Any
 
 from node.coordinator.compiler import language_compiler
 from node.coordinator.leader.reads.views import nobody_runs, view_of
-from node.coordinator.leader.scheduling.scheduler import is_current, key_of
+from node.coordinator.leader.scheduling.ready_attempts import is_current, key_of
 from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
 from node.coordinator.state.executions.journal import expand

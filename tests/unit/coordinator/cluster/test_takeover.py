@@ -10,7 +10,7 @@ from collections import Counter
 
 import pytest
 
-from node.coordinator.leader.scheduling.scheduler import key_of
+from node.coordinator.leader.scheduling.ready_attempts import key_of
 from node.coordinator.leader.workers.takeover import TakeOver
 from node.coordinator.operations import TerminateOperation
 from node.coordinator.run.commands import Lost

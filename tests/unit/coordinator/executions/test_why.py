@@ -296,7 +296,7 @@ async def test_a_returned_task_is_reported_as_being_dispatched(tmp_path):
     async with running(tmp_path, {"plan": ONE}, behave=never) as rig:
         id = await started(rig)
         key = (id, 0, (), 1)
-        rig.engine.leader.scheduler.release("w1", key)
+        rig.engine.leader.scheduler.assignments.release("w1", key)
         assert (await only_reason(rig, id)).code == "handing_out"
 
 

@@ -10,7 +10,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.coordinator.leader.scheduling.scheduler import Scheduler, key_of, labels_of
+from node.coordinator.leader.scheduling.lanes import labels_of
+from node.coordinator.leader.scheduling.ready_attempts import key_of
+from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
@@ -46,7 +48,7 @@ def taken(made: Scheduler, now: float = 0.0) -> list[str]:
     found = []
     for worker, batch in made.assign(now)[0]:
         for ready in batch:
-            made.release(worker.id, key_of(ready))
+            made.assignments.release(worker.id, key_of(ready))
             found.append(ready.execution.id)
     return found
 
@@ -249,8 +251,10 @@ def test_counts_are_right_and_nothing_is_lost_whatever_is_pushed_withdrawn_and_t
         elif operation == "t":
             for id in taken(made, float(now)):
                 del waiting[id]
-        assert len(made) == len(waiting) == sum(made.backlog().values())
-        assert sum(sum(reason.by_priority.values()) for reason in made.waiting_reasons()) == len(waiting)
+        assert len(made) == len(waiting) == sum(made.inspector.backlog().values())
+        assert sum(sum(reason.by_priority.values()) for reason in made.inspector.waiting_reasons()) == len(
+            waiting
+        )
     assert sorted(drained(made)) == sorted(waiting)
 
 
@@ -259,17 +263,17 @@ def test_the_queue_position_of_an_attempt_is_reported():
     items = attempts(6)
     for item, priority, flow in zip(items, (9, 9, 5, 5, 5, 1), "aabaac", strict=True):
         made.push(item, "default", priority, flow=flow)
-    standing = made.queue_position(key_of(items[4]))
+    standing = made.inspector.queue_position(key_of(items[4]))
     assert standing is not None
     assert (standing.ahead_priority, standing.ahead_flow, standing.waiting_priority) == (2, 1, 3)
     assert standing.ages_at == 1030.0
     assert (standing.workers_fitting, standing.slots_fitting) == (1, 0)
     made.withdraw(key_of(items[0]))
     made.withdraw(key_of(items[3]))
-    standing = made.queue_position(key_of(items[4]))
+    standing = made.inspector.queue_position(key_of(items[4]))
     assert standing is not None
     assert (standing.ahead_priority, standing.ahead_flow) == (1, 0)
-    assert made.queue_position(key_of(items[0])) is None
+    assert made.inspector.queue_position(key_of(items[0])) is None
 
 
 def test_withdrawn_attempts_do_not_accumulate_in_memory():

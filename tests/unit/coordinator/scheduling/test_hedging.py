@@ -124,7 +124,9 @@ async def test_when_one_of_the_two_fails_the_other_one_decides(tmp_path, end):
     async with two_workers(tmp_path, plan) as m:
         run, task = await m.hedged()
         m.other.finish(task, end)
-        await until(lambda: not m.rig.engine.leader.scheduler.has("w2", (task.execution_id, 0, (), 1)))
+        await until(
+            lambda: not m.rig.engine.leader.scheduler.assignments.has("w2", (task.execution_id, 0, (), 1))
+        )
         m.first.finish(task, m.result())
         view = await run
         assert view.status == "completed"

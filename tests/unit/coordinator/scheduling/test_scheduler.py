@@ -6,7 +6,9 @@ import time
 
 import pytest
 
-from node.coordinator.leader.scheduling.scheduler import Scheduler, key_of, labels_of
+from node.coordinator.leader.scheduling.lanes import labels_of
+from node.coordinator.leader.scheduling.ready_attempts import key_of
+from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.scheduling.worker_selection import LOCAL_WORK_S, SHORT_TASK_S, Worker
 from node.coordinator.leader.timer_wheel import TimerWheel
 from node.coordinator.state.effects import ReadyAttempt
@@ -72,12 +74,12 @@ def test_a_short_task_stays_on_the_leaders_node_while_that_is_lightly_loaded():
     for task in tasks:
         made.push(task, "default", 5)
     assert assigned(made) == {"near": [str(number) for number in range(20)], "far": ["20", "21", "22"]}
-    made.release("near", key_of(tasks[0]))
+    made.assignments.release("near", key_of(tasks[0]))
     made.push(ready(machine, plan, "next"), "default", 5)
     assert assigned(made) == {"near": ["next"]}
     first.program.record_duration(0, 2 * SHORT_TASK_S)
     for task in tasks[1:20]:
-        made.release("near", key_of(task))
+        made.assignments.release("near", key_of(task))
     made.push(ready(machine, plan, "long"), "default", 5)
     assert assigned(made) == {"far": ["long"]}
 
@@ -110,7 +112,7 @@ def test_a_failed_task_has_no_preference_for_the_leaders_node():
 def test_a_short_task_does_not_queue_after_tasks_adopted_from_another_leader():
     plan, machine, made = local_and_remote_workers()
     adopted = ready(machine, plan, "adopted")
-    made.adopt("near", adopted)
+    made.assignments.adopt("near", adopted)
     adopted.program.record_duration(0, 0.0)
     made.push(ready(machine, plan, "short"), "default", 5)
     assert assigned(made) == {"far": ["short"]}
@@ -125,8 +127,8 @@ def test_a_freed_slot_is_used_again():
     made.push(second, "default", 5)
     assert assigned(made) == {"a": ["1"]}
     assert assigned(made) == {}
-    assert made.release("a", key_of(first)) is first
-    assert made.release("a", key_of(first)) is None
+    assert made.assignments.release("a", key_of(first)) is first
+    assert made.assignments.release("a", key_of(first)) is None
     assert assigned(made) == {"a": ["2"]}
 
 
@@ -138,7 +140,7 @@ def test_workers_take_only_their_queues_and_one_queue_does_not_block_another():
     made.push(ready(machine, plan, "g"), "gpu", 9)
     made.push(ready(machine, plan, "d"), "default", 0)
     assert assigned(made) == {"cpu": ["d"]}
-    assert made.backlog() == {"gpu": 1}
+    assert made.inspector.backlog() == {"gpu": 1}
     made.add_worker(Worker("gpu", UnusedSink(), 5, frozenset({"gpu"})))
     assert assigned(made) == {"gpu": ["g"]}
 
@@ -222,10 +224,10 @@ def test_a_slot_reserved_for_a_granted_write_is_not_given_to_later_arrivals(riva
     for item in asked:
         item.attempt.stage = Stage.ACTIVE
         made.push(item, "default", 5)
-    assert made.queue_position(key_of(asked[0])).ahead_priority == 0
+    assert made.inspector.queue_position(key_of(asked[0])).ahead_priority == 0
     ((_, batch),), grants = made.assign(1000.0)
     assert (batch, grants) == (asked, [])
-    assert made.dispatched_by_queue()["default"] == 2, "asking for a grant is no hand-out"
+    assert made.inspector.dispatched_by_queue()["default"] == 2, "asking for a grant is no hand-out"
 
 
 @pytest.mark.parametrize(
@@ -256,7 +258,7 @@ def test_a_write_that_could_not_be_started_goes_before_one_that_would_need_a_gra
     machine, made = Machine(plan), scheduler(a=1)
     rivals = backlog_of_writes(made, "rival", priority=9)
     made.push(ready(machine, plan, "back"), "default", 0, in_front=True)
-    assert made.queue_position(key_of(rivals[0])).ahead_granted == 1
+    assert made.inspector.queue_position(key_of(rivals[0])).ahead_granted == 1
     assert assigned(made) == {"a": ["back"]}
 
 
@@ -280,10 +282,10 @@ def test_the_attempts_of_a_lost_worker_are_returned():
     item = ready(machine, plan, "1")
     made.push(item, "default", 5)
     made.assign()
-    assert made.worker_of(key_of(item)) is made.workers["a"]
+    assert made.assignments.worker_of(key_of(item)) is made.workers["a"]
     assert made.remove_worker("a") == [item]
     assert made.remove_worker("a") == []
-    assert not made.is_running(key_of(item))
+    assert not made.assignments.is_running(key_of(item))
 
 
 def labelled(**labels: dict[str, str]) -> Scheduler:
@@ -300,7 +302,7 @@ def test_required_labels_decide_who_may_take_an_attempt():
     for id, labels in (("1", {"zone": "b"}), ("2", {"zone": "b", "disk": "ssd"}), ("3", {"zone": "c"})):
         made.push(ready(machine, plan, id), "default", 5, labels=labels_of(labels))
     assert {name: sorted(ids) for name, ids in assigned(made).items()} == {"b": ["1", "2"]}
-    assert made.backlog() == {"default": 1}
+    assert made.inspector.backlog() == {"default": 1}
 
 
 def test_preferred_labels_outrank_free_capacity_but_exclude_no_worker():
@@ -337,12 +339,14 @@ def test_waiting_reasons_count_the_eligible_workers():
     made.workers["a"].capacity = 0
     made.push(ready(machine, plan, "1"), "default", 5, labels=labels_of({"zone": "a"}))
     made.push(ready(machine, plan, "2"), "gpu", 5, labels=labels_of({"zone": "b"}))
-    reasons = {reason.queue: (reason.waiting, reason.workers_fitting) for reason in made.waiting_reasons()}
+    reasons = {
+        reason.queue: (reason.waiting, reason.workers_fitting) for reason in made.inspector.waiting_reasons()
+    }
     assert reasons == {"default": (1, 1), "gpu": (1, 0)}
-    assert "takes queue 'gpu' with zone=b" in made.why_not_taken(("2", 0, (), 1))
-    assert made.why_not_taken(("1", 0, (), 1)) == transcribed()
+    assert "takes queue 'gpu' with zone=b" in made.inspector.why_not_taken(("2", 0, (), 1))
+    assert made.inspector.why_not_taken(("1", 0, (), 1)) == transcribed()
     made.workers["a"].capacity = 3
-    assert "busy" in made.why_not_taken(("1", 0, (), 1))
+    assert "busy" in made.inspector.why_not_taken(("1", 0, (), 1))
 
 
 def test_an_adopted_attempt_takes_a_slot_and_can_be_released():
@@ -350,10 +354,10 @@ def test_an_adopted_attempt_takes_a_slot_and_can_be_released():
     machine = Machine(plan)
     made = scheduler(a=1)
     item = ready(machine, plan, "1")
-    assert made.adopt("a", item) is made.workers["a"]
+    assert made.assignments.adopt("a", item) is made.workers["a"]
     made.push(ready(machine, plan, "2"), "default", 5)
     assert assigned(made) == {}
-    assert made.release("a", key_of(item)) is item
+    assert made.assignments.release("a", key_of(item)) is item
     assert assigned(made) == {"a": ["2"]}
 
 

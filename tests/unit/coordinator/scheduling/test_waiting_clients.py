@@ -133,7 +133,7 @@ async def test_a_prefetch_window_shrunk_by_a_pause_does_not_limit_admission(tmp_
         scheduler = cluster.coordinator.leader.scheduler
         worker = scheduler.workers["v1"]
         worker.window.on_attempt_ended(1.0, 0.02, 0.0, 1, 1.0)
-        assert (worker.prefetch_limit, scheduler.capacity_for(DEFAULT)) == (3, 7)
+        assert (worker.prefetch_limit, scheduler.inspector.capacity_for(DEFAULT)) == (3, 7)
 
 
 def test_clients_of_other_queues_are_not_affected():
