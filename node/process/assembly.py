@@ -257,7 +257,7 @@ class NodeAssembly:
     def cluster_level(self) -> int:
         """Return the highest cluster feature level that this node knows of."""
         announced = self.runners.agent.cluster_level
-        return announced if self.voter is None else max(announced, self.voter.coordinator.cluster_level())
+        return announced if self.voter is None else max(announced, self.voter.coordinator.state.level)
 
     def _take_lines(self, lines: list[LogLine]) -> None:
         log_to_logger(lines)

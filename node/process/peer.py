@@ -322,7 +322,7 @@ class Peer:
             async with asyncio.timeout(REPORTS_S):
                 await runners.agent.wait_all_acknowledged()
         if node.voter is not None and node.voter.log.status().failure is None:
-            await node.voter.coordinator.flush()
+            await node.voter.coordinator.replica.flush()
         await node.links.neighbours.leave(GOSSIP_LEAVE_S)
 
 

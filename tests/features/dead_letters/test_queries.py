@@ -282,7 +282,7 @@ async def test_dead_letters_and_their_age_survive_a_restart_from_the_log_and_fro
             engine_of(rig.engine).call_leader, "dl-1", "redrive", codec.encode({"order": "edited"})
         )
         await until(lambda: len(rig.engine.replica.state.deadletters), every_s=0)
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         (execution_id,) = await make_dead_letters(rig)
         before = (await engine_of(rig.engine).call_leader(ListDeadLetters(ALL))).items
     async with running(tmp_path, plans(), log=log, behave=sink, settings=settings) as rig:

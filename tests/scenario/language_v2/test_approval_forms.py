@@ -190,7 +190,9 @@ async def test_an_approval_can_be_read_after_its_execution_was_ended(how: str) -
         id = await waiting(it, approval_workflow(title="Well?", needed=2))
         await send(it, id, NAME, YES, BOB)
         await (
-            it.engine.cancel(id) if how == "cancel" else operate(it.engine, id, TerminateOperation("", ""))
+            it.engine.operations.cancel(id)
+            if how == "cancel"
+            else operate(it.engine, id, TerminateOperation("", ""))
         )
         await it.end(id)
         seen = await get_approval(it, id)
@@ -313,7 +315,7 @@ async def test_a_cluster_with_older_members_rejects_newer_approval_features(data
         id = await waiting(it, approval_workflow())
         await send(it, id, NAME, YES, ANN)
         await it.end(id)
-        assert (await it.engine.live_or_ended(id))[0].closed is None
+        assert (await it.engine.executions.live_or_ended(id))[0].closed is None
 
 
 def test_an_older_leader_does_not_mistake_a_decision_for_one_item_for_a_plain_signal() -> None:

@@ -333,7 +333,7 @@ class PaymentWorld(World):
                 is_known = tuple(sender) in done or (*sender, key) in in_doubt
                 assert is_known, f"{write} took effect, but is neither done nor shown as in doubt"
             if self.recordings is not None:
-                await engine.flush()
+                await engine.replica.flush()
                 await self.recordings.check("the node", engine.stores)
 
 

@@ -356,7 +356,7 @@ async def test_an_ended_execution_is_found_by_the_next_leader_and_not_run_again(
     starting = asyncio.create_task(rig.engine.start([request], wait_s=5))
     await until(lambda: rig.wires.held)
     await asyncio.wait(rig.wires.deliver_held())
-    await rig.leader.coordinator.flush()
+    await rig.leader.coordinator.replica.flush()
     await rig.restart()
     view = view_of(await starting)
     assert (view.id, view.status) == (request.execution_id, "completed")

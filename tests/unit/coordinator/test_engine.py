@@ -100,7 +100,7 @@ async def test_a_key_gives_the_same_execution_again_even_after_its_end(tmp_path)
         assert again.id == first.id
         assert again.deduplicated
         assert again.status == "completed"
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         assert (await rig.run(idempotency_key="k")).id == first.id
         with pytest.raises(RequestInvalid, check=transcribed()) as refused:
             await rig.run(idempotency_key="k", inputs=b"\x01")
@@ -172,7 +172,7 @@ async def test_get_finds_live_just_ended_and_stored_executions(tmp_path):
         rig.workers.finish(rig.workers.seen[0], done(ONE, 0))
         assert (await rig.engine.executions.get(view.id, wait_s=5)).status == "completed"
         in_memory = await rig.engine.executions.get(view.id, steps=True)
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         assert rig.engine.stats()["store"]["history_waiting"] == 0
         assert await rig.engine.executions.get(view.id, steps=True) == in_memory
         with pytest.raises(NotFound):
@@ -189,7 +189,7 @@ async def test_lists_are_newest_first_with_cursors_over_live_and_history(tmp_pat
         for number in range(1, 8):
             await rig.engine.starts.start([rig.request(tags={"odd": str(number % 2)})], wait_s=0.01)
             if number == 5:
-                await rig.engine.flush()
+                await rig.engine.replica.flush()
         seen: list[int] = []
         cursor = None
         while True:
@@ -252,7 +252,7 @@ async def test_history_and_the_event_stream_match_without_gaps(tmp_path):
             "step_completed",
             "execution_completed",
         ]
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         assert await rig.engine.executions.history(view.id, after=3, limit=2) == history[3:5]
         stored = [event async for event in rig.engine.executions.events(view.id)]
         assert stored == history
@@ -590,7 +590,7 @@ async def test_values_larger_than_an_entry_go_through_in_parts(tmp_path):
         assert view.node_results["s0"] == big
         assert view.final_output == codec.encode(len(big))
         assert max(len(command) for _, commands in rig.log.entries for command in commands) < 1024 * 1024
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         assert rig.engine.replica.durable_index() == rig.engine.replica.applied_index
 
 
@@ -717,7 +717,7 @@ async def test_a_restart_continues_from_the_end_of_the_log(tmp_path):
         for task in rig.workers.seen[:2]:
             rig.workers.finish(task, done(TWO, 0))
         await settle()
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         rig.workers.finish(rig.workers.seen[2], done(TWO, 0))
         await settle()
     async with running(tmp_path, {"plan": TWO}, log=log) as rig:
@@ -764,7 +764,7 @@ async def test_waits_survive_a_restart(tmp_path):
     async with running(tmp_path, {"plan": plan}, log=log, behave=behave) as rig:
         (view,) = await rig.engine.starts.start([rig.request()])
         await settle()
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
     async with running(tmp_path, {"plan": plan}, log=log, behave=behave) as rig:
         assert (await rig.engine.executions.get(view.id, wait_s=5)).status == "completed"
 
@@ -777,7 +777,7 @@ async def test_workflows_are_versioned_by_content_and_survive_a_restart(tmp_path
         second = await rig.engine.workflows.register(workflow_id="w", payload=b"two")
         again = await rig.engine.workflows.register(workflow_id="w", payload=b"one")
         assert [first.version, second.version, again.version] == [1, 2, 1]
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
     async with running(tmp_path, plans, log=log) as rig:
         view = await rig.run(workflow=None, workflow_id="w")
         assert view.workflow_version == 2

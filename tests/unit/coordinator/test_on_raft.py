@@ -60,7 +60,7 @@ async def test_executions_survive_restarts_with_and_without_a_snapshot(tmp_path)
         assert (await rig.engine.executions.get(waiting.id, wait_s=5)).status == "completed"
         rig._ids = 100
         (again,) = await rig.engine.starts.start([rig.request("wait")])
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         assert await raft.snapshot() > 0
     async with node(tmp_path, behave) as (rig, _):
         assert (await rig.engine.executions.get(first.id)).status == "completed"

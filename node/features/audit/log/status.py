@@ -109,7 +109,7 @@ def collect_audit_metrics(maintenance: AuditMaintenance) -> dict[str, Any]:
 
 
 def _problem(maintenance: AuditMaintenance, *jobs: str) -> str | None:
-    if maintenance.coordinator.cluster_level() < AUDIT_LOG_LEVEL:
+    if maintenance.coordinator.state.level < AUDIT_LOG_LEVEL:
         return f"segments are cut from feature level {AUDIT_LOG_LEVEL} on, when all members are upgraded"
     return "; ".join(filter(None, (maintenance.jobs[name].problem for name in jobs))) or None
 

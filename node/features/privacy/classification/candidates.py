@@ -196,7 +196,7 @@ class ReencryptionCandidateFinder:
     async def _execution(self, id: str) -> Execution | None:
         try:
             with acting_as(None):
-                return await self._leader.execution(id)
+                return await self._leader.executions.find(id)
         except NotFound:
             return None
 
@@ -242,9 +242,9 @@ async def replace_record(
     `before` is the SHA-256 of the record that it was made from. Raises Conflict if that is no longer the latest record.
     """
     new = decode_execution(command.record)
-    with acting_as(None), leader._operations.holding_record(new.id):
-        await leader.read_barrier()
-        x, plan = await leader.live_or_ended(new.id)
+    with acting_as(None), leader.operations.holding_record(new.id):
+        await leader.commands.read_barrier()
+        x, plan = await leader.executions.live_or_ended(new.id)
         is_last = sha256(encode_execution(x)).digest() == before
         if not is_last and replace(x, payloads=new.payloads) == new:
             # An earlier leader already stored it. If `is_last` holds, an equal record means that only key rows change.
@@ -253,7 +253,7 @@ async def replace_record(
         if not is_same or x.tenant != tenant or not is_last:
             raise Conflict(f"execution {x.id} has changed meanwhile")
         if all(pin in leader.state.packages for pin in plan.packages):
-            await leader._operations._propose(command, x, plan, len(encode(command)))
+            await leader.operations._propose(command, x, plan, len(encode(command)))
         else:  # the state rejects definitions that cannot run
-            command = replace(command, definition=(await leader.fetch_plan(x.plan), encode(plan)))
-            await leader.propose(command, size=len(encode(command)))
+            command = replace(command, definition=(await leader.definitions.fetch_plan(x.plan), encode(plan)))
+            await leader.commands.propose(command, size=len(encode(command)))

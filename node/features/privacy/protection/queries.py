@@ -37,4 +37,6 @@ class RegisterUploads(Mutation[None], frozen=True, tag=221):
     names: list[Plain]
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        await leader.propose(TrackClassifiedUploads(self.row, self.names), size=sum(map(len, self.names)))
+        await leader.commands.propose(
+            TrackClassifiedUploads(self.row, self.names), size=sum(map(len, self.names))
+        )

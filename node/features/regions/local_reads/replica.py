@@ -128,7 +128,7 @@ class LocalReadServer:
             running_per_leader.reset(before)
 
     async def _local_execution(self, execution_id: str, *, wait_s: float = 0.0) -> ExecutionView:
-        return await self._coordinator.get(execution_id, wait_s=wait_s, stale=True, expects=False)
+        return await self._coordinator.executions.get(execution_id, wait_s=wait_s, stale=True, expects=False)
 
     async def _wait(self, get: engine_wire.GetCall, *, is_cut_off: bool) -> None:
         if not is_cut_off:
@@ -138,7 +138,9 @@ class LocalReadServer:
 
     async def _get(self, get: engine_wire.GetCall) -> bytes:
         coordinator = self._coordinator
-        view = await coordinator.get(get.execution_id, steps=get.steps, stale=True, expects=not get.wait_s)
+        view = await coordinator.executions.get(
+            get.execution_id, steps=get.steps, stale=True, expects=not get.wait_s
+        )
         is_expected = not (get.wait_s or coordinator.is_leading or view.status in TERMINAL)
         if is_expected and coordinator.cluster_clock.now() - view.created_at >= FETCH_AGE_MIN_S:
             self._lag_monitor.request_eta(view.id)
@@ -155,7 +157,7 @@ class LocalReadServer:
         id, after = request.execution_id, request.after
         if call.is_cut_off:
             has_ended = (await self._local_execution(id)).status in TERMINAL
-            while page := await coordinator.history(id, after=after):
+            while page := await coordinator.executions.history(id, after=after):
                 after = page[-1].seq
                 yield engine_wire.encode(wire.LocalEventsPage(coordinator.replica.applied_index, page))
         else:

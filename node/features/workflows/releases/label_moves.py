@@ -65,7 +65,12 @@ class LabelMove:
         seen_at = (
             self.workflow.displayed_version(request.label) if request.seen_at is None else request.seen_at
         )
-        self.head = row, request.label, seen_at, MoveAuthor(leader.caller_names("")[0], request.reason, key)
+        self.head = (
+            row,
+            request.label,
+            seen_at,
+            MoveAuthor(leader.commands.caller_names("")[0], request.reason, key),
+        )
 
     def should_propose(self, command: LabelCommand) -> bool:
         """Return False for a repeated request. Raises the error with which `apply` would reject the command."""
@@ -114,7 +119,7 @@ class LabelMove:
         """Propose the move. Raises AgreementNeeded, or any error of a proposal."""
         with acting_as(self._caller):
             self._leader.authorizer.check_workflow(self._id)
-        self.workflow = await self._leader.propose(command, size=len(encode(command)))
+        self.workflow = await self._leader.commands.propose(command, size=len(encode(command)))
 
 
 def _check_subjects(leader: Coordinator, command: BeginRelease, workflow: StoredWorkflow) -> None:
@@ -140,7 +145,7 @@ async def _check_key(leader: Coordinator, command: BeginRelease) -> None:
     if not command.terms.by_key:
         return
     payloads = [version_payload(leader, command.id, number) for number in (command.seen_at, command.version)]
-    declared = await leader._definitions.offload(
+    declared = await leader.definition_cache.offload(
         sum(map(len, payloads)),
         lambda: {name for each in payloads for name in declared_inputs(parse_definition_json(each))},
     )

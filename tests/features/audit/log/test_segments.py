@@ -267,7 +267,7 @@ async def test_a_new_voter_copies_segments_and_is_complete_only_then(tmp_path, i
     async with voters(tmp_path, identity, audit_segment_max=5) as rig:
         await rig.write(12)
         await rig.work()
-        await rig.leader.flush()
+        await rig.leader.replica.flush()
         new = rig.add("b").coordinator
         index_, chunks = rig.leader.replica.begin_snapshot()
         new.replica.restore(index_, rig.log.term, chunks)
@@ -363,7 +363,7 @@ async def test_short_retention_does_not_create_a_segment_for_each_flush(tmp_path
     async with voters(tmp_path, identity, audit_keep_max=4) as rig:
         for _ in range(10):
             await rig.write(10)
-            await rig.leader.flush()
+            await rig.leader.replica.flush()
             await rig.work(1)
         assert len(rig.leader.singleton(AuditLog).segments) == 1
         assert await rig.leader.singleton(AuditLog).deleted_ranges() == [(1, 96)]
@@ -389,7 +389,7 @@ async def test_slow_flushes_do_not_prevent_finalization(tmp_path, identity, monk
 
         monkeypatch.setattr(rig.leader.stores, "finish", slowly)
         await rig.write(50)
-        flushing = asyncio.create_task(rig.leader.flush())
+        flushing = asyncio.create_task(rig.leader.replica.flush())
         await asyncio.gather(flushing, rig.all["a"].finalizer.step())
         await rig.all["a"].disk.step()
         assert (rig.on_disk("a"), len(flushes), rows_of(rig, "a")) == (list(range(1, 11)), 1, 0)
@@ -399,7 +399,7 @@ async def test_the_loss_of_records_in_a_deleted_history_file_is_recorded(tmp_pat
     async with voters(tmp_path, identity, audit_segment_max=5) as rig:
         await rig.write(8)
         await rig.work()
-        await rig.leader.flush()
+        await rig.leader.replica.flush()
         await rig.stop("a")
         for file in (tmp_path / "a").glob("history.db*"):
             file.unlink()
@@ -485,7 +485,7 @@ async def test_a_restart_finds_its_segments_and_removes_partial_files(tmp_path, 
 async def test_rows_are_retained_during_a_backup_that_predates_their_segment(tmp_path, identity):
     async with voters(tmp_path, identity, audit_segment_max=5) as rig:
         await rig.write(7)
-        await rig.leader.flush()
+        await rig.leader.replica.flush()
         copy = await rig.leader.replica.begin_copy()
         list(copy.live_frames())
         await rig.work()

@@ -26,7 +26,7 @@ async def test_the_definition_and_inputs_of_an_execution_are_found_live_and_in_h
         rig.workers.finish(rig.workers.seen[0], done(ONE, 0))
         await rig.engine.executions.get(view.id, wait_s=5)
         assert await ask(GetExecutionDefinition(view.id)) == live
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         assert await ask(GetExecutionDefinition(view.id)) == live
         with pytest.raises(NotFound):
             await ask(GetExecutionDefinition("nope"))
@@ -41,7 +41,7 @@ async def test_statistics_count_each_execution_once_wherever_it_is(tmp_path):
         for number in range(1, 10):
             await rig.run()
             if number == 5:
-                await rig.engine.flush()
+                await rig.engine.replica.flush()
         found = await ask(GetStatistics(3600, 6))
         assert (sum(found.accepted), sum(found.completed), sum(found.failed)) == (9, 6, 3)
         assert [(one.completed, one.failed, one.others) for one in found.workflows] == [(6, 3, 0)]

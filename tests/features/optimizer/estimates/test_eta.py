@@ -48,7 +48,7 @@ async def test_the_eta_follows_an_execution_until_it_ends_or_outlasts_all_record
         await t.history("order", USUAL)
         id, slow = await t.start("order", 7, 2), await t.start("order", 12, 2)
         await asyncio.sleep(1)
-        assert (await t.leader.get(id)).expected_end is None, "a read does not wait for the tables"
+        assert (await t.leader.executions.get(id)).expected_end is None, "a read does not wait for the tables"
         assert await t.left(id) == approx((5.4, 8.6), abs=0.25)
         await asyncio.sleep(5)
         assert await t.left(id) == approx((2.2, 3.8), abs=0.25), "only those that took as long tell of it"
@@ -90,7 +90,7 @@ async def test_waits_and_early_reads_cause_no_query_and_an_eta_error_fails_no_re
     async with timed(tmp_path, PLANS) as t:
         await t.history("order", USUAL[:20])
         id = await t.start("order", 8, 2)
-        await t.twice(lambda: t.leader.get(id, wait_s=1))
+        await t.twice(lambda: t.leader.executions.get(id, wait_s=1))
         assert t.queries == []
         assert await t.left(id) is not None
         young = await t.start("order", 8, 2)
@@ -127,16 +127,16 @@ async def test_a_paused_execution_has_no_eta_and_does_not_affect_other_etas(tmp_
         cancelled = [await t.start("order", 3, 30) for _ in range(30)]
         await asyncio.sleep(4)
         for id in cancelled:
-            await t.leader.cancel(id)
+            await t.leader.operations.cancel(id)
         await t.history("order", [(3, 3)] * 20)
         id = await t.start("order", 3, 3)
         await asyncio.sleep(1)
         assert await t.left(id) == approx((5, 5), abs=0.2)
-        await t.leader.propose(c.Pause(id, "ann", "", "k1"))
+        await t.leader.commands.propose(c.Pause(id, "ann", "", "k1"))
         assert await t.left(id) is None
-        await t.leader.propose(c.Resume(id, "ann", "", "k2"))
+        await t.leader.commands.propose(c.Resume(id, "ann", "", "k2"))
         assert await t.left(id) is not None
-        await t.leader.propose(c.PauseQueue("default", True, "ann", ""))
+        await t.leader.commands.propose(c.PauseQueue("default", True, "ann", ""))
         assert await t.left(id) is None
 
 
@@ -144,7 +144,7 @@ async def test_a_paused_execution_has_no_eta_and_does_not_affect_other_etas(tmp_
 async def test_durations_do_not_leak_between_tenants_or_under_access_policies_between_workflows(tmp_path):
     async with timed(tmp_path, PLANS) as t:
         with acting_as(Caller("bob", "other", "admin", "token")):
-            await t.leader.register_workflow(workflow_id="order", payload=b"order")
+            await t.leader.workflows.register(workflow_id="order", payload=b"order")
         await t.history("order", [(2, 2)] * 50)
         ours = await t.start("one", 30)
         theirs = await t.start("order", 30, 1, tenant="other")
@@ -260,7 +260,7 @@ async def test_a_new_leader_immediately_reassigns_a_task_expected_to_outlast_its
         id = await t.start("one", 20)
         await t.cluster.until(lambda: t.cluster.where(id) == ["w1"])
         t.run_tasks(t.cluster.nodes["v2"])
-        await t.leader.drain_member("w1", within_s=15)
+        await t.leader.cluster.drain_member("w1", within_s=15)
         await t.cluster.until(lambda: t.cluster.where(id) == ["v2"], within_s=2)
 
 
@@ -278,7 +278,7 @@ async def test_a_schedule_reports_a_run_that_is_expected_to_end_too_late(tmp_pat
     async with timed(tmp_path, PLANS) as t:
         await t.history("order", [(seconds, 30) for seconds in evenly(60, 120, 20)])
         schedules = ScheduleCluster(t.cluster)
-        t.beside(ScheduleService(t.leader, schedules.ask, t.leader.start))
+        t.beside(ScheduleService(t.leader, schedules.ask, t.leader.starts.start))
         first = datetime.fromtimestamp(t.leader.consensus_wall_time() + 60, UTC).isoformat()[:16]
         terms = {**terms, "when": {**terms["when"], "from": first}}
         await schedules.put(workflow="order", inputs={"seconds": [100.0, 30.0]}, **terms)
@@ -317,7 +317,7 @@ async def test_eta_computations_are_rate_limited(tmp_path, monkeypatch):
         ids = [await t.start("order", 8, 2) for _ in range(10)]
         await asyncio.sleep(1)
         await t.left(ids[0])
-        reported = [(await t.leader.get(id)).expected_end is not None for id in ids * 2]
+        reported = [(await t.leader.executions.get(id)).expected_end is not None for id in ids * 2]
         assert reported == ([True] * 5 + [False] * 5) * 2, "what was worked out is told again"
         await asyncio.sleep(1)
         assert await t.left(ids[-1]) is not None

@@ -35,7 +35,7 @@ def reads(office, monkeypatch):
 async def test_a_subject_is_erased_from_a_large_batch_in_small_steps_and_other_keys_remain(office, reads):
     batch, of_ann, *others = office.batch(ANN, *PEOPLE)
     before = [key_rows_of(office.state).part(each, "payment") for each in others]
-    await office.leader.flush()
+    await office.leader.replica.flush()
     erased = (await office.erase(ANN, shared=True))["erased"]
     assert (erased["executions"], erased["items"], office.opens(batch, of_ann)) == (1, 1, [False, False])
     assert [key_rows_of(office.state).part(each, "payment") for each in others] == before
@@ -56,7 +56,7 @@ async def test_a_legal_hold_placed_between_erasure_steps_protects_all_rows(offic
 
 async def test_a_large_batch_expires_in_small_steps_even_after_a_leader_stopped(office, reads, monkeypatch):
     rows = office.batch(*PEOPLE)
-    await office.leader.flush()
+    await office.leader.replica.flush()
     for name in "payment", "personal":
         await office.do(c.PutDataClass(TENANT, name, DataClass(DAY)))
     office.wait(2 * DAY)

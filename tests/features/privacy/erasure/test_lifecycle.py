@@ -31,7 +31,7 @@ from tests.transcripts import transcribed
 
 async def test_erasures_of_one_day_share_a_scrub_and_retain_no_subject_digest(office):
     rows = office.ended(ANN, hosts=("bank",)), office.ended(ANN, kept="k", users=1), office.ended(CEM)
-    await office.leader.flush()
+    await office.leader.replica.flush()
     assert waits(await office.erase(ANN)) == {"scrub": []}
     assert office.opens(*rows) == [False, False, True]
     assert ANN not in encode(

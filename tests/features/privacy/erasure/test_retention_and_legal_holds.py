@@ -73,7 +73,7 @@ async def test_items_that_outlive_their_batch_follow_its_retention_even_beyond_t
     await set_retention(office, "payment", 90)
     await sweep_after(office, 31)
     assert office.opens(item) + office.opens(item, name="payment") == [False, True]
-    await office.leader.flush()
+    await office.leader.replica.flush()
     await sweep_after(office, 60)
     assert key_rows_of(office.state).page() == key_rows_of(office.state).ids_for_subject(BOB) == []
 
@@ -217,7 +217,7 @@ async def test_legal_holds_and_erasures_survive_a_restart(tmp_path):
         batch, *_ = office.batch(ANN, BOB)
         await office.hold("case", subject=BOB)
         await office.ask(ANN, shared=True)
-        await office.leader.flush()
+        await office.leader.replica.flush()
     async with erasure_rig(tmp_path, log=log) as office:
         assert waits(await office.step()) == {"holds": ["case"]}
         assert HOLDS.of(office.state).executions() == {batch.hex()}
@@ -248,7 +248,7 @@ async def stored(office, tenant=TENANT):
 async def test_a_legal_hold_on_a_workflow_finds_the_payloads_of_its_own_tenant(office):
     view = await stored(office, "shop")
     await office.end(await office.start(ANN, tenant="shop", context=view.reference.encoded()))
-    await office.leader.flush()
+    await office.leader.replica.flush()
     made = await office.do(c.PutLegalHold("shop", "case", LegalHold("court", "lea", workflow="w")))
     await record_hold_payloads(office.leader, ("shop", "case"), made)
     office.wait(8 * DAY)

@@ -257,7 +257,7 @@ async def test_many_waiting_executions_are_scanned_less_often_and_the_release_ad
 
     proposed, verdict = [], ["", ""]
     monkeypatch.setattr(background, "verdict_to_propose", lambda *_: verdict)
-    monkeypatch.setattr(leader, "propose", propose)
+    monkeypatch.setattr(leader.commands, "propose", propose)
     assert await look_after(3600) == (4, 0)
     verdict[0] = "complete"
     assert await look_after(1) == (4, 0)
@@ -287,7 +287,7 @@ async def test_a_version_that_fails_sooner_is_not_rolled_back_while_the_old_one_
     started = await art.batch(starts)
     for x in started:
         if x.workflow_version == 4:
-            await leader.get(x.id, wait_s=20)
+            await leader.executions.get(x.id, wait_s=20)
     assert await status() == "running"
     assert (await art.releases.labels("order")).release.waits_for == transcribed("3", "4")
 
@@ -297,7 +297,7 @@ async def test_a_version_that_fails_sooner_is_not_rolled_back_while_the_old_one_
         for x in started:
             if x.workflow_version == 3:
                 await art.signal(x.id, "go")
-                await leader.get(x.id, wait_s=20)
+                await leader.executions.get(x.id, wait_s=20)
     assert await status() == "turned_back"
 
 

@@ -41,7 +41,7 @@ async def acme(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[
         [view] = await rig.engine.starts.start([started], wait_s=0.0 if live else 5.0)
         assert (view.tenant, view.status == "completed") == ("acme", not live)
         if request.param == "ended long ago":
-            await rig.engine.flush()
+            await rig.engine.replica.flush()
         yield rig, view.id
 
 

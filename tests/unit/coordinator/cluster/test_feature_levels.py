@@ -119,7 +119,7 @@ async def raised(tmp_path, log: MemoryLog) -> None:
         with pytest.raises(RequestInvalid, check=transcribed()) as refused:
             await rig.engine.cluster.admit(made.hash, member("n2"))
         assert (refused.value.detail_code, refused.value.status) == ("level_too_low", 409)
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
 
 
 async def test_a_version_below_the_level_of_its_store_does_not_start_and_changes_nothing(tmp_path):
@@ -151,12 +151,12 @@ async def test_a_replica_that_stopped_in_the_middle_of_an_entry_is_never_flushed
         await rig.engine.cluster.member_up(
             id="n1", address="a:1", api_address="a:2", role="voter", version="2", slots=2, level=LEVEL + 1
         )
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         index = rig.engine.replica.applied_index
         batch = c.encode(c.Batch(0.0, 0.0, 1 << 40, [c.RaiseLevel(LEVEL + 1)]))
         with pytest.raises(LevelUnknown):
             rig.engine.replica.apply(index + 1, rig.log.term, [batch])
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
     store = LiveStore(tmp_path / "live.db", schema())
     assert store.load()[0].level == 1
     store.close()
@@ -166,14 +166,14 @@ async def test_an_unknown_command_stops_the_replica_with_its_position_and_a_reme
     log = MemoryLog()
     async with running(tmp_path, {}, log=log) as rig:
         await rig.engine.cluster.set_named_client("a", b"1")
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         index = rig.engine.replica.applied_index
         batch = msgspec.msgpack.decode(c.encode(c.Batch(0.0, 0.0, 1 << 40, [])))
         batch[-1] = [[999, "from the future"]]
         known = c.encode(c.Batch(0.0, 0.0, (1 << 40) + 1, [c.SetNamedClient("a", b"2")]))
         with pytest.raises(CommandUnknown, check=transcribed(index + 1)):
             rig.engine.replica.apply(index + 1, log.term, [known, msgspec.msgpack.encode(batch)])
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
     async with running(tmp_path, {}, log=log) as rig:
         assert rig.engine.cluster.named_clients() == {"a": b"1"}, (
             "what came before it in the entry was not kept"

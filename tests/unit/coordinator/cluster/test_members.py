@@ -334,7 +334,7 @@ async def test_the_coordinator_admits_drains_and_removes_and_remembers_over_a_re
         with pytest.raises(NotFound):
             await rig.engine.cluster.drain_member("n9")
         before = rig.engine.cluster.members()
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
     async with running(tmp_path, {}, log=log) as rig:
         assert rig.engine.cluster.members() == before
         assert [m.id for m in before] == ["n1", "n2"]

@@ -41,7 +41,7 @@ async def test_the_schedule_to_start_timer_does_not_retain_an_ended_execution(tm
     others = [x for x in gc.get_objects() if type(x) is Execution]
     async with running(tmp_path, {"plan": plan}) as rig:
         ids = {(await rig.run()).id for _ in range(5)}
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
 
         def are_freed() -> bool:
             gc.collect()

@@ -88,7 +88,7 @@ async def test_a_pause_survives_a_restart_and_paused_writes_are_not_in_doubt(tmp
         (view,) = await rig.engine.starts.start([rig.request()])
         await operate(rig.engine, view.id, PauseOperation("ann", "why"))
         await settle()
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
     async with running(tmp_path, {"plan": ONE}, log=log) as rig:
         await settle()
         assert (await rig.engine.executions.get(view.id)).status == "paused"
@@ -129,7 +129,7 @@ async def test_terminate_stops_a_running_attempt_and_drops_its_late_result(tmp_p
         assert (again.status, again.node_results) == ("terminated", {})
         assert [step.status for step in again.steps] == ["cancelled", "pending"]
         assert rig.engine.stats()["reports_dropped_total"] == 1
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         assert (await rig.engine.executions.get(view.id)).status == "terminated"
         assert [item.id for item in (await rig.engine.executions.page(status="terminated")).items] == [
             view.id
@@ -150,7 +150,7 @@ async def test_an_operation_repeated_after_the_end_returns_the_final_state(tmp_p
     async with running(tmp_path, {"plan": ONE}, behave=never) as rig:
         (view,) = await rig.engine.starts.start([rig.request()])
         await operate(rig.engine, view.id, TerminateOperation(), key="k")
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         assert (await operate(rig.engine, view.id, TerminateOperation(), key="k")).status == "terminated"
         with pytest.raises(Conflict):
             await operate(rig.engine, view.id, TerminateOperation(), key="other")
@@ -178,7 +178,7 @@ async def test_a_failed_execution_is_retried_from_history(tmp_path, flushed):
         view = await rig.run()
         assert view.status == "failed"
         if flushed:
-            await rig.engine.flush()
+            await rig.engine.replica.flush()
         state["mended"] = True
         await operate(rig.engine, view.id, RetryOperation("ann", "mended"))
         again = await rig.engine.executions.get(view.id, wait_s=5, steps=True)
@@ -188,7 +188,7 @@ async def test_a_failed_execution_is_retried_from_history(tmp_path, flushed):
             (0, "s0"), (1, "s1"), (1, "g1"), (2, "g1"),
         ]  # fmt: skip
         assert [item.status for item in (await rig.engine.executions.page()).items] == ["completed"]
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         assert [item.status for item in (await rig.engine.executions.page()).items] == ["completed"]
         assert (await rig.engine.executions.page(status="failed")).items == []
         with pytest.raises(Conflict, check=transcribed("completed")):
@@ -203,7 +203,7 @@ async def test_a_retried_execution_is_listed_once_and_survives_a_restart(tmp_pat
     behave, state = failing_once(1)
     async with running(tmp_path, {"plan": THREE}, behave=behave, log=log) as rig:
         view = await rig.run()
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         state["mended"] = True
         rig.workers.behave = never
         await operate(rig.engine, view.id, RetryOperation(), key="k")
@@ -213,10 +213,10 @@ async def test_a_retried_execution_is_listed_once_and_survives_a_restart(tmp_pat
         with pytest.raises(Conflict, check=transcribed()):
             await operate(rig.engine, view.id, RetryOperation(), key="other")
         assert (await operate(rig.engine, view.id, RetryOperation(), key="k")).status == "running"
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
     async with running(tmp_path, {"plan": THREE}, behave=behave, log=log) as rig:
         assert (await rig.engine.executions.get(view.id, wait_s=5)).status in ("completed", "failed")
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         assert len((await rig.engine.executions.page()).items) == 1
         types = [event.type for event in await rig.engine.executions.history(view.id)]
         assert types.count("execution_retried") == 1
@@ -226,7 +226,7 @@ async def test_concurrent_retries_run_the_execution_once(tmp_path):
     behave, state = failing_once(0)
     async with running(tmp_path, {"plan": THREE}, behave=behave) as rig:
         view = await rig.run()
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         state["mended"] = True
         results = await asyncio.gather(
             *[operate(rig.engine, view.id, RetryOperation(), key=f"k{n}") for n in range(5)],
@@ -241,7 +241,7 @@ async def test_a_retry_restores_a_dropped_definition(tmp_path):
     behave, state = failing_once(0)
     async with running(tmp_path, {"plan": THREE}, behave=behave) as rig:
         view = await rig.run()
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         del rig.engine.replica.state.definitions[THREE.hash]
         state["mended"] = True
         await operate(rig.engine, view.id, RetryOperation())
@@ -367,7 +367,7 @@ async def test_a_paused_queue_dispatches_nothing_while_other_queues_continue(tmp
         assert reason.code == "queue_paused"
         assert reason.text == transcribed("gpu", "ann")
         assert reason.to_change == "thaiyyal-node queues resume gpu"
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
     async with running(tmp_path, {"plan": ONE, "gpu": GPU}, log=log) as rig:
         await settle()
         assert [view.paused_by for view in await engine_of(rig.engine).call_leader(ListQueues())] == ["ann"]
@@ -385,7 +385,7 @@ async def test_a_paused_queue_dispatches_nothing_while_other_queues_continue(tmp
 async def test_a_snapshot_includes_paused_queues(tmp_path):
     async with running(tmp_path / "a", {"gpu": GPU}) as rig:
         await engine_of(rig.engine).call_leader(SetQueuePaused("gpu", by="ann"))
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         _, chunks = rig.engine.stores.begin_snapshot()
         copied, _ = LiveStore(tmp_path / "copy.db", schema()).install(list(chunks))
         assert copied.paused_queues == rig.engine.replica.state.paused_queues

@@ -36,7 +36,7 @@ async def test_text_is_found_in_tags_and_errors_wherever_the_execution_is(tmp_pa
         for number in range(1, 10):
             await rig.engine.starts.start([rig.request(tags={"shop": f"Berlin-{number % 3}"})], wait_s=0.01)
             if number == 6:
-                await rig.engine.flush()
+                await rig.engine.replica.flush()
         assert (await everything(rig.engine, text="berlin-0"))[0] == [9, 6, 3]
         assert (await everything(rig.engine, text="100% match"))[0] == [8, 4]
         assert (await everything(rig.engine, text="100_"))[0] == []
@@ -49,7 +49,7 @@ async def test_an_unindexed_search_scans_in_chunks_and_misses_nothing(tmp_path, 
     async with running(tmp_path, {"plan": ONE}) as rig:
         for number in range(1, 13):
             await rig.run(tags={"n": "rare" if number in (2, 3, 11) else "common"})
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         seen, pages = await everything(rig.engine, text="rare")
         assert seen == [11, 3, 2]
         assert pages >= 4
@@ -76,7 +76,7 @@ async def test_an_execution_that_ends_during_a_scan_is_listed_once(tmp_path, mon
 async def test_time_filters_apply_to_the_creation_time(tmp_path):
     async with running(tmp_path, {"plan": ONE}) as rig:
         views = [await rig.run() for _ in range(6)]
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         third, fifth = views[2].created_at, views[4].created_at
         expected = [int(view.id, 16) for view in reversed(views) if third <= view.created_at < fifth]
         assert (await everything(rig.engine, since=third, until=fifth))[0] == expected

@@ -123,7 +123,7 @@ async def test_classification_applies_only_to_the_workflow_that_is_registered_ag
             await register_as_old_leader(rig, id, raw)
         await start(rig, workflow_id="w")
         await rig.engine.operations.execute(f"{1:026x}", TerminateOperation())
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         await raise_level(rig.engine, 8)
         rig.engine.signal_cipher.encryption = WithMasterKey()
         again = await rig.engine.workflows.register(workflow_id="w", payload=raw)
@@ -131,6 +131,6 @@ async def test_classification_applies_only_to_the_workflow_that_is_registered_ag
         assert stored_classification(rig, "other") is None
         await start(rig, workflow_id="other")
         await rig.engine.operations.execute(f"{2:026x}", TerminateOperation())
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         _, control = await rig.engine.stores.read_history(lambda history: history.record(f"{2:026x}"))
         assert decode_control(control).marks is not None, "a retry takes its plan from the history"

@@ -136,7 +136,7 @@ async def test_the_cost_of_a_flush_does_not_grow_with_executions_under_legal_hol
 async def test_a_legal_hold_on_a_workflow_covers_live_unflushed_and_stored_executions(tmp_path):
     async with running(tmp_path, {"plan": PLAN}) as rig:
         written = await rig.run()
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         unwritten = await rig.run()
         rig.workers.behave = lambda task: None
         (live,) = await rig.engine.starts.start([rig.request()])

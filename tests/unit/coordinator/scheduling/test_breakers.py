@@ -366,7 +366,7 @@ async def test_a_breaker_and_its_parked_attempts_survive_a_restart(tmp_path):
         (late,) = await rig.engine.starts.start([rig.request()])
         await settle()
         rows = dict(rig.engine.replica.state.breakers.rows)
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
     calls, sink.down = sink.calls, False
     async with service(tmp_path, sink, log=log, settings=settings) as rig:
         await settle()

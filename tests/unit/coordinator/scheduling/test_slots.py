@@ -336,7 +336,7 @@ async def test_slots_and_wait_queues_survive_a_restart_and_a_new_leader(tmp_path
         await rig.engine.starts.start([rig.request(inputs=account_inputs("a")) for _ in range(5)])
         before = msgspec.msgpack.encode(rig.engine.replica.state.slots.as_compared())
         assert len(rig.workers.running) == 2
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
     async with running(tmp_path, {"plan": plan}, log=log, behave=lambda task: None) as rig:
         assert msgspec.msgpack.encode(rig.engine.replica.state.slots.as_compared()) == before
         assert len(rig.workers.running) == 2, "reads go again; no third one has slipped in"

@@ -569,7 +569,7 @@ async def leader(directory: Path, log: MemoryLog | None = None) -> AsyncIterator
 
 
 async def give_snapshot(rig: Rig, engine: Coordinator) -> None:
-    await rig.engine.flush()
+    await rig.engine.replica.flush()
     index, chunks = rig.engine.replica.begin_snapshot()
     await asyncio.to_thread(engine.replica.restore, index, 1, list(chunks))
     await asyncio.sleep(0)
@@ -635,7 +635,7 @@ async def test_single_reads_are_forwarded_while_history_is_being_copied(tmp_path
             assert asked == [], "a whole history knows"
             await give_snapshot(rig, engine)
             assert await engine.executions.get(ended.id, stale=True) == ended
-            await rig.engine.flush()
+            await rig.engine.replica.flush()
             assert await engine.executions.get(ended.id, stale=True) == ended, (
                 "from history.db of the other, too"
             )
@@ -714,7 +714,7 @@ async def test_a_follower_serves_stale_reads_streams_events_flushes_and_checks_f
         await until(events.done)
         assert seen[-1] == "execution_cancelled"
         assert (await patient).status == "cancelled"
-        await engine.flush()
+        await engine.replica.flush()
         assert engine.replica.durable_index() == engine.replica.applied_index
         assert engine.stats()["executions_ended_here"]["completed"] == 0
 
@@ -842,7 +842,7 @@ async def test_a_learner_restored_from_a_snapshot_and_killed_twice_catches_up_an
         await a.engine.wait_leading()
         rig = Rig(a.engine, MemoryLog(), FakeWorkers(a.engine, behave))
         before = [await rig.run() for _ in range(6)]
-        await a.engine.flush()  # returns at once if another flush is running
+        await a.engine.replica.flush()  # returns at once if another flush is running
         await until(lambda: a.engine.replica.durable_index() == a.engine.replica.applied_index)
         await a.raft.snapshot()
         assert a.raft.status().first_index > 1, "a learner has to be given the snapshot"

@@ -170,10 +170,10 @@ async def test_a_replay_writes_the_same_history_again_without_harm(tmp_path):
     plan = chain(1)
     async with running(tmp_path, {"plan": plan}, log=log) as rig:
         first = await rig.run()
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
     (tmp_path / "live.db").unlink()
     async with running(tmp_path, {"plan": plan}, log=log) as rig:
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         assert (await rig.engine.executions.get(first.id)).status == "completed"
         assert len((await rig.engine.executions.page()).items) == 1
 
@@ -185,7 +185,7 @@ async def test_a_big_entry_in_parts_is_never_split_by_a_flush(tmp_path):
             rig.run(inputs=b"\xc6" + (3_000_000).to_bytes(4, "big") + bytes(3_000_000))
         )
         await until(lambda: rig.engine.replica._parts, every_s=0)
-        flushing = asyncio.ensure_future(rig.engine.flush())
+        flushing = asyncio.ensure_future(rig.engine.replica.flush())
         assert (await started).status == "completed"
         await flushing
         assert rig.engine.replica.durable_index() > 1
