@@ -12,7 +12,7 @@ The structs are also sent between nodes as arrays, so add new fields at the end,
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
-from typing import Any, Final, Literal, Protocol, TypeVar, runtime_checkable
+from typing import Annotated, Any, Final, Literal, Protocol, TypeVar, runtime_checkable
 
 import msgspec
 from msgspec import Struct
@@ -21,6 +21,7 @@ from node.caller import Caller
 from node.coordinator.operations import Status as Status
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.errors import ThaiyyalError
+from node.json_fields import Count, Doc, Internal, JsonName, NullIfEmpty, schema_name
 from node.language.messages import NewDataKey, StepError, Usage, WorkflowClassification
 from node.values.fields import BigValue, Plain
 from thaiyyal.api.workflows.names import VersionPin
@@ -231,31 +232,41 @@ class BrokenCaller(Struct, frozen=True, array_like=True):
     """
 
     caller: str
-    workflow_id: str
+    workflow_id: NullIfEmpty[str]
     step: str
     why: str
-    is_certain: bool = True
+    is_certain: Annotated[bool, JsonName("certain")] = True
 
 
+@schema_name("Compatibility")
 class Compatibility(Struct, frozen=True, array_like=True):
     """The effect of a version change on a workflow's callers. `hidden` counts broken callers that are not listed."""
 
-    required: tuple[str, ...] = ()
-    gone: tuple[str, ...] = ()
-    callers: tuple[BrokenCaller, ...] = ()
-    hidden: int = 0
+    required: Annotated[tuple[str, ...], Doc("Inputs that starts did not have to give.")] = ()
+    gone: Annotated[tuple[str, ...], Doc("Inputs that are not declared any more.")] = ()
+    callers: Annotated[
+        tuple[BrokenCaller, ...],
+        Doc("Workflows and schedules that may break; `certain`: a required input is lacking."),
+    ] = ()
+    hidden: Annotated[
+        Count, JsonName("hidden_callers"), Doc("More that break: above 100, or not there for the caller.")
+    ] = 0
 
 
 class VersionStatus(Struct, frozen=True, array_like=True):
     """A version's labels, and the notable version numbers of its workflow. 0 means that there is no such version."""
 
-    labels: tuple[str, ...]
-    is_rolled_back: bool = msgspec.field(name="is_turned_back")
-    live: int
-    oldest: int
-    newest: int
-    releasing: int
-    applied: int
+    labels: Annotated[tuple[str, ...], Doc("Those that point to this version.")]
+    is_rolled_back: Annotated[
+        bool, JsonName("turned_back"), Doc("Only a release makes this version live again.")
+    ] = msgspec.field(name="is_turned_back")
+    live: Annotated[NullIfEmpty[Count], JsonName("live_version")]
+    oldest: Internal[int]
+    newest: Annotated[Count, JsonName("newest_version")]
+    releasing: Annotated[NullIfEmpty[Count], JsonName("releasing_version")]
+    applied: Annotated[
+        NullIfEmpty[Count], JsonName("applied_version"), Doc("The last that came `from_file`.")
+    ]
 
 
 class RegistrationOptions(Struct, frozen=True, array_like=True):

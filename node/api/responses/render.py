@@ -11,17 +11,14 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Final
 
-from msgspec import Raw
 from msgspec import json as msgspec_json
 
 from node.api.responses.replies import Reply
 from node.coordinator.engine import (
     TERMINAL,
-    Compatibility,
     ExecutionEvent,
     ExecutionView,
     StepView,
-    WorkflowView,
     usage_object,
 )
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
@@ -29,7 +26,6 @@ from node.execution_duration import duration_s
 from node.json_fields import Ref
 from node.language.codec import decode
 from node.language.messages import REGION_WAIT_METER, StepError, Usage
-from node.language.packages.pins import pins_in, versions_of
 from node.language.values import to_int_if_exact, to_json
 from node.values.json_references import with_json_references
 
@@ -230,58 +226,6 @@ def event_object(event: ExecutionEvent) -> dict[str, Any]:
     if event.detail:
         data["detail"] = to_json_data(event.detail)
     return data
-
-
-def workflow_object(view: WorkflowView, *, payload: bool = False) -> dict[str, Any]:
-    """Render a registered workflow. With `payload`, include its definition as it was sent."""
-    data: dict[str, Any] = {
-        "id": view.id,
-        "version": view.version,
-        "name": view.name,
-        "description": view.description,
-        "hash": view.hash,
-        "created_at": time_text(view.created_at),
-        "steps_total": view.steps_total,
-        "signers": view.signers,
-    }
-    if (label_status := view.standing) is not None:
-        data |= {
-            "labels": label_status.labels,
-            "turned_back": label_status.is_rolled_back,
-            "live_version": label_status.live or None,
-            "newest_version": label_status.newest,
-            "releasing_version": label_status.releasing or None,
-            "applied_version": label_status.applied or None,
-        }
-    if view.compatibility is not None:
-        data["compatibility"] = compatibility_object(view.compatibility)
-    if view.warnings:
-        data["warnings"] = view.warnings
-    if pins := pins_in(view.payload or b""):
-        data["packages"] = versions_of(pins)
-    if payload and view.payload is not None:
-        data["workflow"] = Raw(view.payload)
-    return data
-
-
-def compatibility_object(found: Compatibility) -> dict[str, Any]:
-    """Render the input changes of a version, and the callers that they break."""
-    callers = [
-        {
-            "caller": each.caller,
-            "workflow_id": each.workflow_id or None,
-            "step": each.step,
-            "why": each.why,
-            "certain": each.is_certain,
-        }
-        for each in found.callers
-    ]
-    return {
-        "required": found.required,
-        "gone": found.gone,
-        "callers": callers,
-        "hidden_callers": found.hidden,
-    }
 
 
 def page_json(name: str, items: Sequence[Mapping[str, Any]], cursor: str | None) -> bytes:

@@ -9,9 +9,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import asdict
 
 from node.api.auth.authentication import TENANT_NAME
-from node.api.openapi.schema import (
-    UPDATE_PROBLEMS,
-)
+from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.requests.query_parameters import BooleanFlag, Cursor, Limit
 from node.api.responses.problems import invalid_value
 from node.api.router import Route

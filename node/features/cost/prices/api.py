@@ -6,9 +6,7 @@ from typing import Annotated
 
 from msgspec import Struct
 
-from node.api.openapi.schema import (
-    CREATE_PROBLEMS,
-)
+from node.api.openapi.schema import CREATE_PROBLEMS
 from node.api.responses.json_types import render
 from node.api.router import Route
 from node.api.server import Call

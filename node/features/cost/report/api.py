@@ -17,11 +17,7 @@ from node.api.responses.replies import AnyReply, StreamReply, header_lines
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
-from node.api.shared.analytics import (
-    ANALYTICS_PROBLEMS,
-    query_analytics,
-    tenant_scope_of,
-)
+from node.api.shared.analytics import ANALYTICS_PROBLEMS, query_analytics, tenant_scope_of
 from node.authorization.permissions import Permission
 from node.coordinator.state.cost.usage import DAY_S
 from node.errors import Conflict

@@ -9,11 +9,7 @@ from msgspec import Struct
 from node.analytics_query import Freshness
 from node.api.router import Route
 from node.api.server import Call
-from node.api.shared.analytics import (
-    ANALYTICS_PROBLEMS,
-    query_analytics,
-    tenant_scope_of,
-)
+from node.api.shared.analytics import ANALYTICS_PROBLEMS, query_analytics, tenant_scope_of
 from node.authorization.permissions import Permission
 from node.coordinator.state.cost.usage import DAY_S
 from node.feature_levels import COST_LEVEL

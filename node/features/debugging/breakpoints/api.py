@@ -7,9 +7,7 @@ from typing import Annotated, Final
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from node.api.change_requests.body_classification import execution_field_classifier
-from node.api.openapi.schema import (
-    VALIDATED_UPDATE_PROBLEMS,
-)
+from node.api.openapi.schema import VALIDATED_UPDATE_PROBLEMS
 from node.api.requests.bodies import (
     AnyValue,
     ClaimedBy,

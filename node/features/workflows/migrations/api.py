@@ -4,28 +4,15 @@ from __future__ import annotations
 
 import secrets
 from hashlib import sha256
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct, field
 
-from node.api.openapi.schema import (
-    COUNT,
-    COUNT_OR_NULL,
-    TEXT,
-    TEXT_OR_NULL,
-    TIME,
-    TIME_OR_NULL,
-    UPDATE_PROBLEMS,
-    VALIDATED_UPDATE_PROBLEMS,
-    Json,
-    object_of,
-    ref,
-)
+from node.api.openapi.schema import UPDATE_PROBLEMS, VALIDATED_UPDATE_PROBLEMS
 from node.api.requests.bodies import ReasonText
 from node.api.requests.idempotency import idempotency_key_of
 from node.api.responses.problems import ApiError, invalid_value
-from node.api.responses.render import time_or_null, time_text
-from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.responses.replies import as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
@@ -38,6 +25,17 @@ from node.features.workflows.migrations.state import (
     RUNNING,
     STOPPED,
     MigrationFindingGroup,
+)
+from node.json_fields import (
+    Convert,
+    Count,
+    Doc,
+    Envelope,
+    NullIfEmpty,
+    Schema,
+    Timestamp,
+    from_fields,
+    schema_name,
 )
 from thaiyyal.api.workflows.names import parse_pin
 
@@ -66,90 +64,115 @@ class MigrationBody(Struct, frozen=True, forbid_unknown_fields=True):
     reason: ReasonText = ""
 
 
+def _largest_first(groups: list[MigrationFindingGroup]) -> list[MigrationFindingGroup]:
+    return sorted(groups, key=lambda group: (-group.count, group.executions))
+
+
+_Groups = Annotated[list[MigrationFindingGroup], Convert(_largest_first)]
+
+
+@schema_name("Migration")
+class MigrationResponse(Struct, frozen=True, kw_only=True):
+    """A migration and its progress."""
+
+    id: Annotated[NullIfEmpty[str], Doc("null: a dry run.")]
+    workflow_id: str
+    from_version: Count | None
+    to_version: Count
+    status: Annotated[str, Schema(enum=[DRY_RUN, RUNNING, COMPLETED, STOPPED])]
+    by: str
+    reason: str
+    started_at: Timestamp
+    ended_at: NullIfEmpty[Timestamp]
+    outcome: Annotated[str, Doc("Why it was stopped.")]
+    total: Count
+    moved: Annotated[Count, Doc("In a dry run: could move.")]
+    refused: Count
+    ended: Annotated[Count, Doc("By themselves, before they could move.")]
+    held: Annotated[Count, Doc("Wait for a step under way; in a dry run part of `moved`.")]
+    refusals: Annotated[_Groups, Doc(f"Largest first. Reasons: {', '.join(REFUSALS)}.")]
+    effects: Annotated[_Groups, Doc(f"Of those that move: {', '.join(EFFECTS)}.")]
+
+
 @Route(
     "POST /v1/workflows/{id}/migrations:dry-run",
     "tryMigration",
     Permission.OPERATE,
-    {200: "Migration"},
-    body=MigrationBody,
     problems=VALIDATED_UPDATE_PROBLEMS,
     resource="Workflow id",
     is_dry_run=True,
 )
-async def dry_run_migration(call: Call) -> AnyReply:
+async def dry_run_migration(call: Call, body: MigrationBody) -> MigrationResponse:
     """Preview a migration: count the executions that could move, and group the others by reason and step."""
-    return Reply(as_json(_object(await call.call_leader(q.DryRunMigration(await _read_request(call))))))
+    return _response(await call.call_leader(q.DryRunMigration(_request(call, body))))
 
 
 @Route(
     "POST /v1/workflows/{id}/migrations",
     "startMigration",
     Permission.OPERATE,
-    {201: "Migration"},
-    body=MigrationBody,
+    statuses=(201,),
     problems=VALIDATED_UPDATE_PROBLEMS,
     resource="Workflow id",
 )
-async def start_migration(call: Call) -> AnyReply:
+async def start_migration(call: Call, body: MigrationBody) -> MigrationResponse:
     """Start moving the running executions to another version. The migration continues in the background.
 
     Returns 409 while another migration of the workflow is running. Repeating the request with the same Idempotency-Key
     returns the same migration.
     """
-    request = await _read_request(call)
+    request = _request(call, body)
     key = idempotency_key_of(call, None) or secrets.token_hex(16)
     id = "mg-" + sha256(as_json([key, request])).hexdigest()[:12]
-    return Reply(as_json(_object(await call.call_leader(q.StartMigration(id, request)))), status=201)
+    return _response(await call.call_leader(q.StartMigration(id, request)))
 
 
 @Route(
     "GET /v1/workflows/{id}/migrations",
     "listMigrations",
     Permission.READ,
-    {200: "Migrations"},
     problems=(400, 404, 503),
     resource="Workflow id",
 )
-async def list_migrations(call: Call) -> AnyReply:
+async def list_migrations(
+    call: Call,
+) -> Annotated[list[MigrationResponse], Envelope("Migrations", "migrations")]:
     """List the migrations of a workflow, newest first."""
     call.query()
     views = await call.call_leader(q.ListMigrations(call.parameters["id"]))
-    return Reply(as_json({"migrations": [_object(view) for view in views]}))
+    return [_response(view) for view in views]
 
 
 @Route(
     "GET /v1/workflows/{id}/migrations/{migration}",
     "getMigration",
     Permission.READ,
-    {200: "Migration"},
     problems=(400, 404, 503),
     resource="Workflow id",
 )
-async def get_migration(call: Call) -> AnyReply:
+async def get_migration(call: Call) -> MigrationResponse:
     """Get the progress of a migration, and the executions that it refused."""
     call.query()
     view = await call.call_leader(q.GetMigration(call.parameters["id"], call.parameters["migration"]))
-    return Reply(as_json(_object(view)))
+    return _response(view)
 
 
 @Route(
     "POST /v1/workflows/{id}/migrations/{migration}/stop",
     "stopMigration",
     Permission.OPERATE,
-    {200: "Migration"},
     problems=UPDATE_PROBLEMS,
     resource="Workflow id",
 )
-async def stop_migration(call: Call) -> AnyReply:
+async def stop_migration(call: Call) -> MigrationResponse:
     """Stop a migration. The executions that it paused continue on their own version."""
     if call.request.body_exists:
         await call.body()
     view = await call.call_leader(q.StopMigration(call.parameters["id"], call.parameters["migration"]))
-    return Reply(as_json(_object(view)))
+    return _response(view)
 
 
-async def _read_request(call: Call) -> q.MigrationRequest:
-    body = await call.read(MigrationBody)
+def _request(call: Call, body: MigrationBody) -> q.MigrationRequest:
     if body.from_ is None and body.executions is None:
         message = "say which executions move: `from`, a version, or `executions`, their ids"
         raise ApiError("missing_field", message, problems=[Problem("from", message)])
@@ -162,73 +185,5 @@ async def _read_request(call: Call) -> q.MigrationRequest:
     )
 
 
-def _object(view: q.MigrationView) -> dict[str, Any]:
-    row, counts = view.row, view.counted
-    return {
-        "id": row.id or None,
-        "workflow_id": row.workflow_id,
-        "from_version": row.from_version,
-        "to_version": row.to_version,
-        "status": row.status,
-        "by": row.by,
-        "reason": row.reason,
-        "started_at": time_text(row.started_at),
-        "ended_at": time_or_null(row.ended_at or None),
-        "outcome": row.outcome,
-        "total": row.total,
-        "moved": counts.moved,
-        "refused": counts.refused,
-        "ended": counts.ended,
-        "held": view.held,
-        "refusals": _groups(counts.refusals),
-        "effects": _groups(counts.effects),
-    }
-
-
-def _groups(groups: list[MigrationFindingGroup]) -> list[dict[str, Any]]:
-    return [
-        {
-            "reason": group.finding.reason,
-            "step": group.finding.step or None,
-            "message": group.finding.message,
-            "count": group.count,
-            "executions": group.executions,
-        }
-        for group in sorted(groups, key=lambda group: (-group.count, group.executions))
-    ]
-
-
-_GROUPS: Final[Json] = {"type": "array", "items": ref("MigrationGroup")}
-SCHEMAS: Final[dict[str, Json]] = {
-    "Migration": object_of(
-        {
-            "id": {**TEXT_OR_NULL, "description": "null: a dry run."},
-            "workflow_id": TEXT,
-            "from_version": COUNT_OR_NULL,
-            "to_version": COUNT,
-            "status": {"enum": [DRY_RUN, RUNNING, COMPLETED, STOPPED]},
-            "by": TEXT,
-            "reason": TEXT,
-            "started_at": TIME,
-            "ended_at": TIME_OR_NULL,
-            "outcome": {**TEXT, "description": "Why it was stopped."},
-            "total": COUNT,
-            "moved": {**COUNT, "description": "In a dry run: could move."},
-            "refused": COUNT,
-            "ended": {**COUNT, "description": "By themselves, before they could move."},
-            "held": {**COUNT, "description": "Wait for a step under way; in a dry run part of `moved`."},
-            "refusals": {**_GROUPS, "description": f"Largest first. Reasons: {', '.join(REFUSALS)}."},
-            "effects": {**_GROUPS, "description": f"Of those that move: {', '.join(EFFECTS)}."},
-        }
-    ),
-    "MigrationGroup": object_of(
-        {
-            "reason": TEXT,
-            "step": TEXT_OR_NULL,
-            "message": TEXT,
-            "count": COUNT,
-            "executions": {"type": "array", "items": TEXT, "description": "The first five."},
-        }
-    ),
-    "Migrations": object_of({"migrations": {"type": "array", "items": ref("Migration")}}),
-}
+def _response(view: q.MigrationView) -> MigrationResponse:
+    return from_fields(MigrationResponse, view, view.row, view.counted)

@@ -6,6 +6,8 @@ from typing import Final
 
 from msgspec import Struct
 
+from node.json_fields import Internal, NullIfEmpty
+
 
 class MigrationFinding(Struct, frozen=True, array_like=True):
     """A refusal or a side effect.
@@ -14,8 +16,9 @@ class MigrationFinding(Struct, frozen=True, array_like=True):
     """
 
     reason: str
-    step: str = ""
-    other: str = ""
+    step: NullIfEmpty[str] = ""
+    other: Internal[str] = ""
+    json_properties = ("message",)
 
     @property
     def message(self) -> str:

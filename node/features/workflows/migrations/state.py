@@ -7,7 +7,7 @@ executions. The current leader drives the migration, and resumes those execution
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Annotated, Final
 from zlib import crc32
 
 from msgspec import Struct
@@ -30,6 +30,7 @@ from node.features.workflows.migrations.execution_move import (
 from node.features.workflows.migrations.inputs import MigratedInputs, check_defaults_visible
 from node.features.workflows.migrations.reasons import CannotMigrate, MigrationFinding
 from node.features.workflows.migrations.version_diff import MigrationDiff, VersionPair
+from node.json_fields import Count, Doc, Flattened, schema_name
 from node.tenants import key_of
 
 migration_held_max: Final = 100
@@ -45,12 +46,13 @@ RUNNING, COMPLETED, STOPPED, DRY_RUN = "running", "completed", "stopped", "dry_r
 MigrationKey = tuple[str, str]  # (tenant, id)
 
 
+@schema_name("MigrationGroup")
 class MigrationFindingGroup(Struct, array_like=True):
     """The number of executions with the same finding, and the first few of their IDs."""
 
-    finding: MigrationFinding
-    count: int
-    executions: list[str]
+    finding: Flattened[MigrationFinding]
+    count: Count
+    executions: Annotated[list[str], Doc("The first five.")]
 
 
 class MigrationCounts(Struct, array_like=True):

@@ -13,20 +13,7 @@ from msgspec import Meta, Raw, Struct
 from msgspec import json as msgspec_json
 from msgspec.structs import replace
 
-from node.api.openapi.schema import (
-    COUNT,
-    COUNT_OR_NULL,
-    CREATE_PROBLEMS,
-    CURSOR_QUERY,
-    LIMIT_QUERY,
-    TEXT,
-    TEXT_OR_NULL,
-    TIME,
-    Json,
-    object_of,
-    query,
-    ref,
-)
+from node.api.openapi.schema import CREATE_PROBLEMS
 from node.api.requests.bodies import (
     ReasonText,
     ShortText,
@@ -36,15 +23,16 @@ from node.api.requests.bodies import (
     without_lone_surrogates,
 )
 from node.api.requests.idempotency import call_fingerprint
+from node.api.requests.query_parameters import EXACT_INTEGER_MAX, Cursor, Limit
 from node.api.requests.workflow_names import (
     VERSION_QUERY,
     check_labels_supported,
     workflow_id_of,
     workflow_reference_of,
 )
+from node.api.responses.json_types import render
 from node.api.responses.problems import ApiError, invalid_value
-from node.api.responses.render import page_json, workflow_object
-from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
@@ -54,6 +42,7 @@ from node.api.shared.queries import (
     ListWorkflows,
     RegisterWorkflowMutation,
 )
+from node.api.signatures import Response
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
 from node.caller import DRY_RUN, acting_as
@@ -67,15 +56,18 @@ from node.features.workflows.registry.queries import (
     VerifySignatures,
     signatures_max,
 )
-from node.features.workflows.registry.signed_files import parse_signed_file
-from node.features.workflows.registry.signing_keys import (
-    KEY_SCHEMAS,
-    add_key,
-    check_level,
-    list_keys,
-    remove_key,
+from node.features.workflows.registry.responses import (
+    RenamedSteps,
+    RenameProblem,
+    WorkflowPage,
+    WorkflowResponse,
+    WorkflowVersions,
 )
+from node.features.workflows.registry.signed_files import parse_signed_file
+from node.features.workflows.registry.signing_keys import add_key, check_level, list_keys, remove_key
+from node.json_fields import Doc, from_fields
 from node.language.analysis.renamer import with_inputs_renamed, with_steps_renamed
+from node.pages import Page
 
 __all__ = ["add_key", "list_keys", "remove_key"]  # Route discovery reads these from this module.
 
@@ -129,45 +121,41 @@ class RenameBody(Struct, frozen=True, forbid_unknown_fields=True):
     "POST /v1/workflows",
     "registerWorkflow",
     Permission.WRITE,
-    {200: "Workflow", 201: "Workflow"},
-    body=RegisterBody,
+    statuses=(200, 201),
     problems=CREATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
 )
-async def register(call: Call) -> AnyReply:
+async def register(call: Call, body: RegisterBody) -> Response[WorkflowResponse]:
     """Register a workflow. Returns 201 for a new version, or 200 if an equivalent version exists."""
-    fields = await call.read(RegisterBody)
-    fields = (
-        await _resolve_signed(call, fields) if fields.file or fields.signatures else _resolve_unsigned(fields)
-    )
-    assert fields.id is not None, "both have found it"
-    if fields.hold or fields.from_file:
+    body = await _resolve_signed(call, body) if body.file or body.signatures else _resolve_unsigned(body)
+    assert body.id is not None, "both have found it"
+    if body.hold or body.from_file:
         check_labels_supported(call)
-    options = RegistrationOptions(fields.hold, fields.reason, fields.from_file, fields.check_callers)
+    options = RegistrationOptions(body.hold, body.reason, body.from_file, body.check_callers)
     workflow_id, arguments = (
-        fields.id,
+        body.id,
         (
-            fields.name,
-            fields.description,
-            fields.if_version,
-            fields.if_hash,
+            body.name,
+            body.description,
+            body.if_version,
+            body.if_hash,
             options,
-            call_fingerprint(call, fields),
+            call_fingerprint(call, body),
         ),
     )
     try:
-        with acting_as(replace(call.caller, signers=fields.signers)):
+        with acting_as(replace(call.caller, signers=body.signers)):
             before = await _latest_version(call, workflow_id)
         view = await call.call_leader(
-            RegisterSigned(fields.file, fields.signatures, *arguments)
-            if fields.signatures
-            else RegisterWorkflowMutation(workflow_id, bytes(fields.workflow), *arguments)
+            RegisterSigned(body.file, body.signatures, *arguments)
+            if body.signatures
+            else RegisterWorkflowMutation(workflow_id, bytes(body.workflow), *arguments)
         )
     except AgreementNeeded:
-        if fields.if_version is not None or fields.if_hash is not None:
-            await _check_preconditions(call, workflow_id, fields)
-        if fields.signatures:  # Show approvers the file's content and its signers.
-            call.request.taken = msgspec_json.encode(fields)
+        if body.if_version is not None or body.if_hash is not None:
+            await _check_preconditions(call, workflow_id, body)
+        if body.signatures:  # Show approvers the file's content and its signers.
+            call.request.taken = msgspec_json.encode(body)
         # A leader on an older release may execute it.
         if call.node.level() < LABELS_LEVEL and call.request.taken:
             body_fields = msgspec_json.decode(call.request.taken, type=dict[str, Raw])
@@ -179,8 +167,8 @@ async def register(call: Call) -> AnyReply:
                 }
                 call.request.taken = msgspec_json.encode(known)
         raise
-    return Reply(
-        as_json(workflow_object(view)),
+    return Response(
+        WorkflowResponse.of(view),
         status=201 if view.version > before else 200,
         headers=b"Location: /v1/workflows/%b\r\n" % workflow_id.encode(),
     )
@@ -252,101 +240,89 @@ async def _latest_version(call: Call, workflow_id: str) -> int:
     "GET /v1/workflows",
     "listWorkflows",
     Permission.WORKFLOWS,
-    {200: "WorkflowPage"},
-    parameters=(LIMIT_QUERY, CURSOR_QUERY),
     problems=(400, 503),
     resource=CHECKED_ON_LOOKUP,
     is_region_local=True,
 )
-async def list_workflows(call: Call) -> AnyReply:
+async def list_workflows(call: Call, *, limit: Limit = 100, cursor: Cursor = None) -> WorkflowPage:
     """List the registered workflows, each at its live version, or at its newest if none is live."""
-    query = call.query()
-    limit = query.integer("limit", 100)
-    views, cursor = await call.call_leader(ListWorkflows(limit=limit, cursor=query.get("cursor")))
-    return Reply(page_json("workflows", [workflow_object(view) for view in views], cursor))
+    views, cursor = await call.call_leader(ListWorkflows(limit, cursor))
+    return Page([WorkflowResponse.of(view) for view in views], cursor)
 
 
 @Route(
     "GET /v1/workflows/{id}",
     "getWorkflow",
     Permission.WORKFLOWS,
-    {200: "Workflow"},
     parameters=(VERSION_QUERY,),
     problems=(400, 404, 409, 503),
     resource=CHECKED_ON_LOOKUP,
     is_region_local=True,
 )
-async def get_workflow(call: Call) -> AnyReply:
+async def get_workflow(call: Call) -> WorkflowResponse:
     """Get a registered workflow with its definition. `id` may be `ID@VERSION` or `ID@LABEL`."""
     id, pin = workflow_reference_of(call)
     await call.check(Permission.WORKFLOWS, PolicyResource("Workflow", id))
     view = await call.call_leader(GetWorkflow(id, pin))
-    return Reply(as_json(workflow_object(view, payload=True)))
+    return WorkflowResponse.of(view, with_definition=True)
 
 
 @Route(
     "GET /v1/workflows/{id}/versions",
     "listWorkflowVersions",
     Permission.WORKFLOWS,
-    {200: "WorkflowVersions"},
-    parameters=(
-        query("limit", {"type": "integer", "minimum": 1, "maximum": 100}, "Versions of a page."),
-        query("before", {"type": "integer", "minimum": 1}, "Only lower versions."),
-    ),
     problems=(400, 404, 503),
     resource="Workflow id",
     is_region_local=True,
 )
-async def versions(call: Call) -> AnyReply:
+async def versions(
+    call: Call,
+    *,
+    limit: Annotated[int, Meta(ge=1, le=100), Doc("Versions of a page.")] = 20,
+    before: Annotated[int, Meta(ge=1), Doc("Only lower versions.")] = EXACT_INTEGER_MAX,
+) -> WorkflowVersions:
     """List the versions of a workflow, newest first.
 
     Definitions are not included. Use `?before=` to get the next page.
     """
-    query = call.query()
-    limit = query.integer("limit", 20)
     current = await call.call_leader(GetWorkflow(workflow_id_of(call)))
     oldest = 1 if current.standing is None else current.standing.oldest
-    before = min(query.integer("before", current.newest + 1), current.newest + 1)
+    before = min(before, current.newest + 1)
     views: list[WorkflowView] = []
     up_to = GetWorkflow if current.standing is None else GetVersionUpTo
     while before > oldest and len(views) < limit:
         views.append(await call.call_leader(up_to(current.id, before - 1)))
         before = views[-1].version
-    more = before if before > oldest else None
-    document = {"versions": [workflow_object(view) for view in views], "next_before": more}
-    return Reply(as_json(document))
+    return WorkflowVersions(
+        versions=[WorkflowResponse.of(view) for view in views],
+        next_before=before if before > oldest else None,
+    )
 
 
 @Route(
     "DELETE /v1/workflows/{id}",
     "deleteWorkflow",
     Permission.WRITE,
-    {204: None},
     problems=(404, 409, 429, 503, 507),
     resource="Workflow id",
 )
-async def delete(call: Call) -> AnyReply:
+async def delete(call: Call) -> None:
     """Delete a registered workflow; executions keep their definition."""
     await call.call_leader(DeleteWorkflowMutation(workflow_id_of(call)))
-    return Reply(b"", status=204, content_type="")
 
 
 @Route(
     "POST /v1/workflows:rename-steps",
     "renameSteps",
     Permission.WORKFLOWS,
-    {200: "RenamedSteps"},
-    body=RenameBody,
+    {200: RenamedSteps},
     problems=(400, 408, 413, 415, 429),
 )
-async def rename_steps(call: Call) -> AnyReply:
+async def rename_steps(call: Call, body: RenameBody) -> AnyReply:
     """Rename steps or inputs in a definition and in its expressions. Nothing is stored."""
-    fields = await call.read(RenameBody)
-    if not fields.steps and not fields.inputs:
+    if not body.steps and not body.inputs:
         raise invalid_value("steps", "give new names by their old ones, here or in `inputs`")
-    return Reply(
-        await asyncio.to_thread(_rename_in_payload, bytes(fields.workflow), fields.steps, fields.inputs)
-    )
+    return Reply(await asyncio.to_thread(_rename_in_payload, bytes(body.workflow), body.steps, body.inputs))
 
 
 def _rename_in_payload(payload: bytes, names: dict[str, str], inputs: dict[str, str]) -> bytes:
@@ -376,8 +352,8 @@ def _rename_in_payload(payload: bytes, names: dict[str, str], inputs: dict[str, 
     if inputs:
         workflow, more = with_inputs_renamed(workflow, inputs)
         left += more
-    problems = [{"path": problem.path, "message": problem.message} for problem in left]
-    return _EXACT_NUMBER_ENCODER.encode({"workflow": workflow, "left": problems}) + b"\n"
+    renamed = RenamedSteps(workflow=workflow, left=[from_fields(RenameProblem, each) for each in left])
+    return _EXACT_NUMBER_ENCODER.encode(render(renamed)) + b"\n"
 
 
 def _id_from(name: str) -> str:
@@ -394,96 +370,3 @@ def _payload_id(payload: bytes) -> str:
 
 class _PayloadHead(Struct):
     workflow_id: str = ""
-
-
-_VERSION_STATUS_PROPERTIES: Final[dict[str, Json]] = {
-    "labels": {"type": "array", "items": TEXT, "description": "Those that point to this version."},
-    "turned_back": {"type": "boolean", "description": "Only a release makes this version live again."},
-    "live_version": COUNT_OR_NULL,
-    "newest_version": COUNT,
-    "releasing_version": COUNT_OR_NULL,
-    "applied_version": {**COUNT_OR_NULL, "description": "The last that came `from_file`."},
-}
-SCHEMAS: Final[dict[str, Json]] = {
-    **KEY_SCHEMAS,
-    "Workflow": object_of(
-        {
-            "id": TEXT,
-            "version": {"type": "integer", "minimum": 1},
-            "name": TEXT,
-            "description": TEXT,
-            "hash": TEXT,
-            "created_at": TIME,
-            "steps_total": COUNT,
-            "signers": {"type": "array", "items": TEXT, "description": "Who has signed this version."},
-            "workflow": {"description": "The payload as it was sent; only in the answer to one workflow."},
-            "packages": {
-                "type": "object",
-                "additionalProperties": TEXT,
-                "description": "The versions that it keeps, which `workflow` has too; not in lists.",
-            },
-            **_VERSION_STATUS_PROPERTIES,
-            "compatibility": ref("Compatibility"),
-            "warnings": {
-                "type": "array",
-                "items": TEXT,
-                "description": "Warnings of a registration: steps whose `resources` no node has, concurrency keys "
-                "that other workflows may share, and strings that expressions use as numbers.",
-            },
-        },
-        optional=(
-            "workflow",
-            "packages",
-            "signers",
-            "compatibility",
-            "warnings",
-            *_VERSION_STATUS_PROPERTIES,
-        ),
-    ),
-    "Compatibility": object_of(
-        {
-            "required": {
-                "type": "array",
-                "items": TEXT,
-                "description": "Inputs that starts did not have to give.",
-            },
-            "gone": {"type": "array", "items": TEXT, "description": "Inputs that are not declared any more."},
-            "callers": {
-                "type": "array",
-                "items": object_of(
-                    {
-                        "caller": TEXT,
-                        "workflow_id": TEXT_OR_NULL,
-                        "step": TEXT,
-                        "why": TEXT,
-                        "certain": {"type": "boolean"},
-                    }
-                ),
-                "description": "Workflows and schedules that may break; `certain`: a required input is lacking.",
-            },
-            "hidden_callers": {
-                **COUNT,
-                "description": "More that break: above 100, or not there for the caller.",
-            },
-        }
-    ),
-    "WorkflowPage": object_of(
-        {"workflows": {"type": "array", "items": ref("Workflow")}, "cursor": TEXT_OR_NULL}
-    ),
-    "WorkflowVersions": object_of(
-        {
-            "versions": {"type": "array", "items": ref("Workflow")},
-            "next_before": {"type": ["integer", "null"]},
-        }
-    ),
-    "RenamedSteps": object_of(
-        {
-            "workflow": {"description": "The payload with the new ids."},
-            "left": {
-                "type": "array",
-                "items": object_of({"path": TEXT, "message": TEXT}),
-                "description": "Expressions that may still have an old id, and why.",
-            },
-        }
-    ),
-}

@@ -28,6 +28,7 @@ from node.features.workflows.registry import state
 from node.features.workflows.registry.signed_files import explain_mismatch, parse_signed_file
 from node.features.workflows.registry.state import SIGNERS, SigningKey
 from node.identity.sshsig import SshFormatError, SshSignature, fingerprint, read_signatures
+from node.json_fields import Flattened, schema_name
 from node.tenants import own_tenant
 from node.values.fields import Plain
 
@@ -54,11 +55,12 @@ class GetVersionUpTo(Query[WorkflowView], frozen=True):
         return leader.workflows.get(self.workflow_id, self.version, or_lower=True)
 
 
+@schema_name("SigningKey")
 class SigningKeyView(Struct, frozen=True, array_like=True):
     """A signing key and the name of its owner."""
 
     name: str
-    key: SigningKey
+    key: Flattened[SigningKey]
 
 
 class ListSigningKeys(Query[list[SigningKeyView]], frozen=True, tag=1):

@@ -5,7 +5,7 @@ A key has one name within a tenant. A name may have several keys, so that keys c
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Annotated, Final
 
 from msgspec import Struct
 
@@ -14,15 +14,16 @@ from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
 from node.feature_levels import SIGNED_WORKFLOWS_LEVEL
+from node.json_fields import Doc, JsonName, Timestamp
 
 
 class SigningKey(Struct, array_like=True, frozen=True, gc=False):
     """A public key. Only its fingerprint is stored, because each signature contains the key."""
 
-    fingerprint: str
-    key_type: str
+    fingerprint: Annotated[str, Doc("As `ssh-keygen -l` shows it.")]
+    key_type: Annotated[str, JsonName("type")]
     comment: str
-    added_at: float
+    added_at: Timestamp
     added_by: str
 
 

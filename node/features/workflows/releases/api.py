@@ -7,19 +7,18 @@ from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta, Raw, Struct
-from msgspec.structs import asdict
 
-from node.api.openapi.schema import TEXT, UPDATE_PROBLEMS, query
+from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.requests.bodies import ReasonText, WorkflowObject
 from node.api.requests.idempotency import call_fingerprint
+from node.api.requests.query_parameters import BooleanFlag
 from node.api.requests.workflow_names import LabelName, VersionOrLabel, check_labels_supported, workflow_id_of
 from node.api.responses.problems import invalid_query, invalid_value
-from node.api.responses.render import compatibility_object
-from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
+from node.coordinator.engine import Compatibility
 from node.features.workflows.releases import queries as q
 from node.features.workflows.releases.canary_options import (
     ByKey,
@@ -28,17 +27,19 @@ from node.features.workflows.releases.canary_options import (
     CanaryShares,
     parse_canary_options,
 )
-from node.features.workflows.releases.render import SCHEMAS, labels_object
-from node.language.policies.placement import to_policy_fields
+from node.features.workflows.releases.responses import (
+    WorkflowLabels,
+    WorkflowUse,
+    labels_response,
+    use_response,
+)
+from node.json_fields import Doc
 from thaiyyal.api.workflows.names import LABEL_PATTERN, LABEL_RULE, LIVE
-
-__all__ = ["SCHEMAS"]  # Route discovery reads `SCHEMAS` from this module.
 
 TAG: Final = "releases"
 TAG_ABOUT: Final = "Which version of a workflow starts: labels, releases step by step, rollbacks"
 
 _READ_PROBLEMS: Final = (400, 404, 409, 503)
-_LABELS: Final = {200: "WorkflowLabels"}
 PreconditionNumber = Annotated[int, Meta(ge=0, le=1 << 53)]
 
 
@@ -102,196 +103,144 @@ class CompatibilityBody(Struct, frozen=True, forbid_unknown_fields=True):
     "GET /v1/workflows/{id}/labels",
     "getWorkflowLabels",
     Permission.WORKFLOWS,
-    _LABELS,
     problems=_READ_PROBLEMS,
     resource="Workflow id",
     is_region_local=True,
 )
-async def get_labels(call: Call) -> AnyReply:
+async def get_labels(call: Call) -> WorkflowLabels:
     """Get a workflow's labels, the history of their moves, and its release."""
-    return _reply(await call.call_leader(q.GetLabels(_id(call))))
+    return labels_response(await call.call_leader(q.GetLabels(_id(call))))
 
 
 @Route(
     "PUT /v1/workflows/{id}/labels/{label}",
     "putWorkflowLabel",
     Permission.WRITE,
-    _LABELS,
-    body=LabelBody,
     problems=UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
 )
-async def put_label(call: Call) -> AnyReply:
+async def put_label(call: Call, body: LabelBody) -> WorkflowLabels:
     """Point a custom label to a version."""
-    fields = await call.read(LabelBody)
-    request = _move_request(call, _custom_label(call), fields)
-    return _reply(
-        await call.call_leader(
-            q.SetLabelMutation(request, fields.version, fields.force, call_fingerprint(call, fields))
-        )
-    )
+    request = _move_request(call, _custom_label(call), body)
+    mutation = q.SetLabelMutation(request, body.version, body.force, call_fingerprint(call, body))
+    return labels_response(await call.call_leader(mutation))
 
 
 @Route(
     "DELETE /v1/workflows/{id}/labels/{label}",
     "deleteWorkflowLabel",
     Permission.WRITE,
-    _LABELS,
-    parameters=(
-        query("force", {"type": "boolean"}, "Also while workflows or schedules start by it."),
-        query("if_version", {"type": "integer", "minimum": 1}, "Only while it points there."),
-        query("reason", TEXT, "For its move."),
-    ),
     problems=(400, 404, 409, 429, 503, 507),
     resource=CHECKED_ON_LOOKUP,
 )
-async def delete_label(call: Call) -> AnyReply:
+async def delete_label(
+    call: Call,
+    *,
+    force: Annotated[BooleanFlag, Doc("Also while workflows or schedules start by it.")] = False,
+    if_version: Annotated[int | None, Meta(ge=1), Doc("Only while it points there.")] = None,
+    reason: Annotated[str, Doc("For its move.")] = "",
+) -> WorkflowLabels:
     """Delete a custom label."""
-    parameters = call.query()
-    fields = _MoveBody(
-        reason=parameters.get("reason", ""), if_version=parameters.integer("if_version", 0) or None
-    )
-    if len(fields.reason) > 1000:
+    if len(reason) > 1000:
         raise invalid_query("reason", "has at most 1000 characters")
-    request = _move_request(call, _custom_label(call), fields)
-    return _reply(
-        await call.call_leader(
-            q.SetLabelMutation(request, 0, parameters.flag("force"), call_fingerprint(call, fields))
-        )
-    )
+    body = _MoveBody(reason=reason, if_version=if_version)
+    request = _move_request(call, _custom_label(call), body)
+    mutation = q.SetLabelMutation(request, 0, force, call_fingerprint(call, body))
+    return labels_response(await call.call_leader(mutation))
 
 
 @Route(
     "POST /v1/workflows/{id}/release",
     "releaseWorkflow",
     Permission.WRITE,
-    _LABELS,
-    body=ReleaseBody,
     problems=UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
 )
-async def release(call: Call) -> AnyReply:
+async def release(call: Call, body: ReleaseBody) -> WorkflowLabels:
     """Move `live` to a version, at once or as a canary release that rolls back if the version is worse."""
-    fields = await call.read(ReleaseBody)
-    request = _move_request(call, fields.label, fields)
-    terms = parse_canary_options(fields.steps, fields.every_s, fields.min, fields.by_key)
-    return _reply(
-        await call.call_leader(
-            q.StartReleaseMutation(
-                request, fields.version, terms, fields.force, call_fingerprint(call, fields)
-            )
-        )
-    )
+    request = _move_request(call, body.label, body)
+    terms = parse_canary_options(body.steps, body.every_s, body.min, body.by_key)
+    mutation = q.StartReleaseMutation(request, body.version, terms, body.force, call_fingerprint(call, body))
+    return labels_response(await call.call_leader(mutation))
 
 
 @Route(
     "POST /v1/workflows/{id}/release/hold",
     "holdRelease",
     Permission.OPERATE,
-    _LABELS,
-    body=SteerBody,
     body_optional=True,
     problems=UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
 )
-async def hold(call: Call) -> AnyReply:
+async def hold(call: Call, body: SteerBody) -> WorkflowLabels:
     """Pause a release at its current share. It can still roll back automatically."""
-    return await _steer(call, hold=True)
+    return await _steer(call, body, hold=True)
 
 
 @Route(
     "POST /v1/workflows/{id}/release/go-on",
     "goOnWithRelease",
     Permission.WRITE,
-    _LABELS,
-    body=SteerBody,
     body_optional=True,
     problems=UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
 )
-async def advance_release(call: Call) -> AnyReply:
+async def advance_release(call: Call, body: SteerBody) -> WorkflowLabels:
     """Resume a paused release, or advance a running release to its next stage or its end immediately."""
-    return await _steer(call, hold=False)
+    return await _steer(call, body, hold=False)
 
 
-async def _steer(call: Call, *, hold: bool) -> AnyReply:
-    fields = await call.read(SteerBody)
-    return _reply(
-        await call.call_leader(
-            q.SteerReleaseMutation(
-                _move_request(call, LIVE, fields), hold, fields.if_move, call_fingerprint(call, fields)
-            )
-        )
-    )
+async def _steer(call: Call, body: SteerBody, *, hold: bool) -> WorkflowLabels:
+    request = _move_request(call, LIVE, body)
+    mutation = q.SteerReleaseMutation(request, hold, body.if_move, call_fingerprint(call, body))
+    return labels_response(await call.call_leader(mutation))
 
 
 @Route(
     "POST /v1/workflows/{id}/rollback",
     "rollBackWorkflow",
     Permission.OPERATE,
-    _LABELS,
-    body=RollbackBody,
     body_optional=True,
     problems=UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
 )
-async def rollback(call: Call) -> AnyReply:
+async def rollback(call: Call, body: RollbackBody) -> WorkflowLabels:
     """Point `live` to its previous version, even during a release.
 
     Running executions keep their version.
     """
-    fields = await call.read(RollbackBody)
-    return _reply(
-        await call.call_leader(
-            q.RollBackMutation(_move_request(call, fields.label, fields), call_fingerprint(call, fields))
-        )
-    )
+    mutation = q.RollBackMutation(_move_request(call, body.label, body), call_fingerprint(call, body))
+    return labels_response(await call.call_leader(mutation))
 
 
 @Route(
     "GET /v1/workflows/{id}/use",
     "getWorkflowUse",
     Permission.WORKFLOWS,
-    {200: "WorkflowUse"},
     problems=_READ_PROBLEMS,
     resource="Workflow id",
     is_region_local=True,
 )
-async def get_use(call: Call) -> AnyReply:
+async def get_use(call: Call) -> WorkflowUse:
     """Count the running executions of each version, and list the node labels that are still needed."""
-    use = await call.call_leader(q.GetVersionUsage(_id(call)))
-    versions = [
-        {"version": version, "executions": count} for version, count in sorted(use.executions.items())
-    ]
-    return Reply(
-        as_json(
-            {
-                "versions": versions,
-                "node_labels": [asdict(each) | to_policy_fields(each.labels) for each in use.needed],
-            }
-        )
-    )
+    return use_response(await call.call_leader(q.GetVersionUsage(_id(call))))
 
 
 @Route(
     "POST /v1/workflows/{id}/compatibility",
     "checkCompatibility",
     Permission.WORKFLOWS,
-    {200: "Compatibility"},
-    body=CompatibilityBody,
     problems=(400, 404, 408, 409, 413, 415, 429, 503),
     resource="Workflow id",
 )
-async def check_compatibility(call: Call) -> AnyReply:
+async def check_compatibility(call: Call, body: CompatibilityBody) -> Compatibility:
     """Check which inputs a definition newly requires or removes, and which callers break. Nothing is stored."""
-    fields = await call.read(CompatibilityBody)
-    if bool(fields.workflow) == (fields.version is not None):
+    if bool(body.workflow) == (body.version is not None):
         raise invalid_value("workflow", "give either `workflow` (a payload) or `version` (a registered one)")
-    payload = bytes(fields.workflow).decode(errors="replace").encode()
+    payload = bytes(body.workflow).decode(errors="replace").encode()
     if payload and not payload.startswith(b"{"):
         raise invalid_value("workflow", "must be an object")
-    found = await call.call_leader(q.GetCompatibility(_id(call), payload, fields.version, fields.against))
-    return Reply(as_json(compatibility_object(found)))
+    return await call.call_leader(q.GetCompatibility(_id(call), payload, body.version, body.against))
 
 
 def _id(call: Call) -> str:
@@ -310,7 +259,3 @@ def _custom_label(call: Call) -> str:
 
 def _move_request(call: Call, label: str, fields: _MoveBody) -> q.LabelMoveRequest:
     return q.LabelMoveRequest(_id(call), label, fields.if_version, fields.reason)
-
-
-def _reply(view: q.LabelsView) -> Reply:
-    return Reply(as_json(labels_object(view)))

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any, Final
+from typing import Annotated, Final, Self
 
-import msgspec
-from msgspec import Struct
+from msgspec import UNSET, Raw, Struct, UnsetType
 
-from node.api.openapi.schema import COUNT, TEXT, TEXT_OR_NULL, Json, object_of, ref
 from node.api.requests.bodies import WorkflowObject
-from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
@@ -20,6 +17,7 @@ from node.coordinator.payload_validation import CheckReport
 from node.errors import Problem
 from node.features.workflows.validation.locations import ValidationFinding
 from node.features.workflows.validation.preflight import PreflightResult, run_preflight
+from node.json_fields import Count, Doc, NullIfEmpty, OmitIfEmpty, OmitIfNone, Ref, from_fields, schema_name
 from node.language.loading.json_positions import TextPosition
 from node.language.loading.source import SourceInvalid, decode_text, read_source
 from node.language.packages.pins import versions_of
@@ -37,16 +35,65 @@ class ValidateBody(Struct, frozen=True, forbid_unknown_fields=True):
     cluster: bool = False
 
 
+class ReportedFinding(Struct):
+    """A problem or warning. Only those of a YAML text have a line and a column."""
+
+    path: str
+    message: str
+    line: int | UnsetType | None = UNSET
+    column: int | UnsetType | None = UNSET
+
+    def locate(self, position: TextPosition | None) -> Self:
+        """Set the line and the column, which are null if the position is unknown."""
+        self.line, self.column = position or (None, None)
+        return self
+
+
+class ReportedProblem(ReportedFinding):
+    """A problem, in the format that error responses also use."""
+
+    code: str = ""
+    advice: OmitIfEmpty[str] = ""
+    position: OmitIfNone[int] = None
+
+
+_ProblemItem = Annotated[ReportedProblem, Ref("ProblemItem")]
+
+
+@schema_name("CheckReport")
+class ValidationReport(Struct, kw_only=True):
+    """The result of validating a definition."""
+
+    valid: bool
+    error: NullIfEmpty[str]
+    problems: list[_ProblemItem]
+    warnings: Annotated[list[ReportedFinding], Doc("What runs, and hardly does what was meant.")]
+    steps_total: Count
+    packages: Annotated[
+        OmitIfEmpty[dict[str, str]],
+        Doc("The versions that it would be registered with now, if it has steps of packages."),
+    ]
+    runs: Annotated[OmitIfNone[bool], Doc("With `cluster`: it is valid, and has no obstacle.")] = None
+    obstacles: Annotated[
+        OmitIfNone[list[_ProblemItem]], Doc("With `cluster`: what keeps it from running at present.")
+    ] = None
+    unchecked: Annotated[OmitIfNone[list[_ProblemItem]], Doc("With `cluster`: what could not be told.")] = (
+        None
+    )
+    workflow: Annotated[
+        Raw | UnsetType | None, Doc("Of a text of YAML: the JSON that it means; null when it cannot be read.")
+    ] = UNSET
+
+
 @Route(
     "POST /v1/workflows:validate",
     "validateWorkflow",
     Permission.WORKFLOWS,
-    {200: "CheckReport"},
     body=ValidateBody,
     text_body="application/yaml",
     problems=(400, 408, 413, 415, 429),
 )
-async def validate(call: Call) -> AnyReply:
+async def validate(call: Call) -> ValidationReport:
     """Validate a definition, and list every problem with its location.
 
     A YAML body is treated as the workflow itself, and the response includes it as JSON. With `cluster`, the response
@@ -55,33 +102,14 @@ async def validate(call: Call) -> AnyReply:
     kind = call.request.headers.get("Content-Type", "").partition(";")[0].strip().lower()
     check = partial(call.node.check, packages=await call.node.catalog.shelf())
     if kind in _YAML_TYPES:
-        response = await asyncio.to_thread(_validate_yaml, await call.any_body(), check)
-        return Reply(as_json(response))
+        return await asyncio.to_thread(_validate_yaml, await call.any_body(), check)
     fields = await call.read(ValidateBody)
     if fields.cluster:
-        return Reply(as_json(_preflight_object(await run_preflight(call, bytes(fields.workflow)))))
-    report = await asyncio.to_thread(check, bytes(fields.workflow))
-    return Reply(as_json(report_object(report)))
+        return _preflight_report(await run_preflight(call, bytes(fields.workflow)))
+    return _report(await asyncio.to_thread(check, bytes(fields.workflow)))
 
 
-def _preflight_object(result: PreflightResult) -> dict[str, Any]:
-    report = report_object(result.report)
-    report["warnings"] += [{"path": found.path, "message": found.message} for found in result.warnings]
-    return report | {
-        "runs": result.report.valid and not result.obstacles,
-        "problems": [_finding_object(found) for found in result.faults],
-        "obstacles": [_finding_object(found) for found in result.obstacles],
-        "unchecked": [_finding_object(found) for found in result.unchecked],
-    }
-
-
-def _finding_object(found: ValidationFinding) -> dict[str, Any]:
-    shown = {"path": found.path, "message": found.message, "code": found.code or "workflow_invalid"}
-    advice = {"advice": found.advice} if found.advice else {}
-    return {**shown, **advice, **({} if found.position is None else {"position": found.position})}
-
-
-def _validate_yaml(body: bytes, check: Callable[[bytes], CheckReport]) -> dict[str, Any]:
+def _validate_yaml(body: bytes, check: Callable[[bytes], CheckReport]) -> ValidationReport:
     """Return the report for a YAML text, with lines and columns.
 
     The report also has `workflow`, which is null if the text is not valid YAML.
@@ -89,77 +117,39 @@ def _validate_yaml(body: bytes, check: Callable[[bytes], CheckReport]) -> dict[s
     try:
         source = read_source(decode_text(body), "yaml")
     except SourceInvalid as error:
-        unread = CheckReport(False, str(error), (Problem("", str(error)),), loads=False)
-        report = report_object(unread)
-        report["problems"][0] |= _location_object(error.position)
-        return {**report, "workflow": None}
-    report = report_object(check(source.json.encode()))
-    for found in (*report["problems"], *report["warnings"]):
-        found |= _location_object(source.position_of(found["path"]))
-    report["warnings"] += [
-        {"path": found.path, "message": found.message, **_location_object(found.position)}
-        for found in source.warnings
+        report = _report(CheckReport(False, str(error), (Problem("", str(error)),), loads=False))
+        report.problems[0].locate(error.position)
+        report.workflow = None
+        return report
+    report = _report(check(source.json.encode()))
+    for found in (*report.problems, *report.warnings):
+        found.locate(source.position_of(found.path))
+    report.warnings += [
+        ReportedFinding(each.path, each.message).locate(each.position) for each in source.warnings
     ]
-    return {**report, "workflow": msgspec.Raw(source.json.encode())}
+    report.workflow = Raw(source.json.encode())
+    return report
 
 
-def _location_object(location: TextPosition | None) -> dict[str, int | None]:
-    return {"line": location.line if location else None, "column": location.column if location else None}
+def _preflight_report(result: PreflightResult) -> ValidationReport:
+    report = _report(result.report)
+    report.warnings += [ReportedFinding(each.path, each.message) for each in result.warnings]
+    report.runs = report.valid and not result.obstacles
+    report.problems = _problems(result.faults)
+    report.obstacles = _problems(result.obstacles)
+    report.unchecked = _problems(result.unchecked)
+    return report
 
 
-def report_object(report: CheckReport) -> dict[str, Any]:
-    """Return the response body of the validate route."""
-    pins = report.plan.definition.packages if report.plan is not None else ()
-    return {
-        "valid": report.valid,
-        "error": report.error or None,
-        "problems": [
-            {"path": problem.path, "message": problem.message, "code": problem.code or "workflow_invalid"}
-            for problem in report.problems
-        ],
-        "warnings": [{"path": found.path, "message": found.message} for found in report.warnings],
-        "steps_total": report.steps_total,
-        **({"packages": versions_of(pins)} if pins else {}),
-    }
+def _report(checked: CheckReport) -> ValidationReport:
+    return from_fields(
+        ValidationReport,
+        checked,
+        problems=_problems(checked.problems),
+        warnings=[ReportedFinding(each.path, each.message) for each in checked.warnings],
+        packages=versions_of(checked.plan.definition.packages) if checked.plan is not None else {},
+    )
 
 
-_LINE: Final[Json] = {"type": ["integer", "null"]}
-
-SCHEMAS: Final[dict[str, Json]] = {
-    "CheckReport": object_of(
-        {
-            "valid": {"type": "boolean"},
-            "error": TEXT_OR_NULL,
-            "problems": {"type": "array", "items": ref("ProblemItem")},
-            "warnings": {
-                "type": "array",
-                "items": object_of(
-                    {"path": TEXT, "message": TEXT, "line": _LINE, "column": _LINE},
-                    optional=("line", "column"),
-                ),
-                "description": "What runs, and hardly does what was meant.",
-            },
-            "steps_total": COUNT,
-            "packages": {
-                "type": "object",
-                "additionalProperties": TEXT,
-                "description": "The versions that it would be registered with now, if it has steps of packages.",
-            },
-            "runs": {"type": "boolean", "description": "With `cluster`: it is valid, and has no obstacle."},
-            "obstacles": {
-                "type": "array",
-                "items": ref("ProblemItem"),
-                "description": "With `cluster`: what keeps it from running at present.",
-            },
-            "unchecked": {
-                "type": "array",
-                "items": ref("ProblemItem"),
-                "description": "With `cluster`: what could not be told.",
-            },
-            "workflow": {
-                "description": "Of a text of YAML: the JSON that it means; null when it cannot be read."
-            },
-        },
-        optional=("packages", "workflow", "runs", "obstacles", "unchecked"),
-    ),
-}
+def _problems(found: Iterable[Problem | ValidationFinding]) -> list[ReportedProblem]:
+    return [from_fields(ReportedProblem, each, code=each.code or "workflow_invalid") for each in found]
