@@ -42,6 +42,7 @@ EXTENSION_ORDER: Final[tuple[str, ...]] = (
     "cost",
     "regions",
     "privacy.protection",
+    "debugging.recordings",
 )
 """The features that have an `extension.py`, in the order in which the core calls them at each extension point.
 

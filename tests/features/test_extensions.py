@@ -1,6 +1,7 @@
 """Tests the order of the extensions, and nodes that lack one of them."""
 
 from contextlib import closing, contextmanager
+from urllib.error import HTTPError
 
 import pytest
 
@@ -16,7 +17,14 @@ from tests.features.cost import test_budget_enforcement as budgets
 from tests.patching import replaced
 from tests.support.nodes.embedded_node import embedded_node
 
-ORDER = ["debugging.breakpoints", "workflows.releases", "cost", "regions", "privacy.protection"]
+ORDER = [
+    "debugging.breakpoints",
+    "workflows.releases",
+    "cost",
+    "regions",
+    "privacy.protection",
+    "debugging.recordings",
+]
 CHILD = {"language": 2, "nodes": [{"id": "n", "type": "number", "data": {"value": 7}}], "edges": []}
 PARENT = {
     "language": 2,
@@ -82,6 +90,15 @@ def test_a_node_without_an_extension_runs_workflows_across_a_restart(names, tmp_
             ended = client.wait(id)
         assert (ended.status, ended.final_output["value"]) == ("completed", 7)
         assert [each for each in running.events() if each["level"].lower() == "error"] == []
+
+
+def test_a_node_without_debugging_forks_from_a_step_but_not_from_an_event(tmp_path):
+    with without("debugging"), embedded_node(tmp_path) as running, running.client() as client:
+        path = f"/v1/executions/{client.run(CHILD).id}/fork"
+        assert client.wait(running.request("POST", path, {"from_step": "n"})["id"]).status == "completed"
+        with pytest.raises(HTTPError) as refused:
+            running.request("POST", path, {"at": 1})
+        assert b"not_recorded" in refused.value.read()
 
 
 def write(state, path):

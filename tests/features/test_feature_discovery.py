@@ -21,7 +21,15 @@ from tests.support.nodes.node_process import ROOT, NodeProcess
 
 EXAMPLE_FEATURE = Path(__file__).parent / "example_feature"
 PACKAGES = ("cli", "node", "raft", "gossip", "thaiyyal", "examples")
-DEPENDENTS = {"cost": ["optimizer"], "editor": ["templates"], "importers": ["templates"]}
+DEPENDENTS = {
+    "audit": ["access", "backup", "privacy"],
+    "cost": ["optimizer"],
+    "debugging": ["editor", "templates"],
+    "editor": ["templates"],
+    "executions": ["dead_letters"],
+    "importers": ["templates"],
+    "workflows": ["optimizer"],
+}
 CHANGED = ("cli", "node", "node/features")
 
 

@@ -13,7 +13,7 @@ Each rule is a function that takes the batch's `Transition`, and imports the rul
 - `retries/`: Failures, retries, dead letters and in-doubt writes.
 - `approvals/`: Steps that wait for people.
 - `interventions/`: Pausing, skipping and forking.
-- `recordings/`: The events from which `replay/` recomputes any earlier state.
+- `recordings/`: The events from which time travel recomputes any earlier state.
 
 Features add their own rules through `extension_points.py` and `value_protection.py`.
 

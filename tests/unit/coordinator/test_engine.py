@@ -836,3 +836,20 @@ async def test_limits_of_apply_come_from_the_leaders_settings(tmp_path):
     async with running(tmp_path, {"plan": ONE}, settings=settings) as rig:
         await rig.run()
         assert rig.engine.replica.state.limits.write_window == 7
+
+
+async def test_a_singleton_is_created_once_and_closed_with_the_coordinator(tmp_path):
+    closed = []
+
+    class Pool:
+        def __init__(self, coordinator):
+            coordinator.close_callbacks.append(self.close)
+
+        async def close(self):
+            closed.append(self)
+
+    async with running(tmp_path, {}) as rig:
+        pool = rig.engine.singleton(Pool)
+        assert rig.engine.singleton(Pool) is pool
+        assert closed == []
+    assert closed == [pool]

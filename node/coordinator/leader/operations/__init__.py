@@ -1,4 +1,4 @@
-"""Actions on existing executions: pause, retry, skip, fork, signals and approval decisions.
+"""Actions on existing executions: pause, retry, skip, signals and approval decisions.
 
 Start with handler.py for operator requests, or signals.py for signals and decisions.
 """

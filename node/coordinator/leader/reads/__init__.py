@@ -1,4 +1,5 @@
-"""Read access to executions: views, lists, history, explanations and ETAs.
+"""Read access to executions: views, lists and history.
 
-Start with execution_reads.py. views.py builds the views, and why.py explains what an execution waits for.
+Start with execution_reads.py. views.py builds the views. Features explain waits through wait_explainer.py, and
+supply ETAs through eta_source.py.
 """

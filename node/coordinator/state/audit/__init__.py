@@ -1,1 +1,1 @@
-"""The records, hash chain and segments of the audit log. Read `audit_records.py` first."""
+"""The records and hash chain of the audit log. Read `audit_records.py` first."""

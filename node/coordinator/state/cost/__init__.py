@@ -1,1 +1,1 @@
-"""The state of cost accounting: usage, node uptime and prices. Read `usage.py` first."""
+"""The state of cost accounting: usage and node uptime. Read `usage.py` first."""

@@ -60,6 +60,10 @@ async def write_segment(
         await files.store(segment, drafts)
 
 
+async def _handle_in_thread(local: Segmenter, request: SegmenterRequest) -> SegmenterResponse:
+    return await asyncio.to_thread(local.handle, request)
+
+
 async def _write(handler: _Handler, request: SegmenterRequest, file: BinaryIO) -> AuditSegment | None:
     async with _time_limit(RESPONSE_S_MAX):
         response = await handler(request)
@@ -86,7 +90,7 @@ async def _segmenter(count: int) -> AsyncIterator[_Handler]:
     deleted.
     """
     async with contextlib.AsyncExitStack() as ending:
-        handler: _Handler = partial(asyncio.to_thread, Segmenter().handle)
+        handler: _Handler = partial(_handle_in_thread, Segmenter())
         try:
             if count > IN_THREAD_RECORDS_MAX:
                 process = await HelperProcess.start(segmenter.__name__, detach="group")

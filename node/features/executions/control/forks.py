@@ -1,7 +1,7 @@
 """Creates forks: validates the request like a start, builds the fork's record, and proposes it.
 
 A fork from a step is built here, from the record of the original execution. If that record is not enough, or the fork
-starts from an event, another process computes it from the recording (see debugging/recordings/forks/).
+starts from an event, a `ForkPlanner` computes it from the recording.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from node.caller import current_caller
 from node.cluster.classified_data import classified_data
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import DRAFT_SUFFIX, ExecutionView, StartRequest
+from node.coordinator.leader.operations.fork_planner import ForkPlanner, PreparedFork, parse_step_in_round
 from node.coordinator.leader.operations.reruns import (
     check_not_refused,
 )
@@ -35,12 +36,8 @@ from node.coordinator.run.recordings.recorded_events import InheritedValues
 from node.coordinator.state.effects import StartAccepted
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import Execution, decode_control, decode_execution, encode_execution
-from node.coordinator.state.tables import encode as encode_control
 from node.errors import Conflict, NotFound, NotRecorded, RequestInvalid, TooLarge
 from node.feature_levels import EXTENDED_FIELDS_LEVEL, RECORDING_LEVEL
-from node.features.debugging.recordings.forks.graph import parse_step_in_round
-from node.features.debugging.recordings.forks.job import ForecastForkJob, PreparedFork, PrepareForkJob
-from node.features.debugging.recordings.process.pool import RecordingJobPool
 from node.features.executions.explanations.write_report import report_writes, with_steps_in_doubt
 from node.language.analysis.state_uses import StateUse
 from node.language.messages import ControlPlan, NewDataKey
@@ -159,10 +156,17 @@ async def forecast(coordinator: Coordinator, id: str, operation: ForkOperation) 
     if made is not None:
         found = made.forecast
     else:
-        found = await coordinator.singleton(RecordingJobPool).run_job(
-            ForecastForkJob(id, encode_execution(x), list(operation.results))
-        )
+        found = await _planner(coordinator).forecast(coordinator, id, x, list(operation.results))
     return with_steps_in_doubt(found, await report_writes(coordinator, origin, Program(own_plan)))
+
+
+def _planner(coordinator: Coordinator) -> ForkPlanner:
+    planners = coordinator.state.extensions[ForkPlanner]
+    if not planners:
+        raise NotRecorded(
+            "this node cannot read recordings, because it was built without the debugging feature"
+        )
+    return planners[0]
 
 
 async def _origin(
@@ -354,23 +358,12 @@ async def _fork_from_recording(
         _check_result_name(program, name)
     if refusal and program.scope_of[program.segment_of(program.plan.step_ids.index(operation.step))]:
         raise Conflict(f"{refusal}, or say in which round, with `path`")
-    job = PrepareForkJob(
-        origin.id,
-        await coordinator.definitions.payload_of(origin)
-        if target.compiled is None
-        else target.compiled.payload,
-        encode_control(program.plan),
-        origin.context if inputs is None else inputs,
-        operation.at,
-        operation.step,
-        operation.path,
-        operation.results,
-        operation.inputs is not None,
-        coordinator.settings.limits.journal_max // 2,
-        coordinator.settings.value_bytes_max,
-    )
+    compiled, bound = target.compiled, origin.context if inputs is None else inputs
+    payload = await coordinator.definitions.payload_of(origin) if compiled is None else compiled.payload
     try:
-        return await coordinator.singleton(RecordingJobPool).run_job(job)
+        return await _planner(coordinator).prepare(
+            coordinator, origin.id, operation, payload, program.plan, bound
+        )
     except NotRecorded as error:
         if refusal:
             raise Conflict(f"{refusal} ({error.message})") from None

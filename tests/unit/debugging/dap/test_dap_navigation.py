@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -13,11 +14,11 @@ from msgspec.structs import replace
 
 from cli.debugging.dap import launch_mode
 from cli.debugging.dap.framing import encode_message
-from node.coordinator import inprocess
 from node.coordinator.state.state import State
 from node.features import schema
 from node.features.debugging.bundles.format.file import pack_bundle
 from node.features.debugging.recordings.timeline import Timeline
+from tests.support.rigs import bundles_rig
 from tests.support.rigs.bundles_rig import bundle_of, step_types_of
 from tests.support.rigs.dap_rig import (
     ORDER,
@@ -183,7 +184,7 @@ def test_a_summarized_loop_can_be_stepped_through_and_paused(
         state.limits = replace(state.limits, journal_max=200)
         return state
 
-    monkeypatch.setattr(inprocess, "State", with_short_history)
+    monkeypatch.setattr(bundles_rig, "schema", lambda: SimpleNamespace(state=with_short_history))
     steps = [
         step("each", "for_each", items="{{ range(300) }}"),
         computing("a", "item * 2"),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection
 from functools import cached_property
 from typing import Final, NamedTuple
@@ -20,19 +19,12 @@ Path = tuple[int, ...]
 StepInRound = tuple[str, Path]
 """A step ID and the path of its round."""
 
-_NAMED: Final = re.compile(r"(.+?)((?:\[[0-9]{1,9}\])+)", re.DOTALL)
 _OWN_STATE: Final = frozenset({"accumulator", "cache", "counter"})
 
 
 def format_step_in_round(place: StepInRound) -> str:
     """Format a step and its round, as in `discount[2]`."""
     return place[0] + "".join([f"[{index}]" for index in place[1]])
-
-
-def parse_step_in_round(name: str, ids: Collection[str]) -> StepInRound:
-    """Parse a name such as `discount[2]`. A step ID may itself contain brackets."""
-    found = None if name in ids else _NAMED.fullmatch(name)
-    return (name, ()) if found is None else (found[1], tuple(map(int, found[2][1:-1].split("]["))))
 
 
 class DefinitionGraph:

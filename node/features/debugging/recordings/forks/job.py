@@ -6,9 +6,13 @@ from collections.abc import Iterator
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 from msgspec.structs import replace
 
+from node.coordinator.leader.operations.fork_planner import (
+    PossibleApproval,
+    PreparedFork,
+    parse_step_in_round,
+)
 from node.coordinator.operations import ForkPreview
 from node.coordinator.run.approvals.decisions import APPROVAL, signal_steps_in
 from node.coordinator.run.interventions.operation_rules import blank_fork
@@ -33,7 +37,6 @@ from node.features.debugging.recordings.forks.graph import (
     StepInRound,
     compare_definitions,
     format_step_in_round,
-    parse_step_in_round,
 )
 from node.features.debugging.recordings.forks.result_reuse import (
     ResultReuse,
@@ -46,35 +49,12 @@ from node.features.debugging.recordings.jobs import RecordingJob, RecordingReade
 from node.features.debugging.recordings.timeline import Timeline
 from node.values.classified_format import may_contain_classified
 from node.values.encrypted_format import is_opaque
-from node.values.fields import Plain
 from node.values.references import fields_of, text_of_element
 
 _CHILD: Final = "sub_workflow"
 _START_EVENTS: Final = frozenset(
     {"step_started", "step_waiting", "step_failed", "step_skipped", "attempt_failed", "step_dead_lettered"}
 )
-
-
-class PossibleApproval(Struct, frozen=True):
-    """A reused result that may represent an approval. `what` names a change that the approver did not see."""
-
-    step: str
-    path: tuple[int, ...]
-    value: Plain
-    what: str
-    is_whole: bool  # the value alone is conclusive; otherwise the source's history is needed
-
-
-class PreparedFork(Struct, frozen=True):
-    """A computed fork, for the leader only. Values are in their stored form.
-
-    `inherited` is encoded, or empty if it is too large.
-    """
-
-    record: Plain
-    inherited: Plain
-    forecast: ForkPreview
-    decidable: list[PossibleApproval]
 
 
 class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
