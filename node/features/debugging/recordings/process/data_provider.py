@@ -81,11 +81,15 @@ class JobDataProvider:
 
     async def _source(self, request: m.SourceRequest) -> ProvidedData:
         stores = self._c.stores
-        x, plan = self._found if request.id == self._found[0].id else await self._c.live_or_ended(request.id)
+        x, plan = (
+            self._found
+            if request.id == self._found[0].id
+            else await self._c.executions.live_or_ended(request.id)
+        )
         has_recording = x.recording != 0 and (request.has is None or await stores.has_recording(x.recording))
         # It may have progressed meanwhile. Nothing is awaited between this lookup and encoding the record.
         if not x.status:
-            x, plan = await self._c.live_or_ended(request.id)
+            x, plan = await self._c.executions.live_or_ended(request.id)
         record = encode_execution(x) if x.status else b""
         stamp = m.TimelineStamp(
             x.recording if has_recording else 0,
@@ -103,7 +107,7 @@ class JobDataProvider:
         if request.has is None and not parts:
             stamp = replace(stamp, recording=0)
         try:
-            payload = await self._c.fetch_plan(stamp.plan)
+            payload = await self._c.definitions.fetch_plan(stamp.plan)
         except NotFound:
             payload = b""
         return m.SourceHeader(stamp, record, encode(plan), payload), parts
