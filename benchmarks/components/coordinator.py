@@ -96,7 +96,7 @@ async def waiting(directory: Path, count: int) -> None:
 
 async def _flushed(rig: Rig) -> None:
     while rig.engine.replica.durable_index() < rig.engine.replica.applied_index:
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         await asyncio.sleep(0.01)
 
 

@@ -118,7 +118,7 @@ async def _live(directory: Path, size: int) -> Figures:
 
 async def _flushed(rig: Rig) -> None:
     while rig.engine.replica.durable_index() < rig.engine.replica.applied_index:
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
         await asyncio.sleep(0)
 
 

@@ -91,7 +91,7 @@ class Coordinator:
         """Calls `ChangeFeed.piece` on another voter whose feed reaches further back."""
         self._membership_seen = self.replica.state.membership.revision
         self.on_members: Callable[[], None] = _ignore_change
-        """Called on the event loop soon after `members()` or `removed_members()` have changed."""
+        """Called on the event loop soon after the membership tables have changed."""
         self._payloads_seen = self.replica.state.payloads.revision
         self._packages_seen = 0
         self.on_packages: Callable[[], None] = _ignore_change
@@ -267,72 +267,6 @@ class Coordinator:
         self._singletons: dict[object, Any] = {}
         self._ended_counts = {"completed": 0, "failed": 0, "cancelled": 0}
 
-        # Aliases for callers that do not use the components yet.
-        self.propose = self.commands.propose
-        self.check_level = self.commands.check_level
-        self.caller_names = self.commands.caller_names
-        self.read_barrier = self.commands.read_barrier
-        self.start = self.starts.start
-        self.let_in = self.starts.admit_waiting_client
-        self._start_refusal = self.starts.refusal
-        self._view = self.executions.view
-        self._live = self.executions.live
-        self.view_of = self.executions.view_by_id
-        self.execution = self.executions.find
-        self._ended_view = self.executions.ended_view
-        self._ended = self.executions.ended
-        self.get = self.executions.get
-        self.get_many = self.executions.get_many
-        self.history = self.executions.history
-        self.live_or_ended = self.executions.live_or_ended
-        self.events = self.executions.events
-        self._is_running = self.executions.is_running
-        self.register_workflow = self.workflows.register
-        self.get_workflow = self.workflows.get
-        self.list_workflows = self.workflows.page
-        self.delete_workflow = self.workflows.delete
-        self.check_inputs = self.workflows.check_inputs
-        self._version = self.workflows.version_for_start
-        self._compiled_version = self.workflows.compiled_version
-        self.create_token = self.cluster.create_token
-        self.list_tokens = self.cluster.list_tokens
-        self.revoke_token = self.cluster.revoke_token
-        self.admit = self.cluster.admit
-        self.member_up = self.cluster.member_up
-        self.member_down = self.cluster.member_down
-        self.drain_member = self.cluster.drain_member
-        self.pause_member = self.cluster.pause_member
-        self.remove_member = self.cluster.remove_member
-        self.members = self.cluster.members
-        self.removed_members = self.cluster.removed_members
-        self.removed_since = self.cluster.removed_since
-        self.trust = self.cluster.trust
-        self.set_trust = self.cluster.set_trust
-        self.raise_level = self.cluster.raise_level
-        self.set_named_client = self.cluster.set_named_client
-        self.delete_named_client = self.cluster.delete_named_client
-        self.named_clients = self.cluster.named_clients
-        self.put_encrypted = self.cluster.put_encrypted
-        self.delete_secret = self.cluster.delete_secret
-        self.set_history_sources = self.history_transfer.set_sources
-        self.history_page = self.history_transfer.page
-        self.history_record = self.history_transfer.record
-        self.stream_history_page = self.history_transfer.stream_page
-        self.stream_history_record = self.history_transfer.stream_record
-        self.give_up_missing_history = self.history_transfer.give_up_missing
-        self.cancel = self.operations.cancel
-        self.operate = self.operations.execute
-        self.signal = self.signals.send
-        self.fetch_plan = self.definitions.fetch_plan
-        self.pin_payload = self.payload_pins.pin
-        self.payload_stored = self.payload_pins.mark_stored
-        self.drop_expired_payloads = self.payload_pins.drop_expired
-        self._watch = self.waiters.watch
-        self._wait = self.waiters.wait
-        self._definitions = self.definition_cache
-        self._operations = self.operations
-        self._leader = self.leader
-
     # ---- Lifecycle -----------------------------------------------------------------------------------------
 
     def attach_log(self, journal: RaftLog) -> None:
@@ -381,10 +315,6 @@ class Coordinator:
             background.create_task(self.sweeper.run(), name="coordinator.sweep")
             if self.history_transfer.copier is not None:
                 background.create_task(self.history_transfer.copier.run(), name="coordinator.history_copy")
-
-    async def flush(self) -> None:
-        """Bring the stores up to date, so that a restart has nothing to replay."""
-        await self.replica.flush()
 
     async def close(self) -> None:
         """Release all resources. Call this after closing Raft and ending `serve()`. Unflushed changes are
@@ -516,6 +446,7 @@ class Coordinator:
         state = self.replica.state
         leader = self.leader
         scheduler = leader.scheduler
+        copier = self.history_transfer.copier
         return {
             "leading": leader.is_leading,
             "applied_index": self.replica.applied_index,
@@ -558,18 +489,12 @@ class Coordinator:
             "timer_lag_s": leader.timers.lag_s,
             "waiting_clients": self.waiters.count,
             "store": self.stores.stats(),
-            "history_copy": self.history_transfer.copier.stats()
-            if self.history_transfer.copier is not None
-            else None,
+            "history_copy": copier.stats() if copier is not None else None,
         }
 
     def expected_end(self, x: Execution) -> tuple[float, float] | None:
         """Return the ETA of an execution, without checking access."""
         return self.leader.eta.end_of(x, self.consensus_wall_time())
-
-    def cluster_level(self) -> int:
-        """Return the cluster feature level."""
-        return self.replica.state.level
 
 
 def _ignore_payload_change(replaced: bool) -> None:

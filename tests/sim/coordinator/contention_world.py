@@ -80,7 +80,9 @@ class ContentionWorld(ClusterWorld):
             if not self.calm:
                 commands += self._at_breakpoints(state)
             for command in commands:
-                await self.ask(leader, lambda _, to=leader.coordinator, each=command: to.propose(each), 2.0)
+                await self.ask(
+                    leader, lambda _, to=leader.coordinator, each=command: to.commands.propose(each), 2.0
+                )
 
     def _at_breakpoints(self, state: State) -> list[c.Command]:
         """Return random breakpoint commands.

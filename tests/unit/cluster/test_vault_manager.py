@@ -115,7 +115,7 @@ async def test_removed_policies_are_dropped_even_if_the_leader_reports_no_change
         await worker.catch_up("shop")
         assert worker.rule_texts("shop") == (text,)
         await rig.engine.commands.propose(PutPolicies("shop", "", 1, "ada"))
-        await rig.engine.flush()
+        await rig.engine.replica.flush()
     async with running(tmp_path, {}, log=log) as rig:
         cluster.coordinator = rig.engine
         cluster.node(OLD, replica=True)

@@ -181,7 +181,7 @@ class OperationHandler:
         )
         revive = c.Revive(id, record, by, operation.reason, key, step, value, claimed_by)
         command = self._as_skip(revive, operation) if isinstance(operation, SkipOperation) else revive
-        x = await self._propose(command, ended, plan, len(record) + len(value))
+        x = await self.propose_with_definition(command, ended, plan, len(record) + len(value))
         return self._executions.view(x)
 
     def _check_failed(self, x: Execution, plan: ControlPlan, step: int, path: tuple[int, ...]) -> None:
@@ -204,7 +204,9 @@ class OperationHandler:
         if refusal is not None:
             raise refusal
 
-    async def _propose(self, command: c.Command, source: Execution, plan: ControlPlan, size: int) -> Any:
+    async def propose_with_definition(
+        self, command: c.Command, source: Execution, plan: ControlPlan, size: int
+    ) -> Any:
         """Propose the command, preceded by the definition of `source` if that is not in the state."""
         if size > self._settings.value_bytes_max:
             raise TooLarge(f"execution {source.id} holds {size} bytes (limit value_bytes_max)")

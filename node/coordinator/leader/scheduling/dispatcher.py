@@ -363,8 +363,12 @@ class Dispatcher:
                     self.watch_heartbeats(ready)
                     if program.hedged[segment]:
                         self.on_hedgeable(ready)
-        if grants:  # Writes beyond the window are dispatched once their grant is committed.
-            self._submit(c.GrantWrites(grants))
+        if grants:
+            self._request_grants(grants)
+
+    def _request_grants(self, grants: list[AttemptKey]) -> None:
+        """Propose grants for writes beyond the window. They are dispatched once the grant is committed."""
+        self._submit(c.GrantWrites(grants))
 
     def _assign_with_sized(
         self, now: float, count_max: int | None, at: float

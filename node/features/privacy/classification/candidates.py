@@ -253,7 +253,7 @@ async def replace_record(
         if not is_same or x.tenant != tenant or not is_last:
             raise Conflict(f"execution {x.id} has changed meanwhile")
         if all(pin in leader.state.packages for pin in plan.packages):
-            await leader.operations._propose(command, x, plan, len(encode(command)))
+            await leader.operations.propose_with_definition(command, x, plan, len(encode(command)))
         else:  # the state rejects definitions that cannot run
             command = replace(command, definition=(await leader.definitions.fetch_plan(x.plan), encode(plan)))
             await leader.commands.propose(command, size=len(encode(command)))

@@ -128,9 +128,6 @@ class Simulation:
 
     wall = consensus_wall_time = monotonic
 
-    def cluster_level(self) -> int:
-        return LEVEL
-
     def lead(self) -> None:
         """Change the leader, which loses everything that was only in memory."""
         self.cluster_clock.start(self.machine.now)
