@@ -282,6 +282,7 @@ nav: # An entry without a title uses the first heading of its page.
       - reference/changelog.md
   - Internals:
       - internals/architecture.md
+      - internals/extension-points.md
       - internals/raft.md
       - internals/gossip.md
       - internals/verification.md

@@ -1,5 +1,6 @@
 """Tests the order of the extensions, and nodes that lack one of them."""
 
+import re
 from contextlib import closing, contextmanager
 from urllib.error import HTTPError
 
@@ -16,6 +17,7 @@ from node.features.cost.budgets.state import DeleteBudget
 from tests.features.cost import test_budget_enforcement as budgets
 from tests.patching import replaced
 from tests.support.nodes.embedded_node import embedded_node
+from tests.support.nodes.node_process import ROOT
 
 ORDER = [
     "debugging.breakpoints",
@@ -63,8 +65,12 @@ def test_an_extension_that_is_not_listed_prevents_a_node_from_starting(monkeypat
         node.features.extensions()
 
 
-def test_every_extension_point_is_used_by_a_feature():
+def test_every_extension_point_is_documented_and_used_by_a_feature():
     node.features.load()
+    page = (ROOT / "docs/internals/extension-points.md").read_text()
+    assert set(re.findall(r"^\| `(\w+)`", page, re.M)) == {
+        point.__name__ for point in Extension.__subclasses__()
+    }
     assert [point for point in Extension.__subclasses__() if not schema().extensions[point]] == []
 
 
