@@ -106,7 +106,7 @@ async def approvals_node(data_dir: Path, *, level: int = LEVEL, **parts: Any) ->
         missing: Any = Missing()
         told: list[ReportedCall] = []
         rights = CallAuthorizationService(engine.call_leader, it.engine.authorizer)
-        decisions = ChangeRequestService(engine.call_leader, it.engine, it.engine.cluster_level)
+        decisions = ChangeRequestService(engine.call_leader, it.engine, lambda: it.engine.state.level)
         api = Api(
             ApiDependencies(
                 engine=engine,
@@ -125,7 +125,7 @@ async def approvals_node(data_dir: Path, *, level: int = LEVEL, **parts: Any) ->
                 vault=missing,
                 opening=NoMasterKey(),
                 background={"rules": rights, "decisions": decisions, **parts},
-                level=it.engine.cluster_level,
+                level=lambda: it.engine.state.level,
                 policies=rights,
             ),
             decisions,

@@ -54,7 +54,7 @@ async def leading(directory, level=7):
             access_broker=access_broker,
             calls=MemoryCalls(links, "n1"), voters=lambda: frozenset({"n1"}), names=NameSettings(),
             full_voters=lambda: frozenset({"n1"}), witnesses=frozenset, site=NO_SITE,
-            api_url=lambda: "http://n1", level=rig.engine.cluster_level, report_audit_event=audit_events.append,
+            api_url=lambda: "http://n1", level=lambda: rig.engine.state.level, report_audit_event=audit_events.append,
         )  # fmt: skip
         part = asyncio.create_task(WorkloadIdentityService.of(node).run())
         await rig.engine.starts.start([rig.request()])
