@@ -32,16 +32,16 @@ def _patch(owner: object, name: str, replacement: object) -> None:
 
 def early_timer() -> None:
     """Make timers fire one second early."""
-    from node.coordinator.run.transition import Transition
+    from node.coordinator.run.lifecycle import results
 
-    original = Transition.wait
+    original = results.begin_wait
 
-    def wait(self: Any, x: Any, program: Any, scope: Any, attempt: Any, asked: Any) -> None:
+    def wait(t: Any, x: Any, program: Any, scope: Any, attempt: Any, asked: Any) -> None:
         if asked.duration_s:
             asked = msgspec.structs.replace(asked, duration_s=max(asked.duration_s - 1.0, 0.0))
-        original(self, x, program, scope, attempt, asked)
+        original(t, x, program, scope, attempt, asked)
 
-    _patch(Transition, "wait", wait)
+    _patch(results, "begin_wait", wait)
 
 
 def double_dispatch() -> None:
