@@ -119,7 +119,7 @@ def no_slots() -> None:
 def no_attempt_check() -> None:
     """Accept the result of an abandoned attempt as that of the current attempt."""
     from node.coordinator.run.commands import Completed
-    from node.coordinator.state.state import scope_at
+    from node.coordinator.state.executions.scopes import scope_at
 
     original = Completed.apply
 

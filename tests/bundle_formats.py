@@ -15,8 +15,8 @@ from msgspec import NODEFAULT
 from msgspec import inspect as types
 
 from node.coordinator.run.recordings.recorded_events import LookupKind
+from node.coordinator.state.executions.execution import Execution, Stage
 from node.coordinator.state.executions.journal import EntryKind
-from node.coordinator.state.state import Execution, Stage
 from node.features.debugging.bundles.format import struct_json
 from node.features.debugging.bundles.format.file import BundleManifest
 from node.features.debugging.recordings.source import AnyMove

@@ -406,7 +406,7 @@ ELSEWHERE: Final = {
     "node.coordinator.run.recordings.recorded_events._StepEvent",
     "node.features.debugging.recordings.player.ReconstructedReport",  # Derived from the journal, and never stored.
     "node.features.debugging.replay.rule.CallbackCommand",  # Applied in a replay, and never stored.
-    "node.coordinator.state.state._ScopeBase",  # Base class of `Execution` and `Body`.
+    "node.coordinator.state.executions.execution._ScopeBase",  # Base class of `Execution` and `Body`.
     "node.coordinator.state.commands.Command",  # Base classes of commands.
     "node.coordinator.state.commands.InternalCommand",
     "node.coordinator.run.commands.executions._AttemptCommand",

@@ -10,7 +10,7 @@ from typing import Any, Final, cast
 
 from benchmarks.growth.coordinator import CpuTimer, Figures
 from node.caller import DEFAULT_TENANT
-from node.coordinator.state.state import encode_execution
+from node.coordinator.state.executions.execution import encode_execution
 from node.coordinator.state.store.flush import FinishedRow, FlushJob
 from node.coordinator.state.store.history import NUMBER_MAX, HistoryFilter, HistoryReader, HistoryStore
 from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS

@@ -10,8 +10,9 @@ from msgspec import Struct
 
 from node.coordinator.operations import ForkOperation
 from node.coordinator.run.value_protection import UNSUPPORTED
+from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.extensions import Extension
-from node.coordinator.state.state import Execution, State
+from node.coordinator.state.state import State
 from node.errors import Conflict
 from node.language.messages import ControlPlan, NewDataKey, WorkflowClassification
 from node.values.class_keys import ClassEncryptor, ClassKeys

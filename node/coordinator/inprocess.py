@@ -26,9 +26,10 @@ from node.coordinator.run.apply import BatchTransition, TransitionFactory, apply
 from node.coordinator.settings import Settings
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import Effects, ReadyAttempt, StartAccepted
+from node.coordinator.state.executions.execution import AttemptKey, Execution, Stage, encode_execution
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.schema import Schema
-from node.coordinator.state.state import AttemptKey, Execution, Stage, State, encode_execution
+from node.coordinator.state.state import State
 from node.coordinator.state.timers import TimerSet
 from node.language.messages import SegmentResult, StepError, Task
 

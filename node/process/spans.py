@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.state import Execution
+from node.coordinator.state.executions.execution import Execution
 from node.language.messages import SegmentResult, Task, try_number_of
 from node.telemetry.trace_ids import execution_span, loop_span, span_id_of, step_span, task_span
 from node.telemetry.tracing import Tracer

@@ -7,8 +7,8 @@ from urllib.error import HTTPError
 import pytest
 
 import node.features
+from node.coordinator.state.executions.execution import BreakpointStop
 from node.coordinator.state.extensions import Extension
-from node.coordinator.state.state import BreakpointStop
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.store.sqlite import StoreDamaged

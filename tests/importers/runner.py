@@ -26,7 +26,7 @@ from node.coordinator.inprocess import InProcessEngine
 from node.coordinator.leader.reads.views import nobody_runs, view_of
 from node.coordinator.run import commands as c
 from node.coordinator.state.effects import Effects
-from node.coordinator.state.state import AttemptKey
+from node.coordinator.state.executions.execution import AttemptKey
 from node.coordinator.state.tables import encode
 from node.features import schema
 from node.features.importers.converters.report import ImportResult

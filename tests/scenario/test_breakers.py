@@ -14,8 +14,8 @@ import pytest
 import tests.scenario.test_forwarding as forwarding
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import StartRequest
+from node.coordinator.state.executions.execution import Stage
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.state import Stage
 from node.features.queues.queries import ForceBreakerState, ListBreakers
 from node.language.messages import SegmentResult, StepError, Task
 from tests.scenario.test_forwarding import running

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 import pytest
 
 from examples.services import Services
-from node.coordinator.state.state import decode_execution
+from node.coordinator.state.executions.execution import decode_execution
 from node.features.debugging.bundles.format.builder import redact_sources
 from node.features.debugging.bundles.format.bundle import DebugBundle
 from node.features.debugging.bundles.format.file import unpack_bundle

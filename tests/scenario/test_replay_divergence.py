@@ -14,8 +14,9 @@ import pytest
 from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
+from node.coordinator.state.executions.execution import decode_execution, encode_execution
 from node.coordinator.state.executions.recordings import parts_of
-from node.coordinator.state.state import decode_control, decode_execution, encode_execution
+from node.coordinator.state.state import decode_control
 from node.errors import RequestInvalid, TooLarge
 from node.features.debugging.bundles.format.builder import redact_sources
 from node.features.debugging.bundles.format.reader import BundleRecordingReader

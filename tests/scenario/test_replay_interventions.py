@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.state import decode_execution
+from node.coordinator.state.executions.execution import decode_execution
 from node.features.debugging.replay.change import ReplayChange
 from node.features.debugging.replay.replay import replay
 from tests.features.debugging.breakpoints import rig

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.state import decode_execution, encode_execution
+from node.coordinator.state.executions.execution import decode_execution, encode_execution
 from node.language.steps.base import HttpFailed
 from tests.features.executions.forks.world import calc, flow, post, step, with_step
 from tests.scenario.test_replay_divergence import differences_of, fields, replay_bundle, with_policy, work

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from cli.debugging.dap.navigation import StopNavigator
 from cli.debugging.dap.stops import DebugStop, StopOrder
-from node.coordinator.state.state import decode_execution
+from node.coordinator.state.executions.execution import decode_execution
 from node.features.debugging.bundles.format.bundle import DebugBundle
 from node.features.debugging.bundles.format.reader import BundleRecordingReader
 from node.features.debugging.recordings.evaluation import evaluate_at

@@ -7,7 +7,7 @@ from typing import Any, Final
 from cli.debugging.time_travel.formatting import escape_unprintable
 from cli.ui.output import abbreviate_list, size_text
 from node.api.responses.render import time_text
-from node.coordinator.state.state import decode_execution
+from node.coordinator.state.executions.execution import decode_execution
 from node.features.debugging.bundles.format.bundle import ALL_VALUES, DebugBundle
 
 _left_out_max: Final = 3

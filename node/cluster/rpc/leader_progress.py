@@ -9,7 +9,7 @@ from msgspec import Struct
 from node.cluster.rpc import wire
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.leader.reads.eta_source import EtaRange
-from node.coordinator.state.state import AttemptKey
+from node.coordinator.state.executions.execution import AttemptKey
 from node.errors import NotLeader
 
 LEADER_PROGRESS: Final = "engine.pace"  # to the leader: LeaderProgressRequest -> LeaderProgress

@@ -16,7 +16,7 @@ from node.coordinator.clock import ClusterClock
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import CommandResponse
-from node.coordinator.state.state import AttemptKey
+from node.coordinator.state.executions.execution import AttemptKey
 from node.errors import (
     NotLeader,
     OutcomeUnknown,

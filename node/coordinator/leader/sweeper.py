@@ -15,7 +15,8 @@ from node.coordinator.leader.timer_service import TimerService
 from node.coordinator.leader.versions.definition_cleaner import DefinitionCleaner
 from node.coordinator.leader.workers.recovery import AttemptRecovery
 from node.coordinator.replica import Replica
-from node.coordinator.state.state import AttemptKey, has_next_step
+from node.coordinator.state.executions.execution import AttemptKey
+from node.coordinator.state.executions.scopes import has_next_step
 
 log = logging.getLogger(__name__)
 

@@ -10,8 +10,8 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any, Final
 
+from node.coordinator.state.executions.execution import Attempt
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Attempt
 from node.language.messages import StepError
 from node.telemetry.histograms import TASK_BUCKETS, Histogram
 from node.telemetry.metrics import OTHER, OUTCOMES

@@ -9,8 +9,9 @@ from msgspec.structs import replace
 from node.coordinator.run.recordings.recorded_events import LookupKind
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.cost.usage import decode_usage, encode_usage, kind_of, sum_usages
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Attempt, Execution, Scope, size_of
+from node.coordinator.state.executions.scopes import size_of
 from node.feature_levels import COST_LEVEL
 from node.language.messages import AttemptOccupancy, Usage
 

@@ -21,19 +21,12 @@ from node.coordinator.run.lifecycle.triggers import trigger_rows_of
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Batch
 from node.coordinator.state.effects import CommandRefused, Effects, ReadyAttempt, no_effects
+from node.coordinator.state.executions.execution import AttemptKey, Execution, LoopBody, ParentAttempt, Stage
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.state import (
-    AttemptKey,
-    Execution,
-    LoopBody,
-    ParentAttempt,
-    Stage,
-    State,
-    StoredDefinition,
-    scopes_of,
-)
+from node.coordinator.state.state import State, StoredDefinition
 from node.coordinator.state.timers import GATE_TIMER, LATE_TIMER, TimerKey, TimerSet
 from node.language.messages import StepError
 

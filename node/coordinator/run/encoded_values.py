@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.state.state import Execution
+from node.coordinator.state.executions.execution import Execution
 from node.language import codec
 from node.language.messages import StepError
 from node.language.v2.value_previews import preview_value

@@ -14,10 +14,11 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.cluster.members import ClusterMember
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.extensions import Extension
 from node.coordinator.state.resources.workflows import StoredVersion, StoredWorkflow
-from node.coordinator.state.state import Attempt, Execution, Scope, Stage, State
+from node.coordinator.state.state import State
 from node.coordinator.state.timers import TimerSet
 from node.language.messages import Wait
 from thaiyyal.api.workflows.names import VersionPin

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from node.coordinator.state.executions.execution import Attempt, Scope, SegmentPhase
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Attempt, Scope, SegmentPhase
 from node.language.messages import Spawn
 
 

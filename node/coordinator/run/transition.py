@@ -15,20 +15,19 @@ from node.coordinator.state.auth.change_requests import ChangeRequest, RequestKe
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import Effects
 from node.coordinator.state.executions.active_time import update_stopwatch
-from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.trigger_origin import TriggerOrigin
-from node.coordinator.state.flow_control.slots import SlotKey, SlotLocation
-from node.coordinator.state.state import (
+from node.coordinator.state.executions.execution import (
     Attempt,
     Execution,
     LoopBody,
     LoopState,
     ParentAttempt,
     Scope,
-    State,
-    StoredDefinition,
-    scope_at,
 )
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scope_at
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.flow_control.slots import SlotKey, SlotLocation
+from node.coordinator.state.state import State, StoredDefinition
 from node.language.messages import StepError
 from node.values.references import REFERENCE_MARKER
 

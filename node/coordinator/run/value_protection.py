@@ -10,9 +10,10 @@ from collections.abc import Collection
 from typing import Final
 
 from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.execution import Execution, Scope
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.extensions import Extension
-from node.coordinator.state.state import Execution, Scope, State
+from node.coordinator.state.state import State
 from node.language.messages import ControlPlan, NewDataKey, SegmentResult
 from thaiyyal.api.workflows.names import VersionPin
 

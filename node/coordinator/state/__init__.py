@@ -1,6 +1,6 @@
 """The replicated state: its tables, and the stores that persist them. The rules that change it are in `run/`.
 
-Read `state.py` first, which defines `State` and `Execution`. `tables.py` and `schema.py` declare tables, `commands.py`
+Read `state.py` first, and then `executions/execution.py`. `tables.py` and `schema.py` declare tables, `commands.py`
 defines log entries, and `feature_levels.py` says which of them the cluster may use.
 
 - `executions/`: Journals, programs, dead letters, and other data of executions.

@@ -9,9 +9,10 @@ from msgspec import Struct
 
 from node.coordinator.state.audit.audit_chain import AuditRow
 from node.coordinator.state.executions.deadletters import DeadLetter
+from node.coordinator.state.executions.execution import Attempt, AttemptKey, Execution, Scope
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.recordings import NumberedEvent
-from node.coordinator.state.state import Attempt, AttemptKey, Execution, Scope, StoredDefinition
+from node.coordinator.state.state import StoredDefinition
 from node.coordinator.state.timers import TimerSet
 
 

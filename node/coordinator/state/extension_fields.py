@@ -9,7 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from node.coordinator.state.state import Gate, State, paused_attempts_of
+from node.coordinator.state.executions.execution import Gate
+from node.coordinator.state.executions.scopes import paused_attempts_of
+from node.coordinator.state.state import State
 from node.sites import has_site
 
 _IS_IN_USE: Final[Mapping[str, Callable[[State], bool]]] = {

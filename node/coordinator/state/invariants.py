@@ -9,26 +9,25 @@ from itertools import chain
 
 from node.coordinator.state.executions.active_time import DECLARED_STAGES
 from node.coordinator.state.executions.approval_request import WAITING
-from node.coordinator.state.executions.program import Program
-from node.coordinator.state.flow_control.breakers import ParkedAttempt
-from node.coordinator.state.flow_control.slots import SlotIndex
-from node.coordinator.state.state import (
+from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Execution,
-    ExecutionIndex,
     Gate,
     SegmentPhase,
     Stage,
-    State,
     Stopwatch,
-    executions_without_next_step,
+)
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import (
     held_bytes,
-    index_all_slots,
     is_doomed,
     parent_scope,
     partial_body_bytes,
     scopes_of,
 )
+from node.coordinator.state.flow_control.breakers import ParkedAttempt
+from node.coordinator.state.flow_control.slots import SlotIndex
+from node.coordinator.state.state import ExecutionIndex, State, executions_without_next_step, index_all_slots
 from node.feature_levels import LEVEL_0_23
 
 

@@ -8,8 +8,9 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator
 
+from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.extensions import Extension
-from node.coordinator.state.state import Execution, State
+from node.coordinator.state.state import State
 
 
 class RetentionRule(Extension, ABC):

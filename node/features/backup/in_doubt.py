@@ -11,7 +11,9 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.state import Stage, State, scopes_of
+from node.coordinator.state.executions.execution import Stage
+from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.state import State
 from node.features.backup.state import ResumeAfterRestore
 
 _COMMANDS_PER_BATCH: Final = 1000  # about 200 bytes each, so they fit in one log entry

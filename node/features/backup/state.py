@@ -11,8 +11,8 @@ from node.coordinator.run.interventions.operator_actions import terminate
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.effects import CommandResponse
+from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.journal import operation_entry
-from node.coordinator.state.state import Execution
 from node.feature_levels import LEVEL_0_23, RESUME_AFTER_RESTORE_LEVEL
 from node.language.messages import StepError
 

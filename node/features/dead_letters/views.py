@@ -16,8 +16,10 @@ from node.coordinator.run.retries.retry_tracking import belongs_to, child_link
 from node.coordinator.run.retries.revival import loop_has_written
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.deadletters import DeadLetter, letter_id
+from node.coordinator.state.executions.execution import Attempt, Execution
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Attempt, Execution, State, scope_at
+from node.coordinator.state.executions.scopes import scope_at
+from node.coordinator.state.state import State
 from node.json_fields import (
     After,
     Convert,

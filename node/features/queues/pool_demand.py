@@ -28,7 +28,7 @@ from node.coordinator.leader.scheduling.queue_demand import (
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.state.cluster.members import ClusterMember
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.state import size_of
+from node.coordinator.state.executions.scopes import size_of
 from node.language.messages import ResourceSize
 
 if TYPE_CHECKING:

@@ -15,11 +15,9 @@ from node.coordinator.leader.scheduling.unschedulable import UnschedulableReason
 from node.coordinator.run.extension_points import MemberAdmission
 from node.coordinator.state.auth.target_versions import CompositeTarget
 from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.path_meter import PathMeter
-from node.coordinator.state.state import (
-    Execution,
-    State,
-)
+from node.coordinator.state.state import State
 from node.feature_levels import REGIONS_LEVEL
 from node.features.regions.member_sites import check_member_site
 from node.features.regions.rows import RegionTables

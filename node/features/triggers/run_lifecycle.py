@@ -31,11 +31,12 @@ from node.coordinator.run.lifecycle.version_routing import record_routing
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.cluster.members import PauseInfo
 from node.coordinator.state.effects import CommandRefused, FeatureRecord
+from node.coordinator.state.executions.execution import Execution, Gate
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.flow_control.slots import TURN
 from node.coordinator.state.resources.workflows import draw_of, resolve
-from node.coordinator.state.state import Execution, Gate, State
+from node.coordinator.state.state import State
 from node.coordinator.state.tables import PackedRows, Table, encode
 from node.feature_levels import LEVEL_0_23
 from node.features.triggers.backlog import add_to_backlog, backlog_of, is_too_large, release_backlog

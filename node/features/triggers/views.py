@@ -13,7 +13,7 @@ from msgspec import json as msgspec_json
 from node.authorization.permissions import Permission
 from node.coordinator.leader.security.authorizer import workflow_of
 from node.coordinator.state.cluster.members import PauseInfo
-from node.coordinator.state.state import Execution, Gate
+from node.coordinator.state.executions.execution import Execution, Gate
 from node.errors import NotFound
 from node.features.triggers.backlog import backlog_of
 from node.features.triggers.lookups import load_timetable

@@ -6,7 +6,7 @@ import pytest
 
 from node.coordinator.compiler import language_compiler
 from node.coordinator.payload_validation import check_payload
-from node.coordinator.state.state import decode_execution, encode_execution
+from node.coordinator.state.executions.execution import decode_execution, encode_execution
 from node.errors import RequestInvalid
 from node.features.analytics.row_builders.facts import EvaluatedFacts, fact_reader
 from node.language import codec

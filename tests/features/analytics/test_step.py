@@ -11,7 +11,8 @@ import pytest
 
 from node.coordinator.compiler import language_compiler
 from node.coordinator.payload_validation import check_payload
-from node.coordinator.state.state import decode_control, decode_execution
+from node.coordinator.state.executions.execution import decode_execution
+from node.coordinator.state.state import decode_control
 from node.errors import Conflict, Overloaded, RequestInvalid, TooLarge, Unavailable
 from node.features.analytics.analytics_queries import Select
 from node.features.analytics.row_builders.facts import EvaluatedFacts, fact_reader

@@ -15,7 +15,7 @@ from node.coordinator.coordinator import Coordinator
 from node.coordinator.operations import RetryOperation
 from node.coordinator.settings import Settings
 from node.coordinator.state.cost.usage import DAY_S
-from node.coordinator.state.state import Stage
+from node.coordinator.state.executions.execution import Stage
 from node.errors import Overloaded
 from node.feature_levels import BREAKPOINTS_LEVEL, COST_LEVEL
 from node.features import schema
@@ -319,7 +319,7 @@ async def test_under_load_each_acknowledged_execution_is_in_the_backup_exactly_o
             stop.set()
     found: list[str] = []
     with file.open("rb") as source:
-        from node.coordinator.state.state import decode_execution
+        from node.coordinator.state.executions.execution import decode_execution
 
         for section, table, rows in BackupDecoder(source, "file").frames():
             if table == "executions":

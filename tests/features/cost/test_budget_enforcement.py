@@ -12,8 +12,8 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
 from node.coordinator.run.interventions.operation_rules import build_fork
 from node.coordinator.state.effects import CommandRefused, StartAccepted
+from node.coordinator.state.executions.execution import Gate, encode_execution
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.state import Gate, encode_execution
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.feature_levels import COST_LEVEL

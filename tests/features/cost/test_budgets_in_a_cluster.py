@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from node.coordinator.run.commands import Batch
 from node.coordinator.state.cost.usage import DAY_S
-from node.coordinator.state.state import Gate
+from node.coordinator.state.executions.execution import Gate
 from node.errors import Overloaded
 from node.features import schema
 from node.features.cost.budgets import monitor

@@ -14,7 +14,7 @@ from node.coordinator.leader.scheduling.ready_attempts import key_of
 from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.state import Attempt
+from node.coordinator.state.executions.execution import Attempt
 from node.features.regions.scheduling.selection import HOLD_S_MAX, MultiRegionContext
 from node.language.messages import ResourceSize
 from node.language.policies.policy import parse_policy

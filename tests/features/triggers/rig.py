@@ -12,7 +12,7 @@ from typing import Any
 from msgspec import json as msgspec_json
 
 from node.cluster.rpc.queries import Mutation
-from node.coordinator.state.state import Execution
+from node.coordinator.state.executions.execution import Execution
 from node.features.triggers.background import ScheduleService
 from node.features.triggers.queries import (
     DeleteSchedule,

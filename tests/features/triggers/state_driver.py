@@ -18,10 +18,11 @@ from node.coordinator.leader.pending_call import refusal_error
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.run import commands as c
 from node.coordinator.state.effects import CommandRefused, FeatureRecord
+from node.coordinator.state.executions.execution import Execution, Gate, encode_execution
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.limits import Limits, ScheduleLimits
-from node.coordinator.state.state import Execution, Gate, State, encode_execution
+from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
 from node.coordinator.state.timers import LATE_TIMER
 from node.errors import Conflict, NotFound, Overloaded, RequestInvalid, ThaiyyalError

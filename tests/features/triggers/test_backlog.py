@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
 from node.coordinator.state.effects import CommandRefused
-from node.coordinator.state.state import Gate
+from node.coordinator.state.executions.execution import Gate
 from node.features.triggers import backlog, run_lifecycle
 from node.features.triggers import queries as q
 from node.features.triggers.definition import definition_of

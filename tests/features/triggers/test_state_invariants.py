@@ -15,8 +15,9 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply, outstanding
 from node.coordinator.state.cluster.members import PauseInfo
 from node.coordinator.state.effects import FinishedExecution
+from node.coordinator.state.executions.execution import Execution, Gate
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.state import Execution, Gate, State
+from node.coordinator.state.state import State
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.features import schema

@@ -7,8 +7,8 @@ import asyncio
 from msgspec.structs import replace
 
 from node.coordinator.operations import RetryOperation
+from node.coordinator.state.executions.execution import Gate
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.state import Gate
 from node.language.messages import Concurrency
 from tests.features.triggers import rig
 from tests.unit.coordinator.dispatch_rig import stay_running, virtual

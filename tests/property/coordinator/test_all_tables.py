@@ -20,10 +20,12 @@ from node.coordinator.state.cluster.members import ClusterMember, MembersLimits
 from node.coordinator.state.cluster.trust import RotationRing, Trust
 from node.coordinator.state.cost.usage import UsageLimits
 from node.coordinator.state.effects import FinishedExecution
+from node.coordinator.state.executions.execution import encode_execution
+from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.limits import KvLimits, Limits
 from node.coordinator.state.resources.payloads import PayloadLimits
 from node.coordinator.state.resources.vault import VaultLimits
-from node.coordinator.state.state import State, encode_execution, scopes_of
+from node.coordinator.state.state import State
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.tables import SingleRowTable

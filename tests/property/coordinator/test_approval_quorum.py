@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from node.caller import Caller
 from node.coordinator.run import commands as c
 from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.executions.execution import Execution, Stage, encode_execution
 from node.coordinator.state.feature_levels import LEVEL
-from node.coordinator.state.state import Execution, Stage, encode_execution
 from node.language import codec
 from node.language.messages import ApproverRequirements
 from tests.seeds import examples

@@ -16,7 +16,8 @@ from msgspec.structs import replace
 from node import feature_levels as levels
 from node.caller import Caller
 from node.coordinator.run.interventions.operation_rules import build_fork
-from node.coordinator.state.state import Execution, Gate, Stage, encode_execution, scopes_of
+from node.coordinator.state.executions.execution import Execution, Gate, Stage, encode_execution
+from node.coordinator.state.executions.scopes import scopes_of
 from node.features import schema
 from node.features.debugging.breakpoints.state import Continue
 from node.features.workflows.releases.state import (

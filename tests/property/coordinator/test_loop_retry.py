@@ -16,9 +16,10 @@ from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.interventions.operation_rules import build_fork
 from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage, encode_execution
+from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.state import Attempt, Execution, Scope, Stage, encode_execution, scopes_of
 from node.language.messages import ControlPlan, RetryPolicy, StepPolicy
 from tests.seeds import in_rounds
 from tests.unit.coordinator.plans import (

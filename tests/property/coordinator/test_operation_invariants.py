@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from node.coordinator.run import commands as c
 from node.coordinator.run.interventions.operation_rules import build_fork, segment_of
 from node.coordinator.state.effects import CommandRefused
-from node.coordinator.state.state import Stage, decode_execution, encode_execution
+from node.coordinator.state.executions.execution import Stage, decode_execution, encode_execution
 from tests.property.coordinator.test_state_machine import Driver, plans, replay
 from tests.seeds import examples
 from tests.unit.coordinator.plans import image

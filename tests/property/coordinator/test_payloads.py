@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from node.coordinator.run import commands as c
 from node.coordinator.state.effects import CommandRefused, StartAccepted
-from node.coordinator.state.state import Execution
+from node.coordinator.state.executions.execution import Execution
 from node.values.references import CHUNK_BYTES, PayloadReference, find_references, manifest_of
 from tests.unit.coordinator.plans import Machine, chain, done, start
 

@@ -12,7 +12,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
 from node.coordinator.run.approvals.decisions import waiting_attempt_key
 from node.coordinator.state.executions.approval_request import CLARIFICATION_REQUESTED, DELEGATED, REPLIED
-from node.coordinator.state.state import Stage
+from node.coordinator.state.executions.execution import Stage
 from node.language.messages import ApprovalPrompt
 from tests.property.coordinator.test_state_machine import APPROVERS, POLICIES, Driver, replay
 from tests.seeds import examples

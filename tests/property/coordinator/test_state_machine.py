@@ -15,9 +15,11 @@ from node.coordinator.run.apply import apply
 from node.coordinator.run.approvals.decisions import waiting_attempt_key
 from node.coordinator.state.effects import CommandRefused, FinishedExecution
 from node.coordinator.state.executions.deadletters import DeadLetterLimits
+from node.coordinator.state.executions.execution import Stage, decode_execution, encode_execution
+from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.state import Limits, Stage, State, decode_execution, encode_execution, scopes_of
+from node.coordinator.state.state import Limits, State
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.features import schema

@@ -14,7 +14,7 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from node.coordinator.leader.timer_wheel import TimerWheel
-from node.coordinator.state.state import scopes_of
+from node.coordinator.state.executions.scopes import scopes_of
 from node.language import codec
 from node.language.messages import SegmentResult, Spawn, StepError, Wait
 from tests.seeds import in_rounds

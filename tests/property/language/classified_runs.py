@@ -18,8 +18,8 @@ from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
 from node.coordinator.state.effects import Effects, ReadyAttempt, StartAccepted
+from node.coordinator.state.executions.execution import Execution, Stage, encode_execution
 from node.coordinator.state.feature_levels import LEVEL
-from node.coordinator.state.state import Execution, Stage, encode_execution
 from node.coordinator.state.timers import TimerSet
 from node.features import schema
 from node.features.privacy.protection.data_classes import STORED_CLASSIFICATIONS

@@ -21,7 +21,7 @@ from node.coordinator.compiler import language_compiler
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import ExecutionView
 from node.coordinator.state.executions.approval_request import ESCALATED, REMINDED, ApprovalRequest
-from node.coordinator.state.state import Execution
+from node.coordinator.state.executions.execution import Execution
 from node.errors import Conflict
 from node.language import codec
 from node.language.loading.loader import load

@@ -36,8 +36,9 @@ from node.coordinator.run.lifecycle.attempts import leave_active, park
 from node.coordinator.run.retries.failures import lose_attempt
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.execution import Stage
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Stage, scope_at, scopes_of
+from node.coordinator.state.executions.scopes import scope_at, scopes_of
 from node.features.triggers.background import ScheduleService
 from node.features.triggers.rows import SCHEDULE_PROGRESS, RunClaim, ScheduleProgressRows
 from node.features.triggers.run_lifecycle import ScheduleRows

@@ -37,9 +37,10 @@ from node.coordinator.engine import TERMINAL, ExecutionView, StartRequest
 from node.coordinator.leader.workers.remote_workers import RemoteSettings, RemoteWorkers
 from node.coordinator.settings import Settings
 from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.executions.execution import Stage
+from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.state import Stage, scopes_of
 from node.errors import Conflict, NotFound, RequestInvalid, ThaiyyalError
 from node.features import leader_request_types, schema
 from node.features.executions.control.queries import CancelExecution

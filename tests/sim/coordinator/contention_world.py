@@ -15,7 +15,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.state import State, paused_attempts_of
+from node.coordinator.state.executions.scopes import paused_attempts_of
+from node.coordinator.state.state import State
 from node.feature_levels import BREAKPOINTS_LEVEL
 from node.features.debugging.breakpoints.state import (
     AddBreakpoint,

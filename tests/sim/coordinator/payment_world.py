@@ -36,8 +36,8 @@ from node.coordinator.operations import (
 )
 from node.coordinator.state.executions.deadletters import letter_id
 from node.coordinator.state.executions.journal import EntryKind, steps_of
+from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.feature_levels import LEVEL
-from node.coordinator.state.state import scopes_of
 from node.features.dead_letters.queries import ChangeDeadLetter
 from node.features.executions.explanations.why import explain_execution
 from node.features.workflows.migrations.background import Migrator

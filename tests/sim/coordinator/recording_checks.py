@@ -11,7 +11,7 @@ from msgspec.msgpack import encode as encode_move
 from node.coordinator.run.commands import Completed
 from node.coordinator.run.recordings import recorded_events as m
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.state import encode_execution
+from node.coordinator.state.executions.execution import encode_execution
 from node.coordinator.state.tables import encode
 from node.features.debugging.recordings.source import RecordingSource
 from node.features.debugging.recordings.timeline import Timeline

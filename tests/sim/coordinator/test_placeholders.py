@@ -5,8 +5,8 @@ import random
 
 import pytest
 
+from node.coordinator.state.executions.execution import decode_execution
 from node.coordinator.state.executions.recordings import RecordingPart
-from node.coordinator.state.state import decode_execution
 from node.coordinator.state.tables import encode
 from node.features.debugging.bundles.format.builder import redact_sources
 from node.features.debugging.bundles.format.bundle import DebugBundle

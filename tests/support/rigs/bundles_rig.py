@@ -25,8 +25,9 @@ from node.coordinator.compiler import language_compiler
 from node.coordinator.inprocess import InProcessEngine
 from node.coordinator.run import commands as c
 from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.executions.execution import encode_execution
 from node.coordinator.state.executions.recordings import parts_of
-from node.coordinator.state.state import encode_execution, scopes_of
+from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.tables import encode
 from node.features import schema
 from node.features.debugging.bundles.format.bundle import DebugBundle

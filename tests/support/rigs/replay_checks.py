@@ -4,8 +4,8 @@ from collections import defaultdict
 
 import msgspec
 
+from node.coordinator.state.executions.execution import decode_execution, encode_execution
 from node.coordinator.state.executions.recordings import parts_of
-from node.coordinator.state.state import decode_execution, encode_execution
 from node.coordinator.state.tables import encode
 from node.errors import NotFound
 from node.features.debugging.recordings.jobs import job_result_type

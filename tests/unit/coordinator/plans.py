@@ -14,18 +14,17 @@ from node.coordinator.leader.scheduling.ready_attempts import key_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
 from node.coordinator.state.effects import Effects, EndedChild, StartAccepted
-from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.resources.payloads import PAYLOADS
-from node.coordinator.state.state import (
+from node.coordinator.state.executions.execution import (
     Attempt,
     AttemptKey,
     Execution,
     Stage,
-    State,
-    StoredDefinition,
     encode_execution,
-    scopes_of,
 )
+from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.invariants import check_invariants
+from node.coordinator.state.resources.payloads import PAYLOADS
+from node.coordinator.state.state import State, StoredDefinition
 from node.coordinator.state.tables import Rows, Table
 from node.features import schema
 from node.features.workflows.releases.table import COUNTS

@@ -11,8 +11,8 @@ from prometheus_client.parser import text_string_to_metric_families
 from node.coordinator.leader.leader_metrics import queue_ages
 from node.coordinator.leader.scheduling.queue_position import WaitingReason
 from node.coordinator.leader.task_metrics import PAIRS_MAX, TaskMetrics
+from node.coordinator.state.executions.execution import Attempt
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Attempt
 from node.features import metrics
 from node.language.messages import ControlPlan, SegmentPlan, StepError, StepPolicy
 from node.telemetry.collector import build_registry

@@ -28,8 +28,9 @@ from node.coordinator.run.lifecycle.children import requested_workflow
 from node.coordinator.run.lifecycle.triggers import trigger_rows_of
 from node.coordinator.state.auth.api_tokens import ALL_TENANTS, EXTERNAL_LOGIN_PREFIXES
 from node.coordinator.state.auth.principals import PRINCIPALS, Principal
+from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
-from node.coordinator.state.state import Execution, State
+from node.coordinator.state.state import State
 from node.errors import Forbidden
 from node.feature_levels import LEVEL_0_23
 from node.language import codec

@@ -14,8 +14,10 @@ from node.coordinator.leader.versions.child_workflows import ChildWorkflow, chil
 from node.coordinator.run.approvals.decisions import APPROVAL
 from node.coordinator.run.interventions.operation_rules import cannot_supply_result
 from node.coordinator.state.executions.approval_request import DECIDED
+from node.coordinator.state.executions.execution import Execution, Stage
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Execution, Stage, State, StoredDefinition, scope_at, scopes_of
+from node.coordinator.state.executions.scopes import scope_at, scopes_of
+from node.coordinator.state.state import State, StoredDefinition
 from node.errors import Conflict
 from node.tenants import key_of, name_of
 

@@ -38,8 +38,9 @@ from node.coordinator.state.executions.approval_request import (
     REPLIED,
     ApprovalRequest,
 )
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Attempt, Execution, Scope, Stage, scope_at
+from node.coordinator.state.executions.scopes import scope_at
 from node.errors import Conflict, NotFound, Problem, RequestInvalid
 from node.values.fields import Plain, Value
 from node.values.references import find_references

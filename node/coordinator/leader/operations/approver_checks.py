@@ -15,7 +15,7 @@ from node.coordinator.run.approvals.decisions import (
     login_of,
     may_decide,
 )
-from node.coordinator.state.state import Attempt, Execution
+from node.coordinator.state.executions.execution import Attempt, Execution
 from node.errors import Conflict, RequestInvalid
 from node.language.messages import ApproverRequirements
 from node.values.classified_format import mask_classified_text

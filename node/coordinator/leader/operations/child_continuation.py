@@ -20,7 +20,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.commands.children import waiting_step
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import EndedChild
-from node.coordinator.state.state import encode_execution
+from node.coordinator.state.executions.execution import encode_execution
 from node.errors import Conflict, NotFound, ThaiyyalError
 
 log = logging.getLogger(__name__)

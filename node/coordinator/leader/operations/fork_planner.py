@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from node.coordinator.operations import ForkOperation, ForkPreview
+from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.extensions import Extension
-from node.coordinator.state.state import Execution
 from node.language.messages import ControlPlan
 from node.values.fields import Plain
 

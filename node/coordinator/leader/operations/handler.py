@@ -42,8 +42,9 @@ from node.coordinator.run.interventions.operation_rules import (
 from node.coordinator.run.retries.retry_tracking import belongs_to
 from node.coordinator.run.retries.revival import why_writes_would_repeat
 from node.coordinator.settings import Settings
+from node.coordinator.state.executions.execution import Execution, Stage, encode_execution
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Execution, Stage, encode_execution, scope_at, times_migrated
+from node.coordinator.state.executions.scopes import scope_at, times_migrated
 from node.errors import Conflict, NotFound, TooLarge
 from node.language.messages import ControlPlan
 

@@ -22,9 +22,10 @@ from node.coordinator.run.approvals.decisions import (
     with_decider,
 )
 from node.coordinator.run.lifecycle.loop_summaries import is_progress_entry
+from node.coordinator.state.executions.execution import Execution, Stage
 from node.coordinator.state.executions.journal import EntryKind
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Execution, Stage, scope_at, scopes_of
+from node.coordinator.state.executions.scopes import scope_at, scopes_of
 from node.errors import Conflict, NotFound, RequestInvalid
 from node.language import codec
 from node.values.encrypted_format import blank_opaque_values

@@ -8,7 +8,7 @@ from node.caller import acting_as
 from node.coordinator.leader.security.value_guard import SignalEncryption, SignalEncryptor, ValueGuard
 from node.coordinator.replica import Replica
 from node.coordinator.run.approvals.approval_quorum import PLAINTEXT_FIELDS
-from node.coordinator.state.state import Execution
+from node.coordinator.state.executions.execution import Execution
 from node.language.messages import ControlPlan
 from node.values.classified_format import mask_classified_text, may_contain_classified
 from node.values.references import fields_of, object_of

@@ -7,8 +7,8 @@ from typing import Final
 
 from node.coordinator.replica import Replica
 from node.coordinator.run.approvals.decisions import SignalStep, current_approvers, signal_steps_in
+from node.coordinator.state.executions.execution import Attempt, Execution
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Attempt, Execution
 from node.language.messages import ControlPlan
 
 cached_definitions_max: Final = 10_000

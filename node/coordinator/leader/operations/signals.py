@@ -51,9 +51,10 @@ from node.coordinator.run.approvals.decisions import (
     waiting_for,
     with_decider,
 )
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope
 from node.coordinator.state.executions.journal import EntryKind, operation_of
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Attempt, Execution, Scope, times_migrated
+from node.coordinator.state.executions.scopes import times_migrated
 from node.errors import Conflict, NotFound, RequestInvalid, ThaiyyalError
 from node.feature_levels import EXTENDED_FIELDS_LEVEL
 

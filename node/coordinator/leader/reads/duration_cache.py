@@ -21,7 +21,7 @@ from node.coordinator.state.effects import ReadyAttempt
 from node.worker.runtime.usage import task_input_size
 
 if TYPE_CHECKING:
-    from node.coordinator.state.state import Execution
+    from node.coordinator.state.executions.execution import Execution
 
 usual_workflows_max: Final = 1000
 usual_bytes_max: Final = 8 * 1024 * 1024

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from node.coordinator.prediction.step_stats import DurationQuantiles
-from node.coordinator.state.state import Attempt, Execution, Scope
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope
 
 EtaRange = tuple[float, float]
 """The earliest and the latest expected time."""

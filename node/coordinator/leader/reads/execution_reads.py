@@ -34,9 +34,10 @@ from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.replica import Replica
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import StartAccepted
+from node.coordinator.state.executions.execution import AttemptKey, Execution, decode_execution
 from node.coordinator.state.executions.journal import JournalExpander
 from node.coordinator.state.executions.path_meter import PathMeter
-from node.coordinator.state.state import AttemptKey, Execution, decode_control, decode_execution
+from node.coordinator.state.state import decode_control
 from node.coordinator.state.store.history import HistoryFilter
 from node.coordinator.state.store.history_copy import decode_record
 from node.coordinator.state.store.stores import Stores

@@ -11,7 +11,7 @@ import msgspec
 from node.coordinator.clock import ClusterClock
 from node.coordinator.replica import Replica
 from node.coordinator.settings import Settings
-from node.coordinator.state.state import encode_execution
+from node.coordinator.state.executions.execution import encode_execution
 from node.coordinator.state.store.history_copy import (
     FetchPage,
     FetchRecord,

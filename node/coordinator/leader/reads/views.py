@@ -10,6 +10,7 @@ from node.coordinator.engine import ExecutionSummary, ExecutionView, Status, Ste
 from node.coordinator.run.lifecycle.loop_summaries import PROGRESS
 from node.coordinator.state.cost.usage import decode_usage, sum_usages
 from node.coordinator.state.executions.deadletters import letter_id
+from node.coordinator.state.executions.execution import AttemptKey, Execution, Stage
 from node.coordinator.state.executions.journal import (
     MIGRATED,
     EntryKind,
@@ -20,7 +21,7 @@ from node.coordinator.state.executions.journal import (
     timings_of,
 )
 from node.coordinator.state.executions.path_meter import PathMeter
-from node.coordinator.state.state import AttemptKey, Execution, Stage, scopes_of, steps_given
+from node.coordinator.state.executions.scopes import scopes_of, steps_given
 from node.language.messages import ControlPlan, StepError, Usage
 from node.tenants import name_of
 

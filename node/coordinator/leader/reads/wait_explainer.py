@@ -12,14 +12,10 @@ from node.coordinator.operations import (
     StepWaitReason,
 )
 from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.extensions import Extension
-from node.coordinator.state.state import (
-    Attempt,
-    Execution,
-    Scope,
-    State,
-)
+from node.coordinator.state.state import State
 from node.language.durations import format_duration
 
 

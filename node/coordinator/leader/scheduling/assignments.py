@@ -9,7 +9,8 @@ from node.coordinator.leader.scheduling.ready_attempts import key_of
 from node.coordinator.leader.scheduling.resource_quota import ResourceQuotas
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.state import AttemptKey, size_of
+from node.coordinator.state.executions.execution import AttemptKey
+from node.coordinator.state.executions.scopes import size_of
 
 
 class Assignments:

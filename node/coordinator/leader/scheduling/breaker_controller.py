@@ -17,6 +17,7 @@ from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.execution import AttemptKey
 from node.coordinator.state.flow_control.breakers import (
     ANSWERED,
     CLOSED,
@@ -32,7 +33,7 @@ from node.coordinator.state.flow_control.breakers import (
     destinations,
     step_duration_s,
 )
-from node.coordinator.state.state import AttemptKey, State
+from node.coordinator.state.state import State
 from node.language.messages import SegmentResult
 
 

@@ -39,8 +39,9 @@ from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
 from node.coordinator.state.auth.access import NO_QUOTA
 from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.execution import AttemptKey, Stage
+from node.coordinator.state.executions.scopes import size_of
 from node.coordinator.state.flow_control.slots import key_value
-from node.coordinator.state.state import AttemptKey, Stage, size_of
 from node.errors import ThaiyyalError
 from node.language.policies.resources import PREEMPTIBLE
 from node.worker.messages import Effect, TaskFrame, TaskHeartbeat

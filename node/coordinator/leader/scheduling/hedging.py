@@ -33,7 +33,7 @@ from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.replica import Replica
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.state import AttemptKey
+from node.coordinator.state.executions.execution import AttemptKey
 from node.errors import ThaiyyalError
 
 log = logging.getLogger(__name__)

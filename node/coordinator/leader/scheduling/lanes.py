@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from msgspec import Struct
 
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.state import AttemptKey
+from node.coordinator.state.executions.execution import AttemptKey
 from node.language.messages import ResourceSize
 from node.language.policies.policy import PREFER
 

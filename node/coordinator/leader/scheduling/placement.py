@@ -18,8 +18,9 @@ from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.replica import Replica
 from node.coordinator.state.cluster.members import ClusterMember
 from node.coordinator.state.effects import Effects, ReadyAttempt
+from node.coordinator.state.executions.execution import AttemptKey
 from node.coordinator.state.extensions import Extension
-from node.coordinator.state.state import AttemptKey, State
+from node.coordinator.state.state import State
 from node.language.messages import SegmentResult
 
 

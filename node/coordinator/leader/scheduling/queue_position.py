@@ -23,7 +23,7 @@ from node.coordinator.leader.scheduling.resource_allocator import ResourceAlloca
 from node.coordinator.leader.scheduling.resource_quota import ResourceQuotas
 from node.coordinator.leader.scheduling.unschedulable import UnschedulableReason, why_unschedulable
 from node.coordinator.leader.scheduling.worker_selection import Worker
-from node.coordinator.state.state import AttemptKey
+from node.coordinator.state.executions.execution import AttemptKey
 from node.language.messages import ResourceSize
 from node.language.policies.placement import FIELD_LABELS, describe_placement, to_policy_fields
 from node.language.policies.resources import size_text

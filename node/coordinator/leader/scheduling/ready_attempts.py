@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE
-from node.coordinator.state.state import AttemptKey, is_doomed
+from node.coordinator.state.executions.execution import AttemptKey
+from node.coordinator.state.executions.scopes import is_doomed
 
 
 def key_of(ready: ReadyAttempt) -> AttemptKey:

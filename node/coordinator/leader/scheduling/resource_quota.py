@@ -18,7 +18,8 @@ from typing import Final, NamedTuple
 from node.coordinator.leader.scheduling.lanes import AGED_RANK, OWED_RANK, LaneEntry
 from node.coordinator.state.auth.access import Quota
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.state import AttemptKey, size_of
+from node.coordinator.state.executions.execution import AttemptKey
+from node.coordinator.state.executions.scopes import size_of
 
 SLOT_MILLICPU: Final = 1000
 

@@ -67,7 +67,7 @@ from node.coordinator.leader.scheduling.worker_selection import (
 from node.coordinator.state.auth.access import Quota
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.enum_constants import STAGE_QUEUED
-from node.coordinator.state.state import AttemptKey, Stage
+from node.coordinator.state.executions.execution import AttemptKey, Stage
 
 SIZED_AT_ONCE: Final = 32
 """Maximum number of sized attempts that one pass dispatches, because each one compares all workers."""

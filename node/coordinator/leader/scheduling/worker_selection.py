@@ -24,7 +24,7 @@ from node.coordinator.leader.scheduling.lanes import (
 )
 from node.coordinator.leader.scheduling.prefetch import PrefetchWindow
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.state import AttemptKey
+from node.coordinator.state.executions.execution import AttemptKey
 from node.language.messages import ResourceSize
 from node.language.policies.policy import preference_score
 from node.language.policies.resources import CPU, MEMORY, PREEMPTIBLE, amounts_of

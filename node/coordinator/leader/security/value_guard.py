@@ -8,8 +8,9 @@ from typing import Protocol
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import StartRequest
 from node.coordinator.run.value_protection import UNSUPPORTED
+from node.coordinator.state.executions.execution import Attempt, Execution
 from node.coordinator.state.extensions import Extension
-from node.coordinator.state.state import Attempt, Execution, State
+from node.coordinator.state.state import State
 from node.errors import Conflict, Problem, RequestInvalid
 from node.language.messages import ControlPlan
 from node.tenants import own_tenant

@@ -15,7 +15,8 @@ from node.coordinator.engine import BrokenCaller, Compatibility
 from node.coordinator.leader.chunked_scan import scan_in_chunks
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.replica import Replica
-from node.coordinator.state.state import Execution, State, StoredDefinition
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.state import State, StoredDefinition
 from node.errors import Problem, RequestInvalid
 from node.language.versions.calls import (
     SubWorkflowCall,

@@ -10,7 +10,7 @@ from node.coordinator.leader.versions.definition_cleaner import DefinitionCleane
 from node.coordinator.leader.versions.remote_python_steps import fit_to_target_nodes
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
-from node.coordinator.state.state import Execution
+from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.store.stores import Stores
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound

@@ -24,8 +24,9 @@ from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.run import commands as c
 from node.coordinator.run.retries.failures import HANDED_OVER
 from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.execution import AttemptKey
 from node.coordinator.state.executions.program import UNKNOWN_COST_S
-from node.coordinator.state.state import AttemptKey, size_of
+from node.coordinator.state.executions.scopes import size_of
 from node.language.policies.resources import fits
 from node.worker.messages import TaskOutcome
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from node.coordinator.state.state import AttemptKey, State
+from node.coordinator.state.executions.execution import AttemptKey
+from node.coordinator.state.state import State
 from node.language.messages import SegmentResult, StepError
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from node.coordinator.state.state import AttemptKey
+from node.coordinator.state.executions.execution import AttemptKey
 
 DETAILS_BYTES_MAX: Final = 64 * 1024
 """Larger heartbeat details are dropped, because details become part of the replicated state."""

@@ -17,7 +17,8 @@ from node.coordinator.leader.workers.takeover import TakeOver
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.state import AttemptKey, Execution, Stage, scopes_of
+from node.coordinator.state.executions.execution import AttemptKey, Execution, Stage
+from node.coordinator.state.executions.scopes import scopes_of
 from node.worker.messages import AttemptLoss
 
 log = logging.getLogger(__name__)

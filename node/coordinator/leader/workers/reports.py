@@ -32,7 +32,8 @@ from node.coordinator.run.lifecycle.attempts import duration_s
 from node.coordinator.settings import Settings
 from node.coordinator.state.cost.usage import kind_of
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.state import AttemptKey, Stage, scope_at, size_of
+from node.coordinator.state.executions.execution import AttemptKey, Stage
+from node.coordinator.state.executions.scopes import scope_at, size_of
 from node.coordinator.state.tables import encode
 from node.feature_levels import ANALYTICS_LEVEL, COST_LEVEL, EXTENDED_FIELDS_LEVEL, LEVEL_0_23
 from node.language.messages import AttemptOccupancy, SegmentResult, StepError, Wait

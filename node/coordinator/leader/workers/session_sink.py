@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from node.coordinator.state.state import AttemptKey
+from node.coordinator.state.executions.execution import AttemptKey
 from node.errors import Overloaded
 from node.language.messages import StepError
 from node.worker.messages import AttemptLoss, TaskFrame, TaskOutcome

@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 
 from node.coordinator.leader.scheduling.ready_attempts import key_of
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.state import AttemptKey
+from node.coordinator.state.executions.execution import AttemptKey
 
 
 @dataclass(frozen=True, slots=True)

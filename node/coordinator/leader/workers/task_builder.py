@@ -10,10 +10,12 @@ from node.coordinator.engine import DRAFT_SUFFIX
 from node.coordinator.run.retries.in_doubt_writes import key_suffix
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.execution import BreakpointStop, Execution, Scope
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import parent_scope, steps_given
 from node.coordinator.state.extensions import Extension
 from node.coordinator.state.feature_levels import LEVEL
-from node.coordinator.state.state import BreakpointStop, Execution, Scope, State, parent_scope, steps_given
+from node.coordinator.state.state import State
 from node.language import codec
 from node.language.messages import Task, TaskBreakpoints, override_key
 from node.telemetry.trace_ids import execution_span, with_parent_span

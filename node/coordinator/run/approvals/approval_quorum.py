@@ -20,9 +20,10 @@ from node.coordinator.run.encoded_values import NIL
 from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.auth.api_tokens import EXTERNAL_LOGIN_PREFIXES
+from node.coordinator.state.executions.execution import ApprovalVote, Attempt, Execution, Scope
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import ApprovalVote, Attempt, Execution, Scope, scopes_of
+from node.coordinator.state.executions.scopes import scopes_of
 from node.feature_levels import LEVEL_0_23
 from node.language import codec
 from node.language.messages import ApproverRequirements

@@ -29,9 +29,9 @@ from node.coordinator.state.executions.approval_request import (
     ApprovalActivity,
     ApprovalRequest,
 )
+from node.coordinator.state.executions.execution import Attempt, Execution, LoopBody, Scope
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Attempt, Execution, LoopBody, Scope
 from node.coordinator.state.timers import TimerKey, TimerSet
 from node.feature_levels import APPROVAL_FORMS_LEVEL, LEVEL_0_23
 from node.language import codec

@@ -14,8 +14,16 @@ import msgspec
 
 from node.caller import LoggedCaller
 from node.coordinator.state.executions.approval_request import DELEGATED, ApprovalRequest
+from node.coordinator.state.executions.execution import (
+    PHASE_MASK,
+    Attempt,
+    Execution,
+    Scope,
+    SegmentPhase,
+    Stage,
+)
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import PHASE_MASK, Attempt, Execution, Scope, SegmentPhase, Stage, scopes_of
+from node.coordinator.state.executions.scopes import scopes_of
 from node.language import codec
 from node.language.messages import ApproverRequirements
 from node.language.v2.shapes import has_template

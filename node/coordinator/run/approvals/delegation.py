@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from node.coordinator.run.approvals.decisions import names_of_login
 from node.coordinator.state.executions.approval_request import DELEGATED
-from node.coordinator.state.state import Attempt
+from node.coordinator.state.executions.execution import Attempt
 
 
 class DelegatedVotes(NamedTuple):

@@ -11,7 +11,7 @@ from typing import Final
 
 from node.caller import NODE_SUBJECT
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.state import Execution
+from node.coordinator.state.executions.execution import Execution
 from node.feature_levels import LEVEL_0_23
 
 initiators_max: Final = 20

@@ -18,7 +18,8 @@ from node.coordinator.state.executions.approval_request import (
     REPLIED,
     ApprovalActivity,
 )
-from node.coordinator.state.state import Stage, scope_at
+from node.coordinator.state.executions.execution import Stage
+from node.coordinator.state.executions.scopes import scope_at
 from node.feature_levels import APPROVAL_FORMS_LEVEL
 
 _OPERATIONS: Final = {

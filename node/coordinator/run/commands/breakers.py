@@ -7,8 +7,8 @@ from node.coordinator.run.interventions.operator_actions import park_at_breaker,
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandResponse
+from node.coordinator.state.executions.execution import AttemptKey, Stage
 from node.coordinator.state.flow_control import breakers
-from node.coordinator.state.state import AttemptKey, Stage
 
 
 class MoveBreaker(InternalCommand, frozen=True, tag=60):

@@ -18,17 +18,10 @@ from node.coordinator.run.retries.revival import revive, why_values_are_gone, wh
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.effects import CommandResponse, EndedChild
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage, decode_execution
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import (
-    Attempt,
-    Execution,
-    Scope,
-    Stage,
-    State,
-    StoredDefinition,
-    decode_execution,
-    scope_at,
-)
+from node.coordinator.state.executions.scopes import scope_at
+from node.coordinator.state.state import State, StoredDefinition
 from node.feature_levels import LEVEL_0_23
 from node.language import codec
 

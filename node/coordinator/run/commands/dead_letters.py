@@ -13,9 +13,10 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.executions.deadletters import letter_id
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scope_at
 from node.coordinator.state.retention_rules import is_retained
-from node.coordinator.state.state import Attempt, Execution, Scope, scope_at
 from node.values.references import is_object
 
 

@@ -42,11 +42,12 @@ from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
 from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE, STAGE_QUEUED
+from node.coordinator.state.executions.execution import Attempt, AttemptKey, Execution, Scope, Stage
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import times_migrated
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.resources.workflows import NO_DRAW
-from node.coordinator.state.state import Attempt, AttemptKey, Execution, Scope, Stage, times_migrated
 from node.coordinator.state.timers import GATE_TIMER, LATE_TIMER
 from node.feature_levels import APPROVAL_QUORUM_LEVEL, LEVEL_0_23
 from node.language.messages import NewDataKey, SegmentResult, StepError, UsageAmount

@@ -43,17 +43,10 @@ from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.cluster.members import PauseInfo
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
+from node.coordinator.state.executions.execution import PHASE_MASK, Execution, SegmentPhase, decode_execution
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import (
-    PHASE_MASK,
-    Execution,
-    SegmentPhase,
-    decode_execution,
-    scope_at,
-    times_migrated,
-    values_of,
-)
+from node.coordinator.state.executions.scopes import scope_at, times_migrated, values_of
 from node.feature_levels import LEVEL_0_23, RECORDING_LEVEL, RESUMABLE_LOOPS_LEVEL
 from node.language.messages import NewDataKey, StepError
 

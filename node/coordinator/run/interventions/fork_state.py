@@ -12,14 +12,9 @@ from msgspec.structs import replace
 from node.coordinator.run.encoded_values import NIL
 from node.coordinator.run.lifecycle.loops import start_loop
 from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.execution import Attempt, Execution, InheritedProgress, Scope
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import (
-    Attempt,
-    Execution,
-    InheritedProgress,
-    Scope,
-    spawn_values,
-)
+from node.coordinator.state.executions.scopes import spawn_values
 from node.feature_levels import LEVEL_0_23
 from node.language.messages import Wait
 

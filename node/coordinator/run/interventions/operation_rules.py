@@ -8,9 +8,11 @@ from typing import Any, Final, Protocol
 from msgspec.structs import replace
 
 from node.coordinator.run.extension_points import pause_in
+from node.coordinator.state.executions.execution import PHASE_MASK, Execution, SegmentPhase, Stage
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_of
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import PHASE_MASK, Execution, SegmentPhase, Stage, State, scope_at
+from node.coordinator.state.executions.scopes import scope_at
+from node.coordinator.state.state import State
 from node.language.analysis.state_uses import StateUse, first_state_dependency, readers_of_inputs
 
 OPERATIONS_RETAINED_MAX: Final = 16

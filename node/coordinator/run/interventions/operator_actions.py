@@ -27,20 +27,11 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.active_time import update_stopwatch
 from node.coordinator.state.executions.approval_request import DECIDED, ENDED
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope, SegmentPhase, Stage
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import (
-    Attempt,
-    Execution,
-    PauseInfo,
-    Scope,
-    SegmentPhase,
-    Stage,
-    decrement_count,
-    is_doomed,
-    scope_at,
-    scopes_of,
-)
+from node.coordinator.state.executions.scopes import is_doomed, scope_at, scopes_of
+from node.coordinator.state.state import PauseInfo, decrement_count
 from node.coordinator.state.timers import TimerKey, TimerSet
 from node.feature_levels import ANALYTICS_LEVEL
 from node.language.messages import StepError

@@ -23,10 +23,7 @@ from node.coordinator.state.executions.enum_constants import (
     STAGE_ACTIVE,
     STAGE_QUEUED,
 )
-from node.coordinator.state.executions.journal import EntryKind, JournalEntry
-from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.trigger_origin import TriggerOrigin
-from node.coordinator.state.state import (
+from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Attempt,
     Execution,
@@ -34,12 +31,12 @@ from node.coordinator.state.state import (
     ParentAttempt,
     Scope,
     Stage,
-    StoredDefinition,
-    decrement_count,
-    held_bytes,
-    steps_left,
-    values_of,
 )
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import held_bytes, steps_left, values_of
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.state import StoredDefinition, decrement_count
 from node.coordinator.state.timers import LATE_TIMER, TimerKey, TimerSet
 from node.feature_levels import INHERITED_DOUBT_LEVEL, LEVEL_0_23
 from node.language.messages import TRY_BITS

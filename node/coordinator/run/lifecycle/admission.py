@@ -21,6 +21,7 @@ from node.coordinator.run.lifecycle.triggers import trigger_rows_of
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.executions.active_time import update_stopwatch
+from node.coordinator.state.executions.execution import PHASE_MASK, Execution, Gate, SegmentPhase
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.flow_control.keyed_state import KeyedLimitExceeded
 from node.coordinator.state.flow_control.slots import (
@@ -32,7 +33,7 @@ from node.coordinator.state.flow_control.slots import (
     owners_in,
     workflow_slot_key,
 )
-from node.coordinator.state.state import PHASE_MASK, Execution, Gate, SegmentPhase, State
+from node.coordinator.state.state import State
 from node.coordinator.state.timers import GATE_TIMER, TimerKey, TimerSet
 from node.feature_levels import EARLY_SLOT_RELEASE_LEVEL, LEVEL_0_23
 from node.language.messages import StepError

@@ -21,18 +21,18 @@ from node.coordinator.state.executions.active_time import (
     own_active_us,
     parent_active_us,
 )
-from node.coordinator.state.executions.journal import EntryKind, JournalEntry, encode_timings
-from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import (
+from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Attempt,
     Execution,
     Scope,
     SegmentPhase,
     Stage,
-    decrement_count,
-    steps_left,
 )
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, encode_timings
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import steps_left
+from node.coordinator.state.state import decrement_count
 from node.coordinator.state.timers import TimerKey, TimerSet
 from node.feature_levels import ANALYTICS_LEVEL, IN_DOUBT_WRITES_LEVEL, LEVEL_0_23
 from node.language.messages import SegmentResult

@@ -20,21 +20,14 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.effects import EndedChild
 from node.coordinator.state.executions.active_time import active_us, own_active_us
+from node.coordinator.state.executions.execution import Attempt, Execution, ParentAttempt, Scope, Stage
 from node.coordinator.state.executions.journal import format_step_error
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import ChildLink, place_key
+from node.coordinator.state.executions.scopes import has_next_step, scope_at
 from node.coordinator.state.flow_control.slots import Ancestor, ancestors_of_child
 from node.coordinator.state.resources.workflows import NO_DRAW, draw_of, resolve
-from node.coordinator.state.state import (
-    Attempt,
-    Execution,
-    ParentAttempt,
-    Scope,
-    Stage,
-    StoredDefinition,
-    has_next_step,
-    scope_at,
-)
+from node.coordinator.state.state import StoredDefinition
 from node.feature_levels import LABELS_LEVEL, LEVEL_0_23
 from node.language import codec
 from node.language.messages import SegmentResult, StepError, Wait

@@ -12,8 +12,10 @@ from node.coordinator.run.lifecycle.termination import end_execution
 from node.coordinator.run.recordings.recorded_events import LimitRejected, SlotAcquired
 from node.coordinator.run.retries.failures import fail_attempt
 from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.execution import Attempt, Execution, Gate, Scope, Stage
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program, SlotRule
+from node.coordinator.state.executions.scopes import scope_at
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.flow_control.slots import (
     TURN,
@@ -24,7 +26,7 @@ from node.coordinator.state.flow_control.slots import (
     rule_at,
     workflow_name,
 )
-from node.coordinator.state.state import Attempt, Execution, Gate, Scope, Stage, State, index_slots, scope_at
+from node.coordinator.state.state import State, index_slots
 from node.feature_levels import LEVEL_0_23
 from node.language.messages import StepError
 

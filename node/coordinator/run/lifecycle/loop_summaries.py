@@ -11,10 +11,11 @@ from typing import Final
 
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.cost.usage import decode_usage, encode_usage, sum_usages
+from node.coordinator.state.executions.execution import Attempt, Execution, LoopBody, LoopState, Scope
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry, operation_of
 from node.coordinator.state.executions.path_meter import PathMeter
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Attempt, Execution, LoopBody, LoopState, Scope, parent_scope
+from node.coordinator.state.executions.scopes import parent_scope
 
 PROGRESS: Final = "loop_progress"
 _OMITTED_KINDS: Final = frozenset(

@@ -35,9 +35,7 @@ from node.coordinator.run.retries.saved_progress import (
     save_stopped_iteration,
 )
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.executions.journal import EntryKind, JournalEntry
-from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import (
+from node.coordinator.state.executions.execution import (
     Attempt,
     Execution,
     LoopBody,
@@ -45,11 +43,10 @@ from node.coordinator.state.state import (
     SavedLoopProgress,
     Scope,
     Stage,
-    is_doomed,
-    parent_scope,
-    partial_body_bytes,
-    spawn_values,
 )
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import is_doomed, parent_scope, partial_body_bytes, spawn_values
 from node.coordinator.state.timers import TimerKey, TimerSet
 from node.feature_levels import (
     INHERITED_DOUBT_LEVEL,

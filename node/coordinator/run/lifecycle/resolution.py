@@ -12,9 +12,16 @@ from node.coordinator.run.lifecycle.termination import finish, settle
 from node.coordinator.run.retries.in_doubt_writes import has_used_its_key, note_doubt
 from node.coordinator.run.retries.saved_progress import drop_resume, save_outcome
 from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.execution import (
+    LIVE,
+    PHASE_MASK,
+    Attempt,
+    Execution,
+    Scope,
+    SegmentPhase,
+)
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import LIVE, PHASE_MASK, Attempt, Execution, Scope, SegmentPhase
 from node.language.messages import SegmentResult, StepError
 
 

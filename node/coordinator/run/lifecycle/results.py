@@ -29,8 +29,10 @@ from node.coordinator.run.retries.retry_tracking import write_succeeded
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.executions.enum_constants import KIND_DONE, PHASE_DONE
+from node.coordinator.state.executions.execution import LIVE, Attempt, Execution, Scope
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import LIVE, Attempt, Execution, Scope, State, is_doomed
+from node.coordinator.state.executions.scopes import is_doomed
+from node.coordinator.state.state import State
 from node.feature_levels import ERROR_PORT_VARIABLES_LEVEL
 from node.language.messages import SegmentResult, StepError, Wait
 from node.language.v2.steps.approval_forms import REMIND_S_MIN

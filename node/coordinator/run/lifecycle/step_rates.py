@@ -5,10 +5,10 @@ from __future__ import annotations
 from node.coordinator.run.lifecycle.attempts import park
 from node.coordinator.run.recordings.recorded_events import LookupKind
 from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage
 from node.coordinator.state.executions.program import Program, RateRule
 from node.coordinator.state.flow_control.keyed_state import KeyedLimitExceeded
 from node.coordinator.state.flow_control.slots import slot_key
-from node.coordinator.state.state import Attempt, Execution, Scope, Stage
 
 
 def reserve_rate(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> bool:

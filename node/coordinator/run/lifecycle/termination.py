@@ -23,10 +23,7 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.effects import FinishedExecution
 from node.coordinator.state.executions.approval_request import ENDED
-from node.coordinator.state.executions.journal import EntryKind, JournalEntry
-from node.coordinator.state.executions.program import Program
-from node.coordinator.state.retention_rules import RetentionRule
-from node.coordinator.state.state import (
+from node.coordinator.state.executions.execution import (
     Attempt,
     Execution,
     Gate,
@@ -34,11 +31,12 @@ from node.coordinator.state.state import (
     Scope,
     SegmentPhase,
     Stage,
-    decrement_count,
-    is_doomed,
-    parent_scope,
-    scopes_of,
 )
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import is_doomed, parent_scope, scopes_of
+from node.coordinator.state.retention_rules import RetentionRule
+from node.coordinator.state.state import decrement_count
 from node.coordinator.state.timers import GATE_TIMER, LATE_TIMER, TimerKey, TimerSet
 from node.feature_levels import LEVEL_0_23, RESUMABLE_LOOPS_LEVEL
 from node.language.durations import format_duration

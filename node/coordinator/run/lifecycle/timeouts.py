@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from node.coordinator.run.extension_points import AttemptPause
 from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.execution import Attempt, Execution
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Attempt, Execution
 from node.coordinator.state.timers import TimerKey, TimerSet
 
 

@@ -11,8 +11,9 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
-from node.coordinator.state.state import Execution, State
+from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows
 
 K = TypeVar("K")

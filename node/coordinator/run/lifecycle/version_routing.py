@@ -6,8 +6,9 @@ from sys import intern
 
 from node.coordinator.run.extension_points import VersionRouter
 from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.resources.workflows import StoredWorkflow
-from node.coordinator.state.state import Execution, State
+from node.coordinator.state.state import State
 from node.feature_levels import LABELS_LEVEL
 from thaiyyal.api.workflows.names import VersionPin
 

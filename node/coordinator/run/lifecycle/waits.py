@@ -29,10 +29,11 @@ from node.coordinator.run.retries.saved_progress import drop_resume
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.executions.approval_request import DECIDED, TIMED_OUT
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import steps_left
 from node.coordinator.state.flow_control.keyed_state import KeyedLimitExceeded
-from node.coordinator.state.state import Attempt, Execution, Scope, Stage, steps_left
 from node.feature_levels import EXTENDED_FIELDS_LEVEL
 from node.language import codec
 from node.language.durations import format_duration

@@ -29,17 +29,17 @@ from node.coordinator.run.recordings.recorded_events import (
 )
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import Effects
-from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import (
+from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Attempt,
     Execution,
     Scope,
     SegmentPhase,
-    State,
     encode_execution,
-    times_migrated,
 )
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import times_migrated
+from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
 from node.feature_levels import RECORDING_LEVEL
 from node.language.messages import SegmentResult

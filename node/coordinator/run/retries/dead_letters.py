@@ -29,10 +29,12 @@ from node.coordinator.run.retries.retry_tracking import input_replaced, redriven
 from node.coordinator.run.retries.saved_progress import restart_with_edit
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions import deadletters as dl
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope, SegmentPhase, Stage
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, encode_timings, operation_entry
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scope_at
 from node.coordinator.state.retention_rules import is_retained
-from node.coordinator.state.state import Attempt, Execution, PauseInfo, Scope, SegmentPhase, Stage, scope_at
+from node.coordinator.state.state import PauseInfo
 from node.coordinator.state.timers import TimerKey, TimerSet
 from node.language.messages import SegmentResult, StepError
 

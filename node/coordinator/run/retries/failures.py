@@ -29,9 +29,10 @@ from node.coordinator.run.retries.loop_locations import with_loop_location
 from node.coordinator.run.retries.saved_progress import drop_resume, save_outcome
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope, SegmentPhase, Stage
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Attempt, Execution, Scope, SegmentPhase, Stage, is_doomed, size_of
+from node.coordinator.state.executions.scopes import is_doomed, size_of
 from node.feature_levels import (
     ERROR_PORT_VARIABLES_LEVEL,
     LEVEL_0_23,

@@ -11,9 +11,9 @@ from typing import Final
 from node.coordinator.run.retries.retry_tracking import retry_state_of
 from node.coordinator.run.retries.write_errors import UNKNOWN_OUTCOME, may_have_taken_effect
 from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.execution import Attempt, Execution, LoopBody, Scope
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import InDoubtWrite, place_key
-from node.coordinator.state.state import Attempt, Execution, LoopBody, Scope
 from node.feature_levels import CONNECTIONS_LEVEL, IN_DOUBT_WRITES_LEVEL, INHERITED_DOUBT_LEVEL, LEVEL_0_23
 from node.language.messages import StepError
 

@@ -14,20 +14,20 @@ from node.coordinator.run.retries.in_doubt_writes import key_suffix, left_doubt_
 from node.coordinator.run.retries.loop_progress import is_loop
 from node.coordinator.run.retries.retry_tracking import Path, mark_lost, retry_state_of
 from node.coordinator.run.retries.write_errors import may_have_taken_effect
-from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_of
-from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.retry_state import ChildLink, InDoubtWrite, place_key
-from node.coordinator.state.state import (
+from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Execution,
     Scope,
     SegmentPhase,
     Stage,
-    State,
     decode_execution,
     encode_execution,
-    scopes_of,
 )
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_of
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.retry_state import ChildLink, InDoubtWrite, place_key
+from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.state import State
 from node.feature_levels import LEVEL_0_23
 
 Place = tuple[int, Path]  # (segment, loop path)

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from node.coordinator.run.encoded_values import item_text
 from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.execution import Scope
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Scope
 from node.feature_levels import EXTENDED_FIELDS_LEVEL
 from node.language.messages import StepError
 

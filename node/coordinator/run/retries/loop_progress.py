@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from node.coordinator.run.retries.retry_tracking import is_lost
+from node.coordinator.state.executions.execution import PHASE_MASK, Execution, LoopBody, Scope, SegmentPhase
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import PHASE_MASK, Execution, LoopBody, Scope, SegmentPhase
 from node.language.messages import StepError
 
 CANNOT_CONTINUE: Final = "cannot_continue"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, TypeVar
 
+from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import (
     ChildLink,
@@ -13,7 +14,6 @@ from node.coordinator.state.executions.retry_state import (
     RetryState,
     place_key,
 )
-from node.coordinator.state.state import Execution
 
 Path = tuple[int, ...]
 AnyEntry = InDoubtWrite | ChildLink | LostLoop

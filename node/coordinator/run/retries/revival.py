@@ -12,10 +12,12 @@ from node.coordinator.run.retries.loop_progress import is_loop, lost_progress, w
 from node.coordinator.run.retries.retry_tracking import AnyEntry, belongs_to
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
+from node.coordinator.state.executions.execution import Execution, Scope
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import RetryState
-from node.coordinator.state.state import Execution, Scope, State, StoredDefinition, values_of
+from node.coordinator.state.executions.scopes import values_of
+from node.coordinator.state.state import State, StoredDefinition
 from node.feature_levels import LEVEL_0_23
 
 

@@ -10,8 +10,7 @@ from node.coordinator.run.encoded_values import NIL, RECEIVED
 from node.coordinator.run.retries.loop_progress import has_finished_effects, is_loop, would_repeat
 from node.coordinator.run.retries.retry_tracking import child_link, mark_lost, retry_state_of
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import (
+from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Attempt,
     Execution,
@@ -20,12 +19,10 @@ from node.coordinator.state.state import (
     SavedLoopProgress,
     Scope,
     SegmentPhase,
-    is_doomed,
-    parent_scope,
-    partial_body_bytes,
     spawn_of,
-    spawn_values,
 )
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import is_doomed, parent_scope, partial_body_bytes, spawn_values
 from node.feature_levels import LEVEL_0_23, LOOP_CHECKS_LEVEL, RESUMABLE_LOOPS_LEVEL
 
 STORED_ITEMS_BYTES_MAX: Final = 8 * 1024 * 1024

@@ -10,8 +10,10 @@ from __future__ import annotations
 from typing import Final
 
 from node.coordinator.state.executions.deadletters import BY_POLICY
+from node.coordinator.state.executions.execution import Execution, Gate, Stage, Stopwatch
 from node.coordinator.state.executions.journal import EntryKind
-from node.coordinator.state.state import Execution, Gate, Stage, State, Stopwatch, scopes_of
+from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.state import State
 from node.feature_levels import LEVEL_0_23
 
 DECLARED_STAGES: Final = frozenset({Stage.TIMER, Stage.SIGNAL, Stage.BREAKPOINT, Stage.CHILD})

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from node.coordinator.state.executions.execution import SegmentPhase, Stage
 from node.coordinator.state.executions.journal import EntryKind
-from node.coordinator.state.state import SegmentPhase, Stage
 
 STAGE_QUEUED: Final = Stage.QUEUED
 STAGE_ACTIVE: Final = Stage.ACTIVE

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.journal import MIGRATED, EntryKind, operation_of
-from node.coordinator.state.state import Execution
 
 
 class PastMigration(NamedTuple):

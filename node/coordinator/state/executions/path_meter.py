@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 
+from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.extensions import Extension
-from node.coordinator.state.state import Execution
 from node.language.messages import ControlPlan, Usage
 
 

@@ -24,7 +24,7 @@ from node.coordinator.state.executions.program import Program, RateRule, ShareRu
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 
 if TYPE_CHECKING:
-    from node.coordinator.state.state import Execution, Scope
+    from node.coordinator.state.executions.execution import Execution, Scope
 
 SlotKey = tuple[str, str]  # (tenant, key)
 Holder = tuple[int, int, tuple[int, ...], str]

@@ -11,9 +11,10 @@ import msgspec
 
 from node.coordinator.state.audit.audit_chain import AuditRow
 from node.coordinator.state.effects import FeatureRecord, FinishedExecution
+from node.coordinator.state.executions.execution import Execution, encode_execution
 from node.coordinator.state.executions.journal import format_step_error
 from node.coordinator.state.executions.recordings import NumberedEvent
-from node.coordinator.state.state import Execution, State, encode_execution
+from node.coordinator.state.state import State
 from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS, RetentionExemptions
 from node.coordinator.state.tables import encode
 from node.tenants import key_of

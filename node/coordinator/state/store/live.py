@@ -13,11 +13,12 @@ from typing import Any, Final
 
 import msgspec
 
+from node.coordinator.state.executions.execution import decode_execution
 from node.coordinator.state.extension_fields import missing_tables
 from node.coordinator.state.feature_levels import LEVEL, check_level_supported
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.schema import Schema
-from node.coordinator.state.state import EXECUTIONS, State, decode_execution
+from node.coordinator.state.state import EXECUTIONS, State
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live_reader import LiveReader
 from node.coordinator.state.store.sqlite import StoreDamaged, insert_rows, open_database, open_reader

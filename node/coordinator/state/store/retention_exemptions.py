@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from node.coordinator.state.state import Execution
+from node.coordinator.state.executions.execution import Execution
 from node.tenants import key_of, name_of
 
 

@@ -6,8 +6,8 @@ from typing import Final
 
 from node.coordinator.engine import is_test_run
 from node.coordinator.state.cost.usage import add_quantities, decode_usage, per_second
+from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.journal import EntryKind, timings_of
-from node.coordinator.state.state import Execution
 from node.execution_duration import duration_s
 from node.features.analytics.row_builders.timeline import (
     LIMIT_WAITS,

@@ -15,7 +15,8 @@ from node.coordinator.run.approvals.approval_quorum import votes_missing
 from node.coordinator.run.approvals.approval_requests import approval_request_of
 from node.coordinator.run.approvals.decisions import APPROVAL, has_delegated
 from node.coordinator.run.encoded_values import NIL
-from node.coordinator.state.state import Attempt, Execution, Scope, Stage, scopes_of
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage
+from node.coordinator.state.executions.scopes import scopes_of
 from node.errors import Conflict, RequestInvalid
 from node.values.fields import Value
 

@@ -14,7 +14,8 @@ from node.coordinator.run.approvals.decisions import (
     may_still_wait_in,
     waiting_for,
 )
-from node.coordinator.state.state import Execution, scope_at
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.scopes import scope_at
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator

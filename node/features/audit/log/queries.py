@@ -20,8 +20,8 @@ from node.coordinator.engine import ExecutionEvent
 from node.coordinator.run import commands as c
 from node.coordinator.state.audit.audit_chain import START, digest, link
 from node.coordinator.state.audit.audit_records import CLUSTER, ReportedCall, record_of
+from node.coordinator.state.executions.execution import Execution, decode_execution
 from node.coordinator.state.executions.journal import expand
-from node.coordinator.state.state import Execution, decode_execution
 from node.coordinator.state.store.history_copy import decode_record
 from node.errors import Conflict, ThaiyyalError, Unavailable
 from node.feature_levels import AUDIT_LOG_LEVEL

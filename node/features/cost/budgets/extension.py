@@ -16,8 +16,9 @@ from node.coordinator.run.extension_points import StartAdmission
 from node.coordinator.run.lifecycle.admission import wait_at_gate
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.executions.execution import Attempt, Execution, Gate
 from node.coordinator.state.executions.journal import operation_entry
-from node.coordinator.state.state import Attempt, Execution, ExecutionIndex, Gate, State
+from node.coordinator.state.state import ExecutionIndex, State
 from node.features.cost.budgets.table import (
     BUDGETS,
     BudgetQueueKey,

@@ -12,7 +12,7 @@ from node.api.responses.common_types import ExpectedRange
 from node.authorization.permissions import Permission
 from node.coordinator.leader.chunked_scan import scan_in_chunks
 from node.coordinator.leader.security.authorizer import workflow_of
-from node.coordinator.state.state import Execution, Gate
+from node.coordinator.state.executions.execution import Execution, Gate
 from node.features.cost.budgets.table import BudgetKey
 from node.json_fields import Count, Doc, schema_name
 

@@ -11,7 +11,7 @@ from typing import Annotated, Final, Literal, NamedTuple, get_args
 
 from msgspec import Struct
 
-from node.coordinator.state.state import Execution
+from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.tables import Table, VersionedRows
 from node.json_fields import Count, Doc, Internal, NullIfEmpty, Schema, Timestamp, schema_name
 from node.language.versions.calls import SubWorkflowCall

@@ -22,17 +22,10 @@ from node.coordinator.run.retries.retry_tracking import child_link
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import (
-    Attempt,
-    Execution,
-    ExecutionIndex,
-    Scope,
-    Stage,
-    State,
-    paused_attempts_of,
-    scopes_of,
-)
+from node.coordinator.state.executions.scopes import paused_attempts_of, scopes_of
+from node.coordinator.state.state import ExecutionIndex, State
 from node.coordinator.state.timers import TimerSet
 from node.feature_levels import BREAKPOINTS_LEVEL
 from node.features.debugging.breakpoints.pausing import (

@@ -20,17 +20,10 @@ from node.coordinator.run.recordings.recorded_events import BreakpointEnded, Loo
 from node.coordinator.run.retries.retry_tracking import input_replaced
 from node.coordinator.run.retries.saved_progress import restart_with_edit
 from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.execution import Attempt, BreakpointStop, Execution, Scope, Stage
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import (
-    Attempt,
-    BreakpointStop,
-    Execution,
-    Scope,
-    Stage,
-    scope_at,
-    times_migrated,
-)
+from node.coordinator.state.executions.scopes import scope_at, times_migrated
 from node.coordinator.state.timers import TimerKey, TimerSet
 from node.features.debugging.breakpoints.table import BREAKPOINTS, BreakpointKey
 from node.language.messages import BREAKPOINT, TRY_BITS, Wait, try_number_of

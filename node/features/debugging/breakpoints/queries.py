@@ -21,8 +21,9 @@ from node.coordinator.leader.operations.replacement_values import check_replacem
 from node.coordinator.leader.security.authorizer import workflow_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.interventions.operation_rules import is_repetition
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.scopes import times_migrated
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.state import Execution, times_migrated
 from node.errors import (
     Conflict,
     ExpressionInvalid,

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from node.coordinator.leader.operations.fork_planner import ForkPlanner, PreparedFork
 from node.coordinator.operations import ForkOperation, ForkPreview
-from node.coordinator.state.state import Execution, encode_execution
+from node.coordinator.state.executions.execution import Execution, encode_execution
 from node.coordinator.state.tables import encode
 from node.features.debugging.recordings.forks.job import ForecastForkJob, PrepareForkJob
 from node.features.debugging.recordings.process.pool import RecordingJobPool

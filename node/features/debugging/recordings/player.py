@@ -24,24 +24,23 @@ from node.coordinator.state.cost.usage import decode_usage
 from node.coordinator.state.effects import Effects, ReadyAttempt, no_effects
 from node.coordinator.state.executions.active_time import update_stopwatch
 from node.coordinator.state.executions.deadletters import DeadLetter
-from node.coordinator.state.executions.journal import EntryKind, JournalEntry, timings_of
-from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.recordings import RecordedRules
-from node.coordinator.state.executions.trigger_origin import TriggerOrigin
-from node.coordinator.state.resources.payloads import PayloadTable
-from node.coordinator.state.state import (
+from node.coordinator.state.executions.execution import (
     Attempt,
     Execution,
     LoopBody,
     Scope,
     SegmentPhase,
     Stage,
-    State,
-    StoredDefinition,
     decode_execution,
     encode_execution,
-    scope_at,
 )
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, timings_of
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.recordings import RecordedRules
+from node.coordinator.state.executions.scopes import scope_at
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.resources.payloads import PayloadTable
+from node.coordinator.state.state import State, StoredDefinition
 from node.features import schema
 from node.features.debugging.breakpoints import pausing as breakpoints
 from node.features.debugging.recordings.source import AnyMove

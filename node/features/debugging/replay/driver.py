@@ -24,9 +24,10 @@ from node.coordinator.run.recordings import recorded_events as m
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import Effects
+from node.coordinator.state.executions.execution import Attempt, AttemptKey, Execution, Scope, Stage
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.recordings import NumberedEvent
-from node.coordinator.state.state import Attempt, AttemptKey, Execution, Scope, Stage, scope_at, scopes_of
+from node.coordinator.state.executions.scopes import scope_at, scopes_of
 from node.coordinator.state.timers import TimerSet
 from node.features import schema
 from node.features.debugging.replay import external_events, startup

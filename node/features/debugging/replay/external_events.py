@@ -19,15 +19,15 @@ from node.coordinator.run.retries.revival import revive
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import CommandRefused
-from node.coordinator.state.executions.journal import EntryKind, operation_of
-from node.coordinator.state.state import (
+from node.coordinator.state.executions.execution import (
     Execution,
     Gate,
     Stage,
     decode_execution,
     encode_execution,
-    times_migrated,
 )
+from node.coordinator.state.executions.journal import EntryKind, operation_of
+from node.coordinator.state.executions.scopes import times_migrated
 from node.features.debugging.breakpoints import pausing as breakpoints
 from node.features.debugging.breakpoints.state import Continue
 from node.features.debugging.recordings.timeline import TimelineTurn

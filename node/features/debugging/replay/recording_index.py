@@ -15,7 +15,8 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.lifecycle.attempts import duration_s
 from node.coordinator.run.recordings import recorded_events as m
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.state import Execution, Stage, scope_at, scopes_of
+from node.coordinator.state.executions.execution import Execution, Stage
+from node.coordinator.state.executions.scopes import scope_at, scopes_of
 from node.features.debugging.breakpoints.state import Continue
 from node.features.debugging.recordings.player import DeadLetterRedriven, InputEdited
 from node.features.debugging.recordings.timeline import Timeline, TimelineTurn

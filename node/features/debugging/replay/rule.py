@@ -11,8 +11,9 @@ from node.coordinator.run.recordings.recorder import Recorder
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.effects import CommandResponse, Effects
+from node.coordinator.state.executions.execution import Attempt, Execution, Gate, Scope
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Attempt, Execution, Gate, Scope, State
+from node.coordinator.state.state import State
 
 _FORCE_LOOKUPS: Final[dict[tuple[int, int, tuple[int, ...]], list[Any]]] = {(0, 0, ()): []}
 """A dummy value for `Recorder.answers`. While that is not empty, the rule skips none of its lookups."""

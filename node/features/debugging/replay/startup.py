@@ -10,8 +10,9 @@ from node.coordinator.run.lifecycle.admission import open_roots
 from node.coordinator.run.lifecycle.termination import finish
 from node.coordinator.run.recordings import recorded_events as m
 from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.execution import Execution, Gate, decode_execution, encode_execution
 from node.coordinator.state.executions.recordings import RecordedRules
-from node.coordinator.state.state import Execution, Gate, StoredDefinition, decode_execution, encode_execution
+from node.coordinator.state.state import StoredDefinition
 from node.coordinator.state.timers import TimerKey, TimerSet
 from node.features.debugging.recordings.timeline import Timeline
 from node.features.debugging.replay.context import ReplayContext

@@ -15,7 +15,8 @@ from node.cluster.classified_data import classified_data
 from node.cluster.rpc.queries import Query
 from node.coordinator.engine import TEST_RUN_TAG
 from node.coordinator.leader.security.authorizer import workflow_of
-from node.coordinator.state.state import Execution, State
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.state import State
 from node.features.editor.test_runs.sample_runs.queries import GetVerdict as GetVerdict  # for discovery
 from node.language.messages import ControlPlan, WorkflowClassification
 from node.language.mocks.provided_results import PREFIX

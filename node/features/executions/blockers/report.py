@@ -10,7 +10,7 @@ from msgspec import Struct
 from node.authorization.evaluator import CLUSTER
 from node.authorization.permissions import Permission
 from node.caller import current_caller
-from node.coordinator.state.state import Execution
+from node.coordinator.state.executions.execution import Execution
 from node.json_fields import Count, Doc, JsonName, NullIfEmpty, schema_name
 
 if TYPE_CHECKING:

@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Final
 from node.coordinator.leader.chunked_scan import scan_in_chunks
 from node.coordinator.leader.reads.wait_explainer import WaitExplainer
 from node.coordinator.run.lifecycle.triggers import trigger_rows_of
+from node.coordinator.state.executions.execution import Execution, Gate, Stage
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.flow_control.slots import workflow_slot_key
-from node.coordinator.state.state import Execution, Gate, Stage, scopes_of
 from node.features.executions.blockers.report import Blocker, BlockerReport
 from node.features.executions.explanations.leader_view import LeaderView
 from node.features.executions.explanations.slot_holders import is_stalled, limit_text, stall_of

@@ -34,8 +34,9 @@ from node.coordinator.run.commands.interventions import CHANGED, as_intervention
 from node.coordinator.run.interventions.operation_rules import build_fork
 from node.coordinator.run.recordings.recorded_events import InheritedValues
 from node.coordinator.state.effects import StartAccepted
+from node.coordinator.state.executions.execution import Execution, decode_execution, encode_execution
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Execution, decode_control, decode_execution, encode_execution
+from node.coordinator.state.state import decode_control
 from node.errors import Conflict, NotFound, NotRecorded, RequestInvalid, TooLarge
 from node.feature_levels import EXTENDED_FIELDS_LEVEL, RECORDING_LEVEL
 from node.features.executions.explanations.write_report import report_writes, with_steps_in_doubt

@@ -16,15 +16,10 @@ from node.coordinator.operations import (
 from node.coordinator.run.approvals.approval_quorum import deciders_of, votes_missing
 from node.coordinator.run.approvals.decisions import APPROVAL, format_names
 from node.coordinator.state.executions.deadletters import letter_id
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.flow_control.breakers import CLOSED, HALF_OPEN
-from node.coordinator.state.state import (
-    Attempt,
-    Execution,
-    Scope,
-    Stage,
-    State,
-)
+from node.coordinator.state.state import State
 from node.features.executions.explanations.leader_view import LeaderView
 from node.features.executions.explanations.wording import format_command, format_count
 from node.features.executions.explanations.worker_waits import explain_ready

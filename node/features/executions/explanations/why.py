@@ -26,16 +26,10 @@ from node.coordinator.prediction.step_stats import DurationQuantiles
 from node.coordinator.run.lifecycle.triggers import trigger_rows_of
 from node.coordinator.run.retries.loop_progress import CANNOT_CONTINUE
 from node.coordinator.run.retries.revival import why_writes_would_repeat
+from node.coordinator.state.executions.execution import PHASE_MASK, Execution, Gate, Scope, SegmentPhase
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import (
-    PHASE_MASK,
-    Execution,
-    Gate,
-    Scope,
-    SegmentPhase,
-    State,
-    scopes_of,
-)
+from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.state import State
 from node.features.executions.explanations.leader_view import LeaderView
 from node.features.executions.explanations.slot_holders import explain_turn, held_up_text, holders_text
 from node.features.executions.explanations.step_waits import explain_attempt

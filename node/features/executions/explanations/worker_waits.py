@@ -15,14 +15,9 @@ from node.coordinator.leader.scheduling.unschedulable import UnschedulableReason
 from node.coordinator.operations import (
     StepWaitReason,
 )
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import (
-    Attempt,
-    Execution,
-    Scope,
-    Stage,
-    State,
-)
+from node.coordinator.state.state import State
 from node.features.executions.explanations.leader_view import LeaderView
 from node.features.executions.explanations.wording import format_command, format_count
 from node.language.policies.placement import describe_placement, format_start_options, to_policy_fields

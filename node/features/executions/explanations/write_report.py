@@ -17,9 +17,11 @@ from node.coordinator.run.retries.legacy_retries import with_retry_state
 from node.coordinator.run.retries.loop_progress import is_loop
 from node.coordinator.run.retries.retry_tracking import REPLACED, AnyEntry, belongs_to
 from node.coordinator.state.executions.deadletters import DeadLetter, letter_id
+from node.coordinator.state.executions.execution import PHASE_MASK, Attempt, Execution, Scope, SegmentPhase
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import ChildLink, RetryState, place_key
-from node.coordinator.state.state import PHASE_MASK, Attempt, Execution, Scope, SegmentPhase, State, scope_at
+from node.coordinator.state.executions.scopes import scope_at
+from node.coordinator.state.state import State
 from node.errors import Forbidden, NotFound
 
 if TYPE_CHECKING:

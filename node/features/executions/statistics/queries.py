@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from node.cluster.rpc.queries import Query
 from node.coordinator.engine import is_test_run
-from node.coordinator.state.state import Execution
+from node.coordinator.state.executions.execution import Execution
 from node.features.executions.statistics.summary import (
     ExecutionStatistics,
     ExecutionTiming,

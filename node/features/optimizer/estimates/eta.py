@@ -20,18 +20,18 @@ from node.coordinator.leader.reads.eta_source import FETCH_AGE_MIN_S, EtaRange, 
 from node.coordinator.prediction.run_sample import runs_min
 from node.coordinator.prediction.step_stats import DurationQuantiles
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.executions.journal import EntryKind
-from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import (
+from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Attempt,
     Execution,
     Scope,
     SegmentPhase,
     Stage,
-    State,
-    scopes_of,
 )
+from node.coordinator.state.executions.journal import EntryKind
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.state import State
 from node.features.optimizer.estimates.remaining_time import OpenStep, open_steps_max, time_left
 
 if TYPE_CHECKING:

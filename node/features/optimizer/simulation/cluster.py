@@ -17,8 +17,8 @@ from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.execution import Attempt, AttemptKey, Execution, LoopBody
 from node.coordinator.state.executions.program import UNKNOWN_COST_S, Program
-from node.coordinator.state.state import Attempt, AttemptKey, Execution, LoopBody
 from node.features.optimizer.simulation.runners import SimulatedRunner, SimulatedRunnerPool
 from node.features.optimizer.simulation.service_load import LatencyCurve, ServiceCall
 from node.features.optimizer.simulation.workers import WorkerProfile

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from node.caller import acting_as
 from node.coordinator.engine import DRAFT_SUFFIX, INLINE_SUFFIX
-from node.coordinator.state.state import Execution, decode_execution, encode_execution
+from node.coordinator.state.executions.execution import Execution, decode_execution, encode_execution
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound, Unavailable
 from node.features.privacy.classification.data_flow import DataFlowAnalyzer

@@ -15,15 +15,11 @@ from msgspec.structs import replace
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import FinishedExecution
+from node.coordinator.state.executions.execution import Execution, decode_execution
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import values_of
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.state import (
-    Execution,
-    StoredDefinition,
-    decode_control,
-    decode_execution,
-    values_of,
-)
+from node.coordinator.state.state import StoredDefinition, decode_control
 from node.coordinator.state.tables import Rows, Table, encode
 from node.feature_levels import CLASSIFICATION_LEVEL
 from node.features.privacy.protection.data_classes import CLASSES, STORED_CLASSIFICATIONS

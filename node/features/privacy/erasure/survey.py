@@ -9,7 +9,8 @@ import asyncio
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from node.coordinator.state.state import Execution, State
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.state import State
 from node.features.privacy.erasure.item_rows import ROWS_PER_BATCH
 from node.features.privacy.erasure.obstacles import ErasureObstacles, ObstacleFinder
 from node.features.privacy.erasure.rows import ErasureCounts

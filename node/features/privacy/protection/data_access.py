@@ -9,7 +9,8 @@ import msgspec
 
 from node.cluster.classified_data import ClassifiedData, InboundEncryption, ReleasedKeys
 from node.coordinator.operations import ForkOperation
-from node.coordinator.state.state import Execution, State
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.state import State
 from node.features.privacy.protection import forks
 from node.features.privacy.protection.data_classes import CLASSES
 from node.features.privacy.protection.inbound import (

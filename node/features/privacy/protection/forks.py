@@ -6,7 +6,9 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.state.state import Execution, State, values_of
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.scopes import values_of
+from node.coordinator.state.state import State
 from node.errors import Conflict, Forbidden
 from node.features.privacy.protection.inbound import (
     check_classification,

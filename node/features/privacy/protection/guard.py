@@ -15,7 +15,8 @@ from node.coordinator.leader.security.value_guard import (
     invalid_declarations,
 )
 from node.coordinator.leader.versions.definition_checks import check_requirement
-from node.coordinator.state.state import Attempt, Execution, State
+from node.coordinator.state.executions.execution import Attempt, Execution
+from node.coordinator.state.state import State
 from node.errors import Problem, RequestInvalid
 from node.feature_levels import CLASSIFICATION_LEVEL
 from node.features.privacy.protection.data_classes import STORED_CLASSIFICATIONS

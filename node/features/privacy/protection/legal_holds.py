@@ -22,7 +22,7 @@ from node.values.data_subjects import split_digests
 from node.values.key_row_format import KeyRow
 
 if TYPE_CHECKING:
-    from node.coordinator.state.state import Execution
+    from node.coordinator.state.executions.execution import Execution
 
 HoldKey = tuple[str, str]  # (tenant, name)
 PayloadKey = tuple[str, str, bytes]  # (tenant, hold name, payload hash)

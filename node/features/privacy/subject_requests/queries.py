@@ -43,7 +43,7 @@ from node.values.fields import Plain
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
-    from node.coordinator.state.state import Execution
+    from node.coordinator.state.executions.execution import Execution
     from node.language.messages import ControlPlan
 
 answer_bytes_max: Final = 4 * 1024 * 1024

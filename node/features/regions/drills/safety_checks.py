@@ -6,7 +6,9 @@ from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING
 
 from node.coordinator.state.cluster.members import ClusterMember
-from node.coordinator.state.state import AttemptKey, State, scope_at
+from node.coordinator.state.executions.execution import AttemptKey
+from node.coordinator.state.executions.scopes import scope_at
+from node.coordinator.state.state import State
 from node.features.regions.autopilot.survival import RegionVote, fatal_regions
 from node.features.regions.drills.phases import format_node_ids
 from node.features.regions.rows import Drill

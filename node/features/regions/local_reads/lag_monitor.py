@@ -27,7 +27,7 @@ from node.cluster.rpc.leader_progress import (
 )
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.leader.reads.eta_source import EtaRange
-from node.coordinator.state.state import AttemptKey
+from node.coordinator.state.executions.execution import AttemptKey
 from node.errors import ThaiyyalError, Unavailable
 from node.features.regions.local_reads.topology import RegionTopology
 from raft.machine import RaftStatus

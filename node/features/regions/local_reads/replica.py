@@ -18,7 +18,7 @@ from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import TERMINAL, ExecutionView
 from node.coordinator.leader.reads.eta_source import FETCH_AGE_MIN_S
 from node.coordinator.leader.reads.execution_reads import running_per_leader
-from node.coordinator.state.state import AttemptKey
+from node.coordinator.state.executions.execution import AttemptKey
 from node.errors import RequestInvalid, ThaiyyalError, Unavailable
 from node.features.regions.local_reads import wire
 from node.features.regions.local_reads.lag_monitor import ReplicaLagMonitor

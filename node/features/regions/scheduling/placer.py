@@ -17,7 +17,7 @@ from node.coordinator.leader.scheduling.placement import (
 from node.coordinator.leader.scheduling.queue_demand import DispatchRate
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.state.effects import Effects, FinishedExecution, ReadyAttempt
-from node.coordinator.state.state import AttemptKey
+from node.coordinator.state.executions.execution import AttemptKey
 from node.feature_levels import REGIONS_LEVEL
 from node.features.regions.rows import RegionTables, members_in
 from node.features.regions.scheduling.leases import lease_extensions

@@ -16,7 +16,7 @@ from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.language.messages import REGION_WAIT_METER, ControlPlan, Usage
 
 if TYPE_CHECKING:
-    from node.coordinator.state.state import Execution
+    from node.coordinator.state.executions.execution import Execution
 
 _METER_BYTES: Final = REGION_WAIT_METER.encode()
 """The meter's encoded name. An encoded usage without these bytes contains no wait."""

@@ -28,16 +28,7 @@ from node.coordinator.run.retries.retry_tracking import input_replaced
 from node.coordinator.run.retries.saved_progress import discard_loop_progress
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.approval_request import ENDED
-from node.coordinator.state.executions.journal import (
-    MIGRATED,
-    EntryKind,
-    JournalEntry,
-    Steps,
-    operation_entry,
-    steps_of,
-)
-from node.coordinator.state.flow_control.slots import workflow_slot_key
-from node.coordinator.state.state import (
+from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Attempt,
     Execution,
@@ -49,11 +40,18 @@ from node.coordinator.state.state import (
     Scope,
     SegmentPhase,
     Stage,
-    held_bytes,
-    index_all_slots,
-    scopes_of,
-    times_migrated,
 )
+from node.coordinator.state.executions.journal import (
+    MIGRATED,
+    EntryKind,
+    JournalEntry,
+    Steps,
+    operation_entry,
+    steps_of,
+)
+from node.coordinator.state.executions.scopes import held_bytes, scopes_of, times_migrated
+from node.coordinator.state.flow_control.slots import workflow_slot_key
+from node.coordinator.state.state import index_all_slots
 from node.coordinator.state.timers import TimerKey, TimerSet
 from node.feature_levels import LEVEL_0_23
 from node.features.workflows.migrations.breakpoints import lift_breakpoints, restore_breakpoints

@@ -6,7 +6,8 @@ import asyncio
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.coordinator.definition_cache import CompiledDefinition
-from node.coordinator.state.state import Execution, StoredDefinition
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.state import StoredDefinition
 from node.errors import ThaiyyalError
 from node.features.workflows.migrations.inputs import MigratedInputs, migrate_inputs
 from node.features.workflows.migrations.reasons import CannotMigrate

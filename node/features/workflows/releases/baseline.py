@@ -12,11 +12,12 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from node.coordinator.leader.chunked_scan import scan_in_chunks
 from node.coordinator.leader.versions.callers import live_executions_of
 from node.coordinator.state.executions.active_time import active_s
+from node.coordinator.state.executions.execution import Execution, decode_execution
 from node.coordinator.state.executions.journal import MIGRATED, EntryKind
 from node.coordinator.state.executions.migration_history import migrations_of
 from node.coordinator.state.resources.releases import OutcomeTally
 from node.coordinator.state.resources.workflows import StoredVersion
-from node.coordinator.state.state import Execution, State, decode_execution
+from node.coordinator.state.state import State
 from node.coordinator.state.store.history import HistoryReader
 from node.features.workflows.releases.canary_analysis import slow_after_s
 from node.tenants import name_of

@@ -10,8 +10,9 @@ from zlib import crc32
 
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.active_time import active_s
+from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.resources.releases import CanaryRelease, OutcomeTally
-from node.coordinator.state.state import Execution, State
+from node.coordinator.state.state import State
 from node.coordinator.state.tables import SLICES
 from node.features.workflows.releases.table import COUNTS, ReleaseCounts
 from node.tenants import key_of

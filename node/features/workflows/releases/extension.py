@@ -7,8 +7,9 @@ from hashlib import sha256
 from node.coordinator.run.extension_points import EndObserver, VersionRouter
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command
+from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.resources.workflows import StoredVersion, StoredWorkflow
-from node.coordinator.state.state import Execution, ExecutionIndex, State
+from node.coordinator.state.state import ExecutionIndex, State
 from node.features.workflows.releases.canary_counts import count_dead, count_ended
 from node.features.workflows.releases.release_progress import end_experiment
 from node.features.workflows.releases.state import CountRefusedStart, release_running_message

@@ -7,8 +7,8 @@ from typing import Final
 
 from msgspec import Struct
 
+from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.resources.releases import OutcomeTally
-from node.coordinator.state.state import Execution
 from node.coordinator.state.tables import Rows, Table
 
 release_steps_max: Final = 10

@@ -8,7 +8,7 @@ import shutil
 from pathlib import Path
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.state import encode_execution
+from node.coordinator.state.executions.execution import encode_execution
 from node.features.analytics.process.engine import connect
 from node.features.analytics.process.tables import AnalyticsViews
 from node.features.analytics.store import jobs

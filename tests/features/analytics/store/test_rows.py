@@ -9,8 +9,9 @@ from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.interventions.operation_rules import build_fork
+from node.coordinator.state.executions.execution import WAITS_MAX, encode_execution
 from node.coordinator.state.feature_levels import LEVEL
-from node.coordinator.state.state import WAITS_MAX, Limits, encode_execution
+from node.coordinator.state.state import Limits
 from node.features.analytics.row_builders.rows import add_rows
 from node.features.analytics.row_builders.timeline import PlanLookup
 from node.features.analytics.schema import RowBatch

@@ -14,7 +14,7 @@ from node.caller import Caller, acting_as
 from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_chain import digest, link
 from node.coordinator.state.audit.audit_records import ReportedCall
-from node.coordinator.state.state import decode_execution, encode_execution
+from node.coordinator.state.executions.execution import decode_execution, encode_execution
 from node.coordinator.state.store.history_copy import decode_record, encode_record
 from node.errors import Conflict, NotFound, Unavailable
 from node.features.audit.log import queries as auditor

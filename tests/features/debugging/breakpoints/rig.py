@@ -10,7 +10,7 @@ from typing import Any
 
 from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
-from node.coordinator.state.state import paused_attempts_of, times_migrated
+from node.coordinator.state.executions.scopes import paused_attempts_of, times_migrated
 from node.coordinator.state.timers import ROW_TIMER
 from node.features.debugging.breakpoints.state import AddBreakpoint, Continue, RemoveBreakpoint
 from node.features.debugging.breakpoints.table import Breakpoint

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 import pytest
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.state import paused_attempts_of
+from node.coordinator.state.executions.scopes import paused_attempts_of
 from node.features.debugging.breakpoints.table import BREAKPOINTS
 from node.features.debugging.recordings.state_at_event import StateAtEventJob
 from tests.features.debugging.breakpoints.rig import BreakpointRig

@@ -8,7 +8,7 @@ from node.coordinator.leader.operations.approval_bypass import check_no_downstre
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
 from node.coordinator.state.effects import CommandRefused
-from node.coordinator.state.state import Stage, encode_execution
+from node.coordinator.state.executions.execution import Stage, encode_execution
 from node.errors import Conflict
 from node.features.debugging.breakpoints import table as rows
 from node.features.debugging.breakpoints.state import ExtendBreakpoint

@@ -15,8 +15,8 @@ from urllib.request import Request, urlopen
 
 import pytest
 
+from node.coordinator.state.executions.execution import decode_execution
 from node.coordinator.state.executions.journal import EntryKind
-from node.coordinator.state.state import decode_execution
 from node.features.debugging.bundles.format.file import unpack_bundle
 from node.features.debugging.bundles.format.reader import BundleRecordingReader
 from node.features.debugging.recordings.evaluation import EvaluateJob

@@ -7,7 +7,7 @@ from itertools import count
 import pytest
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.state import encode_execution
+from node.coordinator.state.executions.execution import encode_execution
 from node.errors import Conflict, ThaiyyalError
 from tests.conformance.cases import load_family
 from tests.features.executions.forks.world import World, calc, flow, names, post, step, with_step

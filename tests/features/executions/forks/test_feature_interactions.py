@@ -10,7 +10,7 @@ from node.coordinator.operations import ForkOperation
 from node.coordinator.run import commands as c
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import InternalCommand
-from node.coordinator.state.state import Gate
+from node.coordinator.state.executions.execution import Gate
 from node.errors import Conflict, NotRecorded
 from node.features.cost.budgets.state import (
     BudgetVerdict,

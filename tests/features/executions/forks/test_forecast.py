@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
 from node.coordinator.run.interventions.operation_rules import build_fork
-from node.coordinator.state.state import encode_execution
+from node.coordinator.state.executions.execution import encode_execution
 from node.language.messages import SegmentResult, StepError
 from tests.features.executions.forks.world import World, calc, flow, names, post, step
 

@@ -7,7 +7,8 @@ import pytest
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
 from node.coordinator.state.effects import StartAccepted
-from node.coordinator.state.state import Stage, encode_execution, scopes_of
+from node.coordinator.state.executions.execution import Stage, encode_execution
+from node.coordinator.state.executions.scopes import scopes_of
 from node.errors import Conflict
 from node.features.cost.budgets.state import (
     BudgetVerdict,

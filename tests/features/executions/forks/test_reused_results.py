@@ -3,7 +3,7 @@
 import pytest
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.state import Gate, encode_execution
+from node.coordinator.state.executions.execution import Gate, encode_execution
 from node.errors import Conflict, NotFound
 from tests.features.executions.forks.world import World, calc, encoded, flow, names, post, step, with_step
 from tests.transcripts import transcribed

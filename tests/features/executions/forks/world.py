@@ -15,10 +15,10 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply, outstanding
 from node.coordinator.run.recordings.recorded_events import InheritedValues
 from node.coordinator.state.effects import StartAccepted
+from node.coordinator.state.executions.execution import Stage, decode_execution, encode_execution
 from node.coordinator.state.executions.journal import expand
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.state import Stage, decode_execution, encode_execution
 from node.features import schema
 from node.features.debugging.recordings.forks.graph import format_step_in_round
 from node.features.debugging.recordings.forks.job import PrepareForkJob

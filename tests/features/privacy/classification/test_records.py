@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from node.coordinator.state.state import SavedLoopProgress
+from node.coordinator.state.executions.execution import SavedLoopProgress
 from node.features.privacy.classification.records import RecordReencryptor
 from node.language import codec
 from node.language.messages import Spawn, WorkflowClassification

@@ -17,8 +17,9 @@ from node.coordinator.leader.reads.views import nobody_runs, view_of
 from node.coordinator.leader.scheduling.ready_attempts import is_current, key_of
 from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
+from node.coordinator.state.executions.execution import Stage, decode_execution, encode_execution
 from node.coordinator.state.executions.journal import expand
-from node.coordinator.state.state import Stage, decode_execution, encode_execution, times_migrated
+from node.coordinator.state.executions.scopes import times_migrated
 from node.coordinator.state.timers import ROW_TIMER
 from node.features import schema
 from node.features.workflows.migrations.inputs import migrate_inputs

@@ -9,7 +9,7 @@ import pytest
 from node.coordinator.run import commands as c
 from node.coordinator.run.interventions.operation_rules import build_fork
 from node.coordinator.state.effects import CommandRefused
-from node.coordinator.state.state import Stage, encode_execution
+from node.coordinator.state.executions.execution import Stage, encode_execution
 from node.features.analytics.row_builders.rows import add_rows
 from node.features.analytics.row_builders.timeline import PlanLookup
 from node.features.analytics.schema import RowBatch

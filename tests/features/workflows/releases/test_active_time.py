@@ -5,9 +5,9 @@ import pytest
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands.workflows import RegistrationDetails
 from node.coordinator.state.executions.active_time import active_s
+from node.coordinator.state.executions.execution import encode_execution
 from node.coordinator.state.resources.releases import OutcomeTally, ReleaseTerms
 from node.coordinator.state.resources.workflows import MoveAuthor
-from node.coordinator.state.state import encode_execution
 from node.feature_levels import LEVEL_0_23
 from node.features.workflows.releases import canary_analysis
 from node.features.workflows.releases.baseline import baseline_outcome

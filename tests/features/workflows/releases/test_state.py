@@ -10,9 +10,9 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.commands import workflows
 from node.coordinator.run.commands.workflows import RegistrationDetails
 from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.executions.execution import decode_execution
 from node.coordinator.state.resources.releases import OutcomeTally, ReleaseTerms
 from node.coordinator.state.resources.workflows import MoveAuthor, draw_of, resolve
-from node.coordinator.state.state import decode_execution
 from node.feature_levels import RECORDING_LEVEL
 from node.features.workflows.releases import canary_analysis
 from node.features.workflows.releases import state as r

@@ -8,8 +8,8 @@ from node.caller import Caller
 from node.coordinator.run import commands as c
 from node.coordinator.run.approvals.initiators import initiators_max
 from node.coordinator.run.interventions.operation_rules import build_fork
+from node.coordinator.state.executions.execution import Execution, encode_execution
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Execution, encode_execution
 from node.language import codec
 from tests.unit.coordinator.plans import Machine, Seg, failed, make_plan, start, waits
 

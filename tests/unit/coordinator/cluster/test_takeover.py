@@ -15,8 +15,8 @@ from node.coordinator.leader.workers.takeover import TakeOver
 from node.coordinator.operations import TerminateOperation
 from node.coordinator.run.commands import Lost
 from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.execution import Stage
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.state import Stage
 from node.features import schema
 from node.language.messages import SegmentResult, StepPolicy
 from node.worker.task_protocol import Outcomes, Tasks

@@ -15,9 +15,9 @@ from node.coordinator.state.executions.deadletters import (
     letter_id,
     number_of,
 )
+from node.coordinator.state.executions.execution import Stage
 from node.coordinator.state.executions.journal import expand
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.state import Stage
 from node.coordinator.state.timers import TimerKey
 from node.features.dead_letters.queries import DeadLetterFilter
 from node.features.dead_letters.views import matches

@@ -15,11 +15,12 @@ from node.coordinator.run.lifecycle.waits import fire_timer
 from node.coordinator.run.recordings import recorded_events as m
 from node.coordinator.run.retries import failures
 from node.coordinator.state.executions.deadletters import DeadLetterLimits
+from node.coordinator.state.executions.execution import Stage, encode_execution
 from node.coordinator.state.executions.recordings import encode_recorded_events, parts_of
+from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.flow_control.breakers import BreakerName
 from node.coordinator.state.flow_control.keyed_state import KeyedLimits
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.state import Stage, encode_execution, scopes_of
 from node.coordinator.state.tables import encode
 from node.feature_levels import RECORDING_LEVEL
 from node.features import schema

@@ -16,8 +16,8 @@ from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings, with_limits
 from node.coordinator.state.effects import FinishedExecution
+from node.coordinator.state.executions.execution import encode_execution
 from node.coordinator.state.executions.recordings import encode_recorded_events
-from node.coordinator.state.state import encode_execution
 from node.coordinator.state.store import history_copy
 from node.coordinator.state.store.copies import begin_copy, install_history, install_live
 from node.coordinator.state.store.history_copy import HistoryCopier, HistoryPageRequest, serve_page

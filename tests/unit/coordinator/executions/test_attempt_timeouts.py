@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 
-from node.coordinator.state.state import Execution
+from node.coordinator.state.executions.execution import Execution
 from node.language.messages import RetryPolicy, StepPolicy
 from node.worker.messages import TaskHeartbeat
 from tests.unit.coordinator.plans import Seg, done, failed, make_plan, stopped, waits

@@ -14,10 +14,10 @@ from node.coordinator.run.lifecycle.idempotency_keys import (
 )
 from node.coordinator.run.retries.failures import retry_delay_s
 from node.coordinator.state.effects import CommandRefused, StartAccepted
+from node.coordinator.state.executions.execution import Stage
 from node.coordinator.state.executions.journal import EntryKind
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.state import Stage
 from node.language import codec
 from node.language.messages import RetryPolicy
 from tests.transcripts import transcribed

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from node.coordinator.run import commands as c
+from node.coordinator.state.executions.execution import encode_execution
 from node.coordinator.state.feature_levels import LEVEL
-from node.coordinator.state.state import encode_execution
 from tests.unit.coordinator.executions.test_long_loops import DEAD_LETTER_POLICY, key_of
 from tests.unit.coordinator.plans import Machine, Seg, failed, make_plan, retrying
 

@@ -8,10 +8,11 @@ from node.coordinator.leader.reads.views import view_of
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import StartAccepted
+from node.coordinator.state.executions.execution import Stage
 from node.coordinator.state.executions.journal import EntryKind
 from node.coordinator.state.flow_control.keyed_state import KeyedLimits
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.state import Stage, executions_without_next_step
+from node.coordinator.state.state import executions_without_next_step
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.store.stores import Stores
 from node.features import schema

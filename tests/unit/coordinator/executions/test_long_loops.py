@@ -8,10 +8,10 @@ from node.coordinator.leader.reads.views import step_views, view_of
 from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
+from node.coordinator.state.executions.execution import Execution, encode_execution
 from node.coordinator.state.executions.journal import EntryKind, expand
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.state import Execution, encode_execution
 from node.language import codec
 from node.language.messages import Spawn, StepPolicy, Usage
 from tests.unit.coordinator.plans import (

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.state import Execution, encode_execution, held_bytes
+from node.coordinator.state.executions.execution import Execution, encode_execution
+from node.coordinator.state.executions.scopes import held_bytes
 from tests.unit.coordinator.plans import Machine, Seg, done, failed, make_plan, open_attempts, spawns, stopped
 
 PLAN = make_plan([Seg(body=1), Seg(scope=1), Seg()])

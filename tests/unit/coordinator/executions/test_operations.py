@@ -6,9 +6,9 @@ import msgspec
 
 from node.coordinator.run import commands as c
 from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.executions.execution import Stage
 from node.coordinator.state.executions.journal import expand
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.state import Stage
 from node.language import codec
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import (

@@ -8,8 +8,8 @@ from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.interventions.operation_rules import build_fork
 from node.coordinator.state.effects import CommandRefused, ReadyAttempt, StartAccepted
+from node.coordinator.state.executions.execution import Stage, encode_execution
 from node.coordinator.state.executions.journal import expand
-from node.coordinator.state.state import Stage, encode_execution
 from node.language import codec
 from node.language.messages import TRY_BITS, Concurrency, SegmentResult, StepPolicy
 from tests.transcripts import transcribed

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from node.coordinator.run.retries.failures import may_retry, retry_delay_s
-from node.coordinator.state.state import Stage
+from node.coordinator.state.executions.execution import Stage
 from node.language import codec
 from node.language.messages import RetryPolicy, StepError
 from tests.transcripts import transcribed

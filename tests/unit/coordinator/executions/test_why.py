@@ -328,7 +328,7 @@ async def test_an_ended_execution_has_no_reasons(tmp_path):
 
 async def test_every_stage_of_an_attempt_has_a_reason(tmp_path):
     """A new stage without its own reason would be reported as being dispatched."""
-    from node.coordinator.state.state import Stage
+    from node.coordinator.state.executions.execution import Stage
 
     assert {stage.name for stage in Stage} == {
         "QUEUED", "ACTIVE", "TIMER", "SIGNAL", "BACKOFF", "LOOP", "CHILD", "HELD", "DEAD", "SLOT", "RATE",

@@ -15,6 +15,7 @@ from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import FULL_TEST_RUN, TEST_RUN_TAG
 from node.coordinator.operations import PauseOperation, ResumeOperation, TerminateOperation
 from node.coordinator.settings import Settings
+from node.coordinator.state.executions.execution import Stage
 from node.coordinator.state.flow_control.breakers import (
     ANSWERED,
     CLOSED,
@@ -34,7 +35,7 @@ from node.coordinator.state.flow_control.breakers import (
 )
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.state import Stage, executions_without_next_step
+from node.coordinator.state.state import executions_without_next_step
 from node.errors import NotFound
 from node.feature_levels import BREAKPOINTS_LEVEL
 from node.features.debugging.breakpoints.state import AddBreakpoint

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from node.coordinator.compiler import language_compiler
 from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
+from node.coordinator.state.executions.execution import Stage, spawn_of
 from node.coordinator.state.flow_control.slots import key_value
-from node.coordinator.state.state import Stage, spawn_of
 from node.errors import RequestInvalid
 from node.feature_levels import LEVEL_0_23
 from node.features.debugging.bundles.format.visitor import FieldContent, RecordingVisitor

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from node.coordinator.compiler import language_compiler
 from node.coordinator.shared_keys import shared_key_warnings
-from node.coordinator.state.state import Stage
+from node.coordinator.state.executions.execution import Stage
 from node.errors import RequestInvalid
 from node.feature_levels import LEVEL_0_23
 from node.language.messages import Concurrency

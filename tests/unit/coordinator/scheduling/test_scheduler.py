@@ -12,8 +12,8 @@ from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.scheduling.worker_selection import LOCAL_WORK_S, SHORT_TASK_S, Worker
 from node.coordinator.leader.timer_wheel import TimerWheel
 from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.execution import Stage
 from node.coordinator.state.executions.program import OVERHEAD_S
-from node.coordinator.state.state import Stage
 from node.coordinator.state.timers import TimerKey
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, chain, make_plan

@@ -10,8 +10,10 @@ from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
+from node.coordinator.state.executions.execution import Execution, Gate, Stage
+from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.state import HOLDS_SLOT, Execution, Gate, Stage, State, scopes_of
+from node.coordinator.state.state import HOLDS_SLOT, State
 from node.feature_levels import LEVEL_0_23
 from node.language import codec
 from node.language.messages import Concurrency, ControlPlan, SegmentResult, StepPolicy

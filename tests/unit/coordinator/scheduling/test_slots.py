@@ -11,9 +11,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.coordinator.run import commands as c
+from node.coordinator.state.executions.execution import Stage
+from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.flow_control.keyed_state import KeyedLimits
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.state import Stage, scopes_of
 from node.errors import RequestInvalid
 from node.features import schema
 from node.features.executions.explanations.why import explain_execution

@@ -11,8 +11,8 @@ from node.coordinator.leader.reads.views import nobody_runs, status_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
 from node.coordinator.state.effects import CommandRefused, StartAccepted
+from node.coordinator.state.executions.execution import Gate
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.state import Gate
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.features import schema

@@ -7,8 +7,8 @@ import json
 import zipfile
 
 from node.coordinator.run import commands as c
+from node.coordinator.state.executions.execution import encode_execution
 from node.coordinator.state.executions.recordings import parts_of
-from node.coordinator.state.state import encode_execution
 from node.coordinator.state.tables import encode
 from node.features.debugging.bundles.format.bundle import DebugBundle
 from node.features.debugging.recordings.process.messages import LanguageEnvironment

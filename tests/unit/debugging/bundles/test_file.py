@@ -14,7 +14,7 @@ import msgpack
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.state.state import decode_execution, encode_execution
+from node.coordinator.state.executions.execution import decode_execution, encode_execution
 from node.errors import Conflict, NotFound
 from node.features.debugging.bundles.format import json_text, reader, value_json
 from node.features.debugging.bundles.format.file import pack_bundle, unpack_bundle, with_logs

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.retries import in_doubt_writes, write_errors
-from node.coordinator.state.state import decode_execution, encode_execution
+from node.coordinator.state.executions.execution import decode_execution, encode_execution
 from node.errors import Forbidden, NotRecorded, RequestInvalid
 from node.features.debugging.bundles.format import builder, visitor
 from node.features.debugging.bundles.format.builder import build_bundle as made_of

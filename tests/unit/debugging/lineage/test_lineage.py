@@ -8,8 +8,8 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.commands.operations import ForkAt
 from node.coordinator.run.interventions.operation_rules import build_fork
 from node.coordinator.run.recordings.recorded_events import InheritedValues
+from node.coordinator.state.executions.execution import decode_execution, encode_execution
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.state import decode_execution, encode_execution
 from node.coordinator.state.tables import encode
 from node.errors import ExpressionInvalid, NoSuchEvent
 from node.features.debugging.recordings.forks.job import PrepareForkJob

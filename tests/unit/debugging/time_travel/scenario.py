@@ -12,8 +12,8 @@ from node.coordinator.leader.reads.views import nobody_runs, view_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
 from node.coordinator.run.recordings.recorded_events import InheritedValues
+from node.coordinator.state.executions.execution import decode_execution, encode_execution
 from node.coordinator.state.executions.journal import expand
-from node.coordinator.state.state import decode_execution, encode_execution
 from node.coordinator.state.tables import encode
 from node.features.debugging.recordings.evaluation import EvaluateJob, FindFirstEventJob
 from node.features.debugging.recordings.forks.job import PrepareForkJob

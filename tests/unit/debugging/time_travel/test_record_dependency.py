@@ -2,7 +2,7 @@
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.recordings.recorded_events import PriorRecord
-from node.coordinator.state.state import encode_execution
+from node.coordinator.state.executions.execution import encode_execution
 from tests.features.workflows.migrations.driver import OWN_SEGMENT, signal, value
 from tests.features.workflows.migrations.test_rule import chain, shifted
 from tests.support.rigs.replay_checks import check_states, timeline_of

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from node.coordinator.run import commands as c
 from node.coordinator.run.retries.failures import RETRY_AFTER_S_MAX
 from node.coordinator.state.executions.deadletters import BY_POLICY
+from node.coordinator.state.executions.execution import Execution, LoopState
 from node.coordinator.state.resources.workflows import NO_DRAW
-from node.coordinator.state.state import Execution, LoopState
 from node.features.debugging.bundles.format.duration_redaction import DurationRedactor
 from node.features.debugging.bundles.format.placeholders import PlaceholderGenerator
 from node.features.debugging.bundles.format.value_selectors import Path

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from node.coordinator.operations import ForkPreview, RepeatedWrite, ReusedResult, UpcomingStep
 from node.coordinator.run.recordings.recorded_events import SpawnedLoop
-from node.coordinator.state.state import LIVE, PHASE_MASK, LoopBody
+from node.coordinator.state.executions.execution import LIVE, PHASE_MASK, LoopBody
 from node.features.debugging.recordings.forks.graph import (
     DefinitionGraph,
     Path,

@@ -17,15 +17,14 @@ from node.coordinator.operations import ForkPreview
 from node.coordinator.run.approvals.decisions import APPROVAL, signal_steps_in
 from node.coordinator.run.interventions.operation_rules import blank_fork
 from node.coordinator.run.recordings.recorded_events import IN_RECORD, InheritedValues, SharedStateUpdate
-from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import (
+from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Execution,
-    StoredDefinition,
-    decode_control,
     decode_execution,
     encode_execution,
 )
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.state import StoredDefinition, decode_control
 from node.errors import Conflict, NoSuchEvent, NotFound, NotRecorded
 from node.features.debugging.recordings.forks.forecast import (
     ForkOverrides,

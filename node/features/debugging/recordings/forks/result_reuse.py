@@ -15,16 +15,16 @@ from node.coordinator.run.approvals.decisions import APPROVAL
 from node.coordinator.run.encoded_values import NIL
 from node.coordinator.run.recordings.recorded_events import SettledStep, SpawnedLoop
 from node.coordinator.run.retries.saved_progress import has_progress
-from node.coordinator.state.executions.journal import EntryKind, JournalEntry, encode_timings
-from node.coordinator.state.state import (
+from node.coordinator.state.executions.execution import (
     LIVE,
     PHASE_MASK,
     InheritedProgress,
     LoopBody,
     SavedLoopProgress,
     SegmentPhase,
-    partial_body_bytes,
 )
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, encode_timings
+from node.coordinator.state.executions.scopes import partial_body_bytes
 from node.errors import Conflict
 from node.features.debugging.recordings.forks.graph import (
     DefinitionDifferences,

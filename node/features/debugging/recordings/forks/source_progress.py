@@ -18,7 +18,7 @@ from node.coordinator.run.recordings.recorded_events import (
     SharedStateUpdate,
     SpawnedLoop,
 )
-from node.coordinator.state.state import (
+from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Attempt,
     Execution,
@@ -26,11 +26,10 @@ from node.coordinator.state.state import (
     Scope,
     SegmentPhase,
     Stage,
-    StoredDefinition,
-    scopes_of,
     spawn_of,
-    steps_given,
 )
+from node.coordinator.state.executions.scopes import scopes_of, steps_given
+from node.coordinator.state.state import StoredDefinition
 from node.features.debugging.recordings.forks.graph import DefinitionGraph, Path, StepInRound
 from node.features.debugging.recordings.player import AcceptedReport
 from node.features.debugging.recordings.timeline import Timeline, TimelineTurn

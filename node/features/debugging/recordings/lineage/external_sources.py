@@ -11,7 +11,7 @@ from urllib.parse import unquote
 from node.coordinator.run import commands as c
 from node.coordinator.run.encoded_values import RECEIVED
 from node.coordinator.run.recordings.recorded_events import CommandApplied
-from node.coordinator.state.state import scope_at
+from node.coordinator.state.executions.scopes import scope_at
 from node.features.debugging.recordings.lineage.clues import ResolvedClue
 from node.features.debugging.recordings.lineage.step_rules import StepTraceContext
 from node.features.debugging.recordings.timeline import Timeline, TimelineResult, TimelineTurn

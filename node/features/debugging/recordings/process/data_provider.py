@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.cluster.classified_data import ReleasedKeys, classified_data
-from node.coordinator.state.state import Execution, encode_execution
+from node.coordinator.state.executions.execution import Execution, encode_execution
 from node.coordinator.state.tables import encode
 from node.errors import NotFound, TooLarge
 from node.features.debugging.recordings.process import limits
