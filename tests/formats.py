@@ -45,7 +45,7 @@ from node.coordinator.state import state
 from node.coordinator.state.auth import access, api_tokens, rbac
 from node.coordinator.state.cluster import members, trust
 from node.coordinator.state.cost import usage
-from node.coordinator.state.executions import deadletters, journal
+from node.coordinator.state.executions import deadletters, execution, journal
 from node.coordinator.state.flow_control import breakers, keyed_state
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.resources import payloads, vault, workflows
@@ -224,7 +224,7 @@ FAMILIES: Final[dict[str, Family]] = {
     "state": Family(
         (),
         (
-            state.Execution,
+            execution.Execution,
             workflows.StoredWorkflow,
             workflows.DeletedWorkflow,
             ReleaseCounts,
@@ -370,7 +370,12 @@ FAMILIES: Final[dict[str, Family]] = {
     "recordings": Family((AnyMove,), (recording_rows.RecordingsPage,)),
     "forks": Family(
         (),
-        (operations.ForkOperation, operations.ForkPreview, state.SavedLoopProgress, state.InheritedProgress),
+        (
+            operations.ForkOperation,
+            operations.ForkPreview,
+            execution.SavedLoopProgress,
+            execution.InheritedProgress,
+        ),
     ),
     "catalogues": Family((), (catalogues.CatalogueManifest, WorkflowTemplateOrigin)),
     "samples": Family((), (verdicts.GetVerdict, verdicts.VerdictResponse, ExecutionSampleResponse)),

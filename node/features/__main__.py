@@ -11,9 +11,8 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from node.coordinator.run.commands import CORE
-from node.coordinator.state.commands import Command
-from node.coordinator.state.tables import Table
+from node.coordinator.interface.commands import CORE
+from node.coordinator.interface.tables import Command, Table
 from node.features import Feature, features
 from node.features.api import routes_of
 

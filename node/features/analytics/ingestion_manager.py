@@ -21,8 +21,8 @@ import msgspec
 
 from node.analytics_query import DataGap
 from node.beat import until_beat
-from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.store.sqlite import StoreDamaged
+from node.coordinator.interface.leader import Coordinator
+from node.coordinator.interface.sqlite import StoreDamaged
 from node.errors import ThaiyyalError, Unavailable
 from node.failure import deserialize_error
 from node.features.analytics import limits

@@ -22,7 +22,7 @@ from msgspec import Struct
 from node.analytics_query import DataGap
 from node.beat import until_beat
 from node.cluster.background import NodeContext
-from node.coordinator.coordinator import Coordinator
+from node.coordinator.interface.leader import Coordinator
 from node.errors import NotFound, StorageFull, ThaiyyalError, Unavailable
 from node.features.analytics.ingestion_manager import IngestionManager
 from node.features.analytics.process.supervisor import work_folder

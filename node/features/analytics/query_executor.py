@@ -19,7 +19,7 @@ from msgspec import Struct
 from node.analytics_query import BEHIND, CATCHING_UP, AnalyticsQuery, DataGap, Freshness, TenantScope
 from node.caller import current_caller
 from node.cluster.background import NodeContext
-from node.coordinator.coordinator import Coordinator
+from node.coordinator.interface.leader import Coordinator
 from node.errors import Forbidden, ThaiyyalError, Unavailable
 from node.failure import deserialize_error
 from node.features.analytics.ingestion_manager import IngestionManager

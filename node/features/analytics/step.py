@@ -28,7 +28,7 @@ from node.authorization.step_evaluator import StepPrincipal, default_decision, d
 from node.authorization.step_schema import actions_of
 from node.caller import acting_as
 from node.cluster.rpc.leader_client import LeaderClient
-from node.coordinator.state.auth.rbac import ALL
+from node.coordinator.interface.access import ALL
 from node.errors import NotFound, NotLeader, OutcomeUnknown, RequestInvalid, ThaiyyalError, Unavailable
 from node.features.analytics import limits
 from node.features.analytics.analytics_queries import Params, Select

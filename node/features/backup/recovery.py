@@ -16,13 +16,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-from node.coordinator.clock import ClusterClock, SystemClock
-from node.coordinator.replica import Replica
-from node.coordinator.run import commands as c
-from node.coordinator.settings import Settings
-from node.coordinator.state.cluster.trust import Trust
-from node.coordinator.state.state import State
-from node.coordinator.state.store.stores import Stores
+from node.coordinator.interface.commands import commands as c
+from node.coordinator.interface.leader import Replica
+from node.coordinator.interface.members import Trust
+from node.coordinator.interface.runtime import ClusterClock, Settings, SystemClock
+from node.coordinator.interface.state import State
+from node.coordinator.interface.stores import Stores
 from node.errors import ThaiyyalError
 from node.features import background_services, schema
 from node.features.backup.audit_origin import origin_audit_command, previous_cluster_id

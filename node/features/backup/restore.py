@@ -21,16 +21,16 @@ import msgspec
 from msgspec.structs import asdict
 
 from node.cluster.background import StepLogArchive
-from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.state import State
-from node.coordinator.state.store.copies import (
+from node.coordinator.interface.sqlite import StoreDamaged
+from node.coordinator.interface.state import State
+from node.coordinator.interface.stores import (
     HISTORY_FORMATS_READ,
     LIVE_FORMATS_READ,
+    check_invariants,
     install_history,
     install_live,
     live_chunks,
 )
-from node.coordinator.state.store.sqlite import StoreDamaged
 from node.errors import ThaiyyalError
 from node.features import background_services, schema
 from node.features.backup.audit_origin import origin_audit_command

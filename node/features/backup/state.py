@@ -7,12 +7,10 @@ from typing import ClassVar
 from msgspec.structs import replace
 
 from node.cluster.classified_data import classified_data
-from node.coordinator.run.interventions.operator_actions import terminate
-from node.coordinator.run.transition import Transition
-from node.coordinator.state.commands import InternalCommand
-from node.coordinator.state.effects import CommandResponse
-from node.coordinator.state.executions.execution import Execution
-from node.coordinator.state.executions.journal import operation_entry
+from node.coordinator.interface.executions import operation_entry
+from node.coordinator.interface.rules import Transition, terminate
+from node.coordinator.interface.state import CommandResponse, Execution
+from node.coordinator.interface.tables import InternalCommand
 from node.feature_levels import LEVEL_0_23, RESUME_AFTER_RESTORE_LEVEL
 from node.language.messages import StepError
 

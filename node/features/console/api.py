@@ -13,7 +13,7 @@ from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
-from node.coordinator.engine import Engine, ForwardingEngine
+from node.coordinator.interface.views import Engine, ForwardingEngine
 from node.features.console.files import StaticFile, read_files
 
 TAG: Final = "node"

@@ -14,7 +14,7 @@ from typing import Any, Final, Self
 import msgspec
 
 from node.cluster.background import BackgroundService, NodeContext
-from node.coordinator.coordinator import Coordinator
+from node.coordinator.interface.leader import Coordinator
 from node.errors import Unavailable
 from node.features.graphql.resolver import limits
 from node.features.graphql.resolver.messages import (

@@ -23,7 +23,7 @@ from node.api.server import ApiServer, Call
 from node.authorization.permissions import Permission, permits
 from node.caller import acting_as
 from node.cluster.payloads.masking import recorded_reads
-from node.coordinator.leader.security.authorization_context import caller_cache_key
+from node.coordinator.interface.authorization import caller_cache_key
 from node.errors import Forbidden, ThaiyyalError, Unavailable
 from node.features.graphql.api_bridge import GraphqlApiBridge, get_changes_cursor
 from node.features.graphql.background import GraphqlResolverService

@@ -12,15 +12,15 @@ from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
 from node.caller import resolve_actor
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.change_feed import FeedPiece
-from node.coordinator.state.executions.deadletters import letter_id
+from node.coordinator.interface.executions import letter_id
+from node.coordinator.interface.leader import FeedPiece
 from node.errors import NotFound
 from node.features.graphql import state
 from node.features.graphql.state import DOCUMENTS, TrustedDocument, id_of
 from node.tenants import key_of, name_of, own_tenant
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 EXECUTIONS: Final = "executions"
 DEAD_LETTERS: Final = "deadLetters"

@@ -27,7 +27,7 @@ from node.values.fields import Plain, Value
 from node.values.references import text_element
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 _LIST_MAX: Final = 1000
 

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from node.analytics_query import BEHIND, GAP_REASONS, AnalyticsResult, Freshness, TenantScope
-from node.coordinator.leader.chunked_scan import scan_in_chunks
-from node.coordinator.leader.versions.registry import find_registered
-from node.coordinator.state.cost.usage import DAY_S
-from node.coordinator.state.resources.workflows import StoredWorkflow
-from node.coordinator.state.state import State
-from node.coordinator.state.tables import encode
+from node.coordinator.interface.registry import find_registered
+from node.coordinator.interface.resources import StoredWorkflow
+from node.coordinator.interface.runtime import scan_in_chunks
+from node.coordinator.interface.state import State
+from node.coordinator.interface.tables import encode
+from node.coordinator.interface.usage import DAY_S
 from node.errors import Conflict, NotLeader, RequestInvalid, TooLarge, Unavailable
 from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.optimizer import rules
@@ -43,7 +43,7 @@ from node.tenants import name_of
 
 if TYPE_CHECKING:
     from node.api.shared.analytics import AnalyticsQueryService
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 log: Final = logging.getLogger(__name__)
 

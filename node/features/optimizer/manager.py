@@ -24,7 +24,7 @@ from node.tenants import name_of
 
 if TYPE_CHECKING:
     from node.api.shared.analytics import AnalyticsQueryService
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 log: Final = logging.getLogger(__name__)
 

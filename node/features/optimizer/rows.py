@@ -14,9 +14,9 @@ from msgspec import Struct
 from msgspec.structs import astuple, replace
 
 from node.caller import Caller
-from node.coordinator.prediction.proportions import wilson
-from node.coordinator.state.resources.releases import ReleaseTerms
-from node.coordinator.state.tables import Rows
+from node.coordinator.interface.resources import ReleaseTerms
+from node.coordinator.interface.statistics import wilson
+from node.coordinator.interface.tables import Rows
 from node.features.optimizer.suggestion import HISTORY_DAYS, PredictedImprovement, RuleFinding
 from node.tenants import name_of
 

@@ -10,13 +10,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.state.apply_context import ApplyContext
-from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
-from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.resources.releases import CanaryRelease
-from node.coordinator.state.resources.workflows import MoveAuthor, StoredWorkflow
-from node.coordinator.state.state import State
-from node.coordinator.state.tables import Rows, Table
+from node.coordinator.interface.resources import CanaryRelease, MoveAuthor, StoredWorkflow
+from node.coordinator.interface.state import ApplyContext, State
+from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal, Rows, Table
 from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.optimizer import lifecycle, rows
 from node.features.optimizer.rows import (

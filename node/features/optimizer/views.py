@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Annotated
 
 from msgspec import Struct
 
-from node.coordinator.leader.versions.registry import find_registered
-from node.coordinator.state.resources.releases import SHARE_SCALE
+from node.coordinator.interface.registry import find_registered
+from node.coordinator.interface.resources import SHARE_SCALE
 from node.errors import ThaiyyalError
 from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.optimizer.analysis import is_stale
@@ -34,7 +34,7 @@ from node.tenants import name_of
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 
 class SuggestionView(Struct, frozen=True, array_like=True):

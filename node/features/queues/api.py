@@ -19,7 +19,7 @@ from node.api.responses.problems import ApiError
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
-from node.coordinator.operations import BreakerView, ForcedState, QueueView
+from node.coordinator.interface.views import BreakerView, ForcedState, QueueView
 from node.errors import Problem
 from node.features.queues.autoscale import Autoscale, AutoscaleWork, WorkerDemand
 from node.features.queues.queries import (

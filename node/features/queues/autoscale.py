@@ -7,7 +7,7 @@ from typing import Annotated
 from msgspec import Struct
 
 from node.api.openapi.schema import COUNT
-from node.coordinator.operations import QueueDemand, WaitingByRegion
+from node.coordinator.interface.views import QueueDemand, WaitingByRegion
 from node.features.queues.pool_demand import PoolDemand
 from node.json_fields import (
     Convert,

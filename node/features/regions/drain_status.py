@@ -11,7 +11,7 @@ from node.features.regions.scheduling.placer import region_placer
 from node.json_fields import Count, Doc, Timestamp, schema_name
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 
 @schema_name("RegionDrain")

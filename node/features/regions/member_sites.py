@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from node.coordinator.state.cluster.members import SITE_REFUSED, ClusterMember
-from node.coordinator.state.refusal import Refusal
+from node.coordinator.interface.members import SITE_REFUSED, ClusterMember
+from node.coordinator.interface.tables import Refusal
 from node.language.policies.regions import regions_max
 from node.sites import check_site, describe_site_conflict, site_of
 

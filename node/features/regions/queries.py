@@ -17,7 +17,7 @@ from node.features.regions.drills.views import DrillView, drill_view
 from node.features.regions.rows import Drill, RegionTables, drill_s_max, drill_s_min
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 
 class RegionOperations(Struct, frozen=True, array_like=True):

@@ -15,9 +15,9 @@ from typing import Final, Literal, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.state.cluster.members import ClusterMember
-from node.coordinator.state.state import State
-from node.coordinator.state.tables import Columns, Rows, Table, TableOwner
+from node.coordinator.interface.members import ClusterMember
+from node.coordinator.interface.state import State
+from node.coordinator.interface.tables import Columns, Rows, Table, TableOwner
 from node.sites import site_of
 
 drills_kept_max: Final = 20

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from node.coordinator.state.apply_context import ApplyContext
-from node.coordinator.state.cluster.members import ClusterMember
-from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
-from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.state import State
+from node.coordinator.interface.members import ClusterMember
+from node.coordinator.interface.state import ApplyContext, State
+from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
 from node.feature_levels import REGIONS_LEVEL
 from node.features.regions.rows import DRAINED as DRAINED
 from node.features.regions.rows import DRILLS as DRILLS

@@ -4,8 +4,8 @@
 
 from __future__ import annotations
 
-from node.coordinator.state.apply_context import ApplyContext
-from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.interface.state import ApplyContext
+from node.coordinator.interface.tables import AuditDescription, Command
 from node.feature_levels import LINKED_SECRETS_LEVEL
 
 

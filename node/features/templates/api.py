@@ -30,7 +30,7 @@ from node.api.server import Call
 from node.api.shared.payload_transfers import PayloadTransferLimits, spool_files
 from node.authorization import evaluator
 from node.authorization.permissions import Permission
-from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.interface.audit import CLUSTER
 from node.errors import Conflict, RequestInvalid, TooLarge
 from node.feature_levels import TEMPLATES_LEVEL
 from node.features.templates import render

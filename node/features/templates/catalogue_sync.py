@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from node.caller import Caller
 from node.cluster.background import NodeContext
-from node.coordinator.state.audit.audit_records import DONE, ReportedCall
+from node.coordinator.interface.audit import DONE, ReportedCall
 from node.errors import Conflict, NotFound, Overloaded, RequestInvalid, StorageFull, TooLarge
 from node.features.templates.egress import CatalogueEgress
 from node.features.templates.format.index import CatalogueRefused

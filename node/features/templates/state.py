@@ -8,12 +8,9 @@ from typing import Final, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.state.apply_context import ApplyContext
-from node.coordinator.state.audit.audit_records import CLUSTER
-from node.coordinator.state.commands import AuditDescription, Command
-from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.state import State
-from node.coordinator.state.tables import Rows, Table
+from node.coordinator.interface.audit import CLUSTER
+from node.coordinator.interface.state import ApplyContext, State
+from node.coordinator.interface.tables import AuditDescription, Command, Refusal, Rows, Table
 from node.feature_levels import TEMPLATES_LEVEL
 from node.features.templates.format.editions import CatalogueEdition, replacement_problem
 

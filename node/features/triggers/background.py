@@ -19,9 +19,8 @@ from typing import Any, Final, Self
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.interfaces import ExecutionStarter
 from node.cluster.rpc.queries import LeaderCaller
-from node.coordinator.coordinator import Coordinator
-from node.coordinator.engine import ExecutionView, StartRequest
-from node.coordinator.leader.leader import ROW_TIMERS_DELAY_S
+from node.coordinator.interface.leader import ROW_TIMERS_DELAY_S, Coordinator
+from node.coordinator.interface.views import ExecutionView, StartRequest
 from node.errors import (
     Conflict,
     NotLeader,

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import json as msgspec_json
 
 from node.cluster.classified_data import classified_data
-from node.coordinator.state.state import State
+from node.coordinator.interface.state import State
 from node.features.triggers.definition import ScheduleDefinition, definition_of
 from node.features.triggers.planner import Timetable
 from node.features.triggers.recurrence.calendar import BusinessCalendar, parse_calendar
@@ -20,7 +20,7 @@ from node.tenants import key_of
 from thaiyyal.api.workflows.names import VersionPin
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 _LOG_PAGE_SIZE: Final = 500
 _LOOK_BACK_S: Final = (120.0, 7_200.0, 2 * 86_400.0, 40 * 86_400.0, 400 * 86_400.0, 3_660 * 86_400.0)

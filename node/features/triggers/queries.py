@@ -11,9 +11,9 @@ from msgspec import Struct
 
 from node.authorization.permissions import Permission
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.leader.security.authorizer import workflow_of
-from node.coordinator.state.cluster.members import PauseInfo
-from node.coordinator.state.resources.workflows import resolve
+from node.coordinator.interface.authorization import workflow_of
+from node.coordinator.interface.members import PauseInfo
+from node.coordinator.interface.resources import resolve
 from node.errors import AgreementNeeded, Conflict, NotFound, RequestInvalid
 from node.feature_levels import LABELS_LEVEL
 from node.features.triggers import state as commands
@@ -101,7 +101,7 @@ from node.values.fields import Plain, Value
 from thaiyyal.api.workflows.names import VersionPin, split_name
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 _DELIVERY_TYPES: Final = (
     WebhookView,

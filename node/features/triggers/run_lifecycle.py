@@ -16,28 +16,26 @@ import msgspec
 from msgspec.structs import replace
 
 from node.cluster.classified_data import classified_data
-from node.coordinator.run.commands.executions import MESSAGE_REFUSED
-from node.coordinator.run.lifecycle.activation import accept
-from node.coordinator.run.lifecycle.admission import begin, check_dependencies, unavailable_slots
-from node.coordinator.run.lifecycle.termination import end_execution
-from node.coordinator.run.lifecycle.triggers import (
+from node.coordinator.interface.commands import MESSAGE_REFUSED
+from node.coordinator.interface.executions import TURN, EntryKind, JournalEntry, TriggerOrigin
+from node.coordinator.interface.members import PauseInfo
+from node.coordinator.interface.resources import draw_of, resolve
+from node.coordinator.interface.rules import (
     PausedTrigger,
+    Transition,
     TriggerOwner,
     TriggerRows,
     TriggerStart,
     TriggerText,
+    accept,
+    begin,
+    check_dependencies,
+    end_execution,
+    record_routing,
+    unavailable_slots,
 )
-from node.coordinator.run.lifecycle.version_routing import record_routing
-from node.coordinator.run.transition import Transition
-from node.coordinator.state.cluster.members import PauseInfo
-from node.coordinator.state.effects import CommandRefused, FeatureRecord
-from node.coordinator.state.executions.execution import Execution, Gate
-from node.coordinator.state.executions.journal import EntryKind, JournalEntry
-from node.coordinator.state.executions.trigger_origin import TriggerOrigin
-from node.coordinator.state.flow_control.slots import TURN
-from node.coordinator.state.resources.workflows import draw_of, resolve
-from node.coordinator.state.state import State
-from node.coordinator.state.tables import PackedRows, Table, encode
+from node.coordinator.interface.state import CommandRefused, Execution, FeatureRecord, Gate, State
+from node.coordinator.interface.tables import PackedRows, Table, encode
 from node.feature_levels import LEVEL_0_23
 from node.features.triggers.backlog import add_to_backlog, backlog_of, is_too_large, release_backlog
 from node.features.triggers.descriptions import paused_trigger, trigger_owners, trigger_text

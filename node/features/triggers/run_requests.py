@@ -9,8 +9,8 @@ import msgspec
 
 from node.api.ids import new_execution_id
 from node.caller import Caller
-from node.coordinator.engine import StartRequest
-from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.interface.executions import TriggerOrigin
+from node.coordinator.interface.views import StartRequest
 from node.errors import RequestInvalid
 from node.features.triggers.definition import ScheduleDefinition
 from node.features.triggers.rows import NAME, RunClaim

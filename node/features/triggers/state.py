@@ -10,10 +10,9 @@ from typing import ClassVar, Literal
 
 from msgspec.structs import replace
 
-from node.coordinator.run.transition import Transition
-from node.coordinator.state.cluster.members import PauseInfo
-from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
-from node.coordinator.state.refusal import Refusal
+from node.coordinator.interface.members import PauseInfo
+from node.coordinator.interface.rules import Transition
+from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
 from node.feature_levels import TRIGGERS_LEVEL
 from node.features.triggers.backlog import release_backlog
 from node.features.triggers.message_triggers.rows import PARTITIONS, TRIGGERS, MessageTrigger

@@ -11,9 +11,9 @@ from msgspec import Struct
 from msgspec import json as msgspec_json
 
 from node.authorization.permissions import Permission
-from node.coordinator.leader.security.authorizer import workflow_of
-from node.coordinator.state.cluster.members import PauseInfo
-from node.coordinator.state.executions.execution import Execution, Gate
+from node.coordinator.interface.authorization import workflow_of
+from node.coordinator.interface.members import PauseInfo
+from node.coordinator.interface.state import Execution, Gate
 from node.errors import NotFound
 from node.features.triggers.backlog import backlog_of
 from node.features.triggers.lookups import load_timetable
@@ -36,7 +36,7 @@ from node.json_fields import Convert, Doc, Ref, Schema, Timestamp, schema_name
 from node.values.fields import Plain, Value
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 _ETA_RUNS_MAX: Final = 3  # An ETA is computed only for this many of a schedule's oldest runs.
 

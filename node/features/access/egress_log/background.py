@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from node.authorization.evaluator import INLINE_WORKFLOW
 from node.caller import Caller
 from node.cluster.background import BackgroundService, NodeContext
-from node.coordinator.state.audit.audit_records import ReportedCall, clean
+from node.coordinator.interface.audit import ReportedCall, clean
 from node.errors import ThaiyyalError
 from node.feature_levels import EGRESS_LOG_LEVEL
 from node.features.access.egress_log.buffer import EgressBuffer, EgressKey, EgressStats

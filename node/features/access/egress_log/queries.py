@@ -15,8 +15,8 @@ from node.authorization.permissions import Permission
 from node.authorization.step_evaluator import StepAction
 from node.authorization.step_schema import actions_of
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.leader.security.authorizer import workflow_of
-from node.coordinator.state.auth.rbac import ALL
+from node.coordinator.interface.access import ALL
+from node.coordinator.interface.authorization import workflow_of
 from node.feature_levels import EGRESS_LOG_LEVEL
 from node.features.access.egress_log.state import (
     EGRESS_LOG,
@@ -28,7 +28,7 @@ from node.features.access.egress_log.state import (
 )
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 
 class ReportEgress(Mutation[None], frozen=True, tag=176):

@@ -9,9 +9,8 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from node.authorization.step_evaluator import StepAction
-from node.coordinator.state.apply_context import ApplyContext
-from node.coordinator.state.commands import InternalCommand
-from node.coordinator.state.tables import Rows, Table
+from node.coordinator.interface.state import ApplyContext
+from node.coordinator.interface.tables import InternalCommand, Rows, Table
 from node.feature_levels import EGRESS_LOG_LEVEL
 
 RETENTION_S: Final = 100 * 86400.0

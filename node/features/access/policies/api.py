@@ -28,7 +28,7 @@ from node.authorization.permissions import PERMISSION_REQUIREMENTS, ROLES, Permi
 from node.authorization.policies import BUILT_IN, load_policies, rules_bytes_max
 from node.authorization.step_evaluator import StepAction
 from node.authorization.step_schema import STEP_RESOURCE_TYPES
-from node.coordinator.state.auth.rbac import ALL, PolicyText
+from node.coordinator.interface.access import ALL, PolicyText
 from node.errors import AgreementNeeded, ThaiyyalError
 from node.features.access.policies.impact_analysis import find_changed_decisions
 from node.features.access.policies.queries import (

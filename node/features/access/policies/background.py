@@ -19,8 +19,7 @@ from node.cluster.access_freshness import is_irrevocable
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.read_context import allows_local_reads
 from node.cluster.rpc.queries import LeaderCaller
-from node.coordinator.leader.security.authorization_context import caller_cache_key
-from node.coordinator.leader.security.authorizer import Authorizer
+from node.coordinator.interface.authorization import Authorizer, caller_cache_key
 from node.errors import ThaiyyalError
 from node.feature_levels import ACCESS_POLICIES_LEVEL, UNANNOUNCED_LEVEL
 from node.features.access.policies.queries import AuthorizeCall, HasPoliciesOrGrants, ReportGrantUsage

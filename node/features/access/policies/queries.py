@@ -32,10 +32,9 @@ from node.authorization.policies import (
 )
 from node.caller import RECOVERY, Caller, current_caller
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.leader.security.authorization_context import grant_applies_to
-from node.coordinator.run.approvals.decisions import login_of, names_of
-from node.coordinator.state.auth.api_tokens import ALL_TENANTS
-from node.coordinator.state.auth.rbac import ALL, PolicyText, TemporaryGrant
+from node.coordinator.interface.access import ALL, ALL_TENANTS, PolicyText, TemporaryGrant
+from node.coordinator.interface.approvals import login_of, names_of
+from node.coordinator.interface.authorization import grant_applies_to
 from node.errors import AgreementNeeded, Conflict, NotFound, Problem, RequestInvalid, Unavailable
 from node.feature_levels import ACCESS_POLICIES_LEVEL, CONNECTIONS_LEVEL, LEVEL_0_23, STEP_POLICIES_LEVEL
 from node.features.access.policies import state as commands
@@ -43,7 +42,7 @@ from node.features.access.policies.impact_analysis import PastCallHistory, read_
 from node.tenants import key_of
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 GRANT_S_MAX: Final = 30 * 86400.0
 LOOKED_UP_MAX: Final = 100

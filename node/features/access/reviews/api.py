@@ -22,8 +22,8 @@ from node.api.responses.replies import AnyReply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
-from node.coordinator.run.approvals.decisions import login_of
-from node.coordinator.state.auth.rbac import ALL
+from node.coordinator.interface.access import ALL
+from node.coordinator.interface.approvals import login_of
 from node.errors import Conflict
 from node.feature_levels import COMPLIANCE_LEVEL, UNANNOUNCED_LEVEL
 from node.features.access.reviews.entries import AccessReviewEntry, deny_all_policy

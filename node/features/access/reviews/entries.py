@@ -12,12 +12,12 @@ from node.authorization.cedar import policies_by_name
 from node.authorization.permissions import Permission, list_permissions, permits
 from node.authorization.policies import load_policies
 from node.caller import Caller
-from node.coordinator.state.auth.rbac import ALL
+from node.coordinator.interface.access import ALL
 from node.features.access.reviews.external_users import find_external_users
 from node.features.access.reviews.state import REVIEW_DECISIONS, AccessReviewDecision
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 ReviewEntryKind = Literal["token", "grant", "person", "signer"]
 SIGNER: Final = "signer:"

@@ -14,7 +14,7 @@ from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
-from node.coordinator.state.auth import api_tokens
+from node.coordinator.interface.access import api_tokens
 from node.errors import Conflict
 from node.feature_levels import LEVEL_0_23
 from node.features.access.sessions.background import SessionService

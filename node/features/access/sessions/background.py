@@ -18,8 +18,8 @@ from node.api.auth.rate_limits import CallerRateLimiter
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.read_context import allows_local_reads
 from node.cluster.rpc.queries import LeaderCaller, Query
-from node.coordinator.state.commands import Command
-from node.coordinator.state.state import State
+from node.coordinator.interface.state import State
+from node.coordinator.interface.tables import Command
 from node.errors import ThaiyyalError
 from node.feature_levels import LEVEL_0_23, UNANNOUNCED_LEVEL
 from node.features.access.sessions.queries import (

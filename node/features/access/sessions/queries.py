@@ -10,7 +10,7 @@ from node.features.access.sessions import state as commands
 from node.features.access.sessions.state import REVOKED_JWTS, SESSIONS, ConsoleSession
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 
 class FindSession(Query[ConsoleSession | None], frozen=True, tag=1):

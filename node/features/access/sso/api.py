@@ -22,8 +22,8 @@ from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.caller import Caller, set_caller
-from node.coordinator.state.audit.audit_records import CLUSTER, DONE, ReportedCall
-from node.coordinator.state.auth.api_tokens import ALL_TENANTS
+from node.coordinator.interface.access import ALL_TENANTS
+from node.coordinator.interface.audit import CLUSTER, DONE, ReportedCall
 from node.feature_levels import LEVEL_0_23
 from node.json_fields import Doc, Envelope, Rounded, Seconds, from_fields
 

@@ -21,8 +21,12 @@ from node.api.server import Call
 from node.api.shared.queries import ListPermissions
 from node.authorization.permissions import ROLES, Permission, list_permissions
 from node.caller import person_of
-from node.coordinator.state.auth.access import QUOTA_ADMISSION_FIELDS, QUOTA_SCHEDULING_FIELDS, Quota
-from node.coordinator.state.auth.api_tokens import ALL_TENANTS
+from node.coordinator.interface.access import (
+    ALL_TENANTS,
+    QUOTA_ADMISSION_FIELDS,
+    QUOTA_SCHEDULING_FIELDS,
+    Quota,
+)
 from node.errors import NotFound, Problem
 from node.feature_levels import COST_LEVEL, GRAPHQL_LEVEL
 from node.features.access.tokens.background import ApiAccess

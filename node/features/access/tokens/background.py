@@ -32,8 +32,13 @@ from node.cluster.membership.facts import UnaryRpc
 from node.cluster.read_context import allows_local_reads
 from node.cluster.rpc.leader_client import LeaderClient
 from node.cluster.rpc.wire import decoded
-from node.coordinator.state.auth.access import QUOTA_SCHEDULING_FIELDS, Quota
-from node.coordinator.state.auth.api_tokens import ALL_TENANTS, ApiToken, new_secret
+from node.coordinator.interface.access import (
+    ALL_TENANTS,
+    QUOTA_SCHEDULING_FIELDS,
+    ApiToken,
+    Quota,
+    new_secret,
+)
 from node.errors import (
     Forbidden,
     NotFound,

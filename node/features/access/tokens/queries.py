@@ -13,7 +13,7 @@ from node.features.access.tokens import state as commands
 from node.features.access.tokens.leader import may_see
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 
 class ConfirmApiTokenRequest(Mutation[None], frozen=True, tag=481):

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from node.beat import until_beat
 from node.cluster.background import NodeContext
-from node.coordinator.coordinator import Coordinator
+from node.coordinator.interface.leader import Coordinator
 from node.errors import Forbidden, NotFound, NotLeader, RequestInvalid, ThaiyyalError, Unavailable
 from node.feature_levels import WORKLOAD_IDENTITY_LEVEL
 from node.features.access.workload_identity.keyring import WorkloadKeyring

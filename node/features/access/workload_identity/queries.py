@@ -12,12 +12,12 @@ from msgspec import Struct
 
 from node.caller import Caller
 from node.cluster.rpc.queries import Mutation
-from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.interface.audit import CLUSTER
 from node.features.access.workload_identity import state
 from node.worker.messages import TaskKey
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 SIGN: Final = "names.sign"  # To the leader: returns a `WorkloadCredential`.
 PUBLISHED: Final = "names.published"  # To the leader: returns `PublishedWorkloadKeys`.

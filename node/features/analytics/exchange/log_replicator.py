@@ -20,7 +20,7 @@ from typing import Final
 import msgspec
 
 from node.beat import until_beat
-from node.coordinator.coordinator import Coordinator
+from node.coordinator.interface.leader import Coordinator
 from node.errors import NotFound, ThaiyyalError, Unavailable
 from node.features.analytics.exchange.state import IMPORTED_LOGS, ImportedLog
 from node.features.analytics.ingestion_manager import IngestionManager

@@ -12,7 +12,7 @@ from node.features.analytics.exchange.state import IMPORTED_LOGS, ConvertedLog, 
 from node.features.analytics.schema import LOG_PREFIX
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 __all__ = ["DeleteImportedLogMutation", "ListImportedLogs", "PutImportedLogMutation"]
 

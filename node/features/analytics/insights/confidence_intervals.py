@@ -13,7 +13,7 @@ from typing import Final, Literal, NamedTuple
 
 from msgspec import Struct
 
-from node.coordinator.prediction.proportions import wilson
+from node.coordinator.interface.statistics import wilson
 
 CONFIDENCE: Final = 0.95
 executions_min: Final = 30

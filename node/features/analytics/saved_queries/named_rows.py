@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import TypeVar
 
-from node.coordinator.state.tables import Rows
+from node.coordinator.interface.tables import Rows
 
 TenantNameKey = tuple[str, str]  # (tenant, name)
 K = TypeVar("K", bound=TenantNameKey)

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from node.caller import current_caller, resolve_actor
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.leader.versions.definition_checks import may_read_all
-from node.coordinator.state.commands import Command
+from node.coordinator.interface.registry import may_read_all
+from node.coordinator.interface.tables import Command
 from node.errors import Forbidden, NotFound
 from node.features.analytics.saved_queries import state
 from node.features.analytics.saved_queries.named_rows import TenantNamedRows, TenantNameKey
@@ -20,7 +20,7 @@ from node.features.analytics.saved_queries.state import (
 )
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 __all__ = [
     "DeleteDashboardMutation",

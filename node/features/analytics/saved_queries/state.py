@@ -10,10 +10,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from node.coordinator.state.apply_context import ApplyContext
-from node.coordinator.state.commands import AuditDescription, Command
-from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.tables import Table
+from node.coordinator.interface.state import ApplyContext
+from node.coordinator.interface.tables import AuditDescription, Command, Refusal, Table
 from node.feature_levels import ANALYTICS_LEVEL
 from node.features.analytics.saved_queries.named_rows import TenantNamedRows, TenantNameKey
 

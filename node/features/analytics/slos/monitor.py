@@ -20,8 +20,8 @@ from node.analytics_query import CATCHING_UP, TenantScope
 from node.api.shared.notifications import notification_request, start_notification
 from node.beat import until_beat
 from node.caller import Caller
-from node.coordinator.coordinator import Coordinator
-from node.coordinator.engine import StartRequest
+from node.coordinator.interface.leader import Coordinator
+from node.coordinator.interface.views import StartRequest
 from node.errors import NotFound, ThaiyyalError, Unavailable
 from node.features.analytics.query_router import AnalyticsQueryRouter
 from node.features.analytics.saved_queries.named_rows import TenantNameKey

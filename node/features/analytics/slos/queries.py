@@ -12,7 +12,7 @@ from node.api.shared.notifications import check_notify_workflow
 from node.authorization.permissions import Permission
 from node.caller import resolve_actor
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.interface.authorization import workflow_of
 from node.errors import AgreementNeeded, NotFound
 from node.feature_levels import LEVEL_0_23
 from node.features.analytics.saved_queries.named_rows import TenantNameKey
@@ -25,7 +25,7 @@ from node.features.analytics.slos.status import OverdueCounts, count_overdue
 from thaiyyal.api.workflows.names import split_name
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 __all__ = [
     "CountOverdue",

@@ -16,10 +16,8 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.state.apply_context import ApplyContext
-from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
-from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.tables import Table
+from node.coordinator.interface.state import ApplyContext
+from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal, Table
 from node.feature_levels import ANALYTICS_LEVEL
 from node.features.analytics.saved_queries.named_rows import TenantNamedRows, TenantNameKey
 from node.features.analytics.slos.burn_rate import SloStatus, SloTerms

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.engine import is_test_run
-from node.coordinator.leader.chunked_scan import scan_in_chunks
-from node.coordinator.state.state import State
+from node.coordinator.interface.runtime import scan_in_chunks
+from node.coordinator.interface.state import State
+from node.coordinator.interface.views import is_test_run
 from node.features.analytics.slos.analytics_queries import SloCountRequest, SloCountResult
 from node.features.analytics.slos.burn_rate import WINDOWS_S, SloCount, SloStatus, SloTerms
 

@@ -17,7 +17,7 @@ from typing import Final, Self
 import msgspec
 
 from node.analytics_query import DataGap
-from node.coordinator.state.store.sqlite import open_database, open_reader
+from node.coordinator.interface.sqlite import open_database, open_reader
 from node.features.analytics.schema import DAY_S, day_of
 from node.features.analytics.store.coverage import TableCoverage
 from node.features.analytics.store.number_set import ExecutionNumberSet

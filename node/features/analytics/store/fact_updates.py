@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from node.coordinator.state.store.sqlite import open_reader
+from node.coordinator.interface.sqlite import open_reader
 from node.features.analytics.process.engine import sql_literal
 from node.features.analytics.schema import EXECUTIONS, ExecutionRow
 from node.features.analytics.store.catalog import REMOVALS_CHECKED, WANTS_HISTORY

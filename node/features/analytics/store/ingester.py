@@ -15,7 +15,7 @@ import duckdb
 from msgspec.structs import astuple
 
 from node.analytics_query import DataGap
-from node.coordinator.state.store.sqlite import StoreDamaged
+from node.coordinator.interface.sqlite import StoreDamaged
 from node.features.analytics.process.engine import connect, spill_into
 from node.features.analytics.schema import TABLES, day_of
 from node.features.analytics.store import jobs

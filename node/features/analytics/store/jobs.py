@@ -10,7 +10,7 @@ from typing import Generic, TypeVar
 import msgspec
 from msgspec import Struct
 
-from node.coordinator.state.store.analytics_backlog import IngestionProgress
+from node.coordinator.interface.sqlite import IngestionProgress
 from node.features.analytics.store.coverage import TableCoverage
 from node.features.analytics.store.parts import TablePart
 

@@ -14,7 +14,7 @@ from node.api.router import Route
 from node.api.server import Call
 from node.api.shared.approvals import PATH_QUERY, approval_query_of
 from node.authorization.permissions import Permission
-from node.coordinator.state.auth.change_requests import AGREED, WAITING
+from node.coordinator.interface.access import AGREED, WAITING
 from node.feature_levels import LABELS_LEVEL, STEP_ADDRESSING_LEVEL
 from node.features.approvals.change_requests.background import ChangeRequestService
 from node.features.approvals.change_requests.classified_bodies import decrypt_request_body

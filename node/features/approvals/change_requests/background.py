@@ -29,10 +29,9 @@ from node.beat import until_beat
 from node.caller import DRY_RUN, Caller, acting_as
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.rpc.queries import LeaderCaller
-from node.coordinator.coordinator import Coordinator
-from node.coordinator.leader.security.login_cache import LoginClaims
-from node.coordinator.state.auth.change_requests import AGREED
-from node.coordinator.state.auth.target_versions import EXECUTIONS
+from node.coordinator.interface.access import AGREED, EXECUTIONS
+from node.coordinator.interface.authorization import LoginClaims
+from node.coordinator.interface.leader import Coordinator
 from node.errors import AgreementNeeded, Conflict, ThaiyyalError
 from node.features.approvals.change_requests.classified_bodies import decrypt_request_body, protect_call
 from node.features.approvals.change_requests.queries import (

@@ -7,10 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.caller import Caller
-from node.coordinator.run.commands.change_requests import add_urgent_grant, revoke_urgent_grant
-from node.coordinator.run.transition import Transition
-from node.coordinator.run.value_protection import ValueProtection
-from node.coordinator.state.auth.change_requests import (
+from node.coordinator.interface.access import (
     AGREED,
     DONE,
     DUE_S,
@@ -20,9 +17,11 @@ from node.coordinator.state.auth.change_requests import (
     ChangeRequest,
     RequiredApproval,
 )
-from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
-from node.coordinator.state.effects import CommandResponse
-from node.coordinator.state.refusal import Refusal
+from node.coordinator.interface.commands import add_urgent_grant, revoke_urgent_grant
+from node.coordinator.interface.extensions import ValueProtection
+from node.coordinator.interface.rules import Transition
+from node.coordinator.interface.state import CommandResponse
+from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
 from node.feature_levels import CHANGE_REQUESTS_LEVEL, DATA_SUBJECTS_LEVEL
 from node.language.messages import NewDataKey
 from node.values.classified_format import key_scope_of

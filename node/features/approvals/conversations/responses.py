@@ -10,8 +10,8 @@ from msgspec import Struct
 
 from node.api.openapi.schema import Json
 from node.api.responses.render import time_text, to_json_data
-from node.coordinator.leader.operations.approvals import ApprovalRequestView
-from node.coordinator.state.executions import approval_request
+from node.coordinator.interface.approvals import approval_request
+from node.coordinator.interface.leader import ApprovalRequestView
 from node.json_fields import (
     Count,
     Doc,

@@ -24,8 +24,8 @@ from node.api.server import Call
 from node.api.shared.queries import SendSignal, SendSignalToStep
 from node.authorization.permissions import Permission
 from node.caller import LINK, Caller, acting_as, set_caller
-from node.coordinator.leader.operations.approvals import ApprovalRequestView
-from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.interface.audit import CLUSTER
+from node.coordinator.interface.leader import ApprovalRequestView
 from node.errors import Conflict, NotFound, Overloaded, RequestInvalid, ThaiyyalError
 from node.feature_levels import LEVEL_0_23
 from node.features.approvals.signed_links import approval_page, pages

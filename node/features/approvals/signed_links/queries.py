@@ -7,18 +7,17 @@ from typing import TYPE_CHECKING, Literal
 from msgspec import Struct
 
 from node.cluster.rpc.queries import Query
-from node.coordinator.run.approvals.decisions import (
+from node.coordinator.interface.approvals import (
     APPROVAL,
     has_ended_round,
     may_still_wait,
     may_still_wait_in,
     waiting_for,
 )
-from node.coordinator.state.executions.execution import Execution
-from node.coordinator.state.executions.scopes import scope_at
+from node.coordinator.interface.state import Execution, scope_at
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 AcceptedInput = Literal["value", "decision", "login", "nothing"]
 

@@ -24,7 +24,7 @@ from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call, QueryParameters
 from node.authorization.permissions import Permission, permits
-from node.coordinator.state.audit.audit_records import DONE, ReportedCall
+from node.coordinator.interface.audit import DONE, ReportedCall
 from node.errors import Conflict
 from node.feature_levels import COMPLIANCE_LEVEL, UNANNOUNCED_LEVEL
 from node.features.audit.compliance.checks import CHECKS, ComplianceCheck

@@ -18,9 +18,9 @@ import msgspec
 from msgspec.structs import replace
 
 from node.caller import current_caller
-from node.coordinator.state.audit.audit_records import CLUSTER, AuditRecord, record_of
-from node.coordinator.state.auth.rbac import ALL
-from node.coordinator.state.store.audit import ChainPosition
+from node.coordinator.interface.access import ALL
+from node.coordinator.interface.audit import CLUSTER, AuditRecord, record_of
+from node.coordinator.interface.stores import ChainPosition
 from node.errors import Conflict, Overloaded, Unavailable
 from node.feature_levels import COMPLIANCE_LEVEL
 from node.features.audit.compliance import state
@@ -36,7 +36,7 @@ from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.record_filter import AuditRecordFilter
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 WORK_S: Final = 3.0
 """The working time per request. A call between nodes may take up to 15 s."""

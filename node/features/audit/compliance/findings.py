@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.state.audit.audit_records import AuditRecord
+from node.coordinator.interface.audit import AuditRecord
 from node.json_fields import Count, schema_name
 
 HOUR_MS: Final = 3_600_000

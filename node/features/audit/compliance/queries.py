@@ -18,7 +18,7 @@ from node.features.audit.compliance.signed_files import render_report_files, sig
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 
 class ComplianceReportResult(Struct, frozen=True, array_like=True):

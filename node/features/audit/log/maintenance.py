@@ -19,8 +19,8 @@ from weakref import WeakKeyDictionary
 from node.beat import until_beat
 from node.caller import Caller
 from node.cluster.background import NodeContext
-from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.interface.audit import CLUSTER
+from node.coordinator.interface.leader import Coordinator
 from node.errors import NotLeader, ThaiyyalError, Unavailable
 from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.log.archive_folders import ArchivePool, BestEffortArchiveSource

@@ -7,10 +7,8 @@ from typing import Final, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.state.apply_context import ApplyContext
-from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
-from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.tables import Rows, Table
+from node.coordinator.interface.state import ApplyContext
+from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal, Rows, Table
 from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.storage.segments import SEGMENTS, AuditSegment, follows
 

@@ -6,9 +6,8 @@ import asyncio
 from bisect import bisect_left
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from node.coordinator.state.audit.audit_chain import digest, extend_chain, link
-from node.coordinator.state.audit.audit_records import record_of
-from node.coordinator.state.store.audit import ChainPosition
+from node.coordinator.interface.audit import digest, extend_chain, link, record_of
+from node.coordinator.interface.stores import ChainPosition
 from node.errors import Unavailable
 from node.features.audit.storage.corruption import report_corruption
 from node.features.audit.storage.files import SegmentFiles
@@ -20,7 +19,7 @@ from node.features.audit.storage.segment_copy import SegmentCopy
 from node.features.audit.storage.segments import SEGMENTS, AuditSegment, AuditSegments
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 __all__ = ["AuditLog", "AuditRecordRange", "AuditSearchPage"]
 

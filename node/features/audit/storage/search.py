@@ -14,7 +14,7 @@ from node.features.audit.storage.segment_copy import SegmentCopy
 from node.features.audit.storage.segments import AuditSegment
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
     from node.features.audit.storage.reader import AuditLog
 
 PAGE_S: Final = 1.5

@@ -16,8 +16,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from node.coordinator.state.audit.audit_chain import extend_chain
-from node.coordinator.state.audit.audit_records import DONE, REPEATED
+from node.coordinator.interface.audit import DONE, REPEATED, extend_chain
 from node.features.audit.storage import index
 from node.features.audit.storage.index import BLOCK_RECORDS, GZIP, SegmentBlock, SegmentDamaged
 from node.features.audit.storage.merkle import leaves_of, root_of

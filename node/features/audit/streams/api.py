@@ -20,7 +20,7 @@ from node.api.router import Route
 from node.api.server import Call
 from node.authorization import evaluator
 from node.authorization.permissions import Permission, permits
-from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.interface.audit import CLUSTER
 from node.errors import Conflict
 from node.feature_levels import AUDIT_LOG_LEVEL, UNANNOUNCED_LEVEL
 from node.features.audit.streams.destinations import parse_destination

@@ -17,7 +17,7 @@ from weakref import WeakValueDictionary
 from node.beat import until_beat
 from node.caller import NODE_SUBJECT, Caller
 from node.cluster.background import BackgroundService, NodeContext
-from node.coordinator.coordinator import Coordinator
+from node.coordinator.interface.leader import Coordinator
 from node.errors import ThaiyyalError, Unavailable
 from node.features.audit.streams.destinations import (
     checked_url_settings,

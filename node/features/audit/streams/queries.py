@@ -20,7 +20,7 @@ from node.features.audit.streams.state import AuditStreamSpec, StreamKey, unknow
 from node.features.audit.streams.views import StreamView
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 
 class ListAuditStreams(Query[list[StreamView]], frozen=True, tag=1):

@@ -7,11 +7,9 @@ from typing import Annotated, Final, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.state.apply_context import ApplyContext
-from node.coordinator.state.audit.audit_records import CLUSTER
-from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
-from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.tables import Rows, Table
+from node.coordinator.interface.audit import CLUSTER
+from node.coordinator.interface.state import ApplyContext
+from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal, Rows, Table
 from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.streams.progress import StreamProgress
 from node.json_fields import After, Convert, Count, Internal, JsonName, NullIfEmpty

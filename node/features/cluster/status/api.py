@@ -20,7 +20,7 @@ from node.api.router import Route
 from node.api.server import Call
 from node.api.signatures import Response
 from node.authorization.permissions import Permission
-from node.coordinator.engine import ForwardingEngine
+from node.coordinator.interface.views import ForwardingEngine
 from node.features.cluster.status.sbom import bill_of_materials
 from node.json_fields import OmitIfNone
 from node.language.catalogue.custom_steps import describe_package_step

@@ -15,7 +15,7 @@ from node.api.responses.problems import invalid_value
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
-from node.coordinator.state.cost.usage import DAY_S
+from node.coordinator.interface.usage import DAY_S
 from node.errors import Forbidden, NotFound
 from node.feature_levels import COST_LEVEL
 from node.features.cost.budgets.queries import (

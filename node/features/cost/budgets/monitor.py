@@ -18,8 +18,8 @@ from node.api.shared.notifications import notification_request, start_notificati
 from node.beat import until_beat
 from node.caller import Caller
 from node.cluster.interfaces import ExecutionStarter
-from node.coordinator.coordinator import Coordinator
-from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.interface.leader import Coordinator
+from node.coordinator.interface.runtime import scan_in_chunks
 from node.errors import ThaiyyalError
 from node.features.cost.budgets.evaluation import evaluate_budgets
 from node.features.cost.budgets.notification import build_notice_inputs

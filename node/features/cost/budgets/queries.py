@@ -13,8 +13,8 @@ from node.api.shared.notifications import check_notify_workflow
 from node.authorization.permissions import Permission, permits
 from node.caller import acting_as, current_caller, resolve_actor
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.leader.chunked_scan import scan_in_chunks
-from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.interface.authorization import workflow_of
+from node.coordinator.interface.runtime import scan_in_chunks
 from node.errors import NotFound, RequestInvalid, ThaiyyalError
 from node.feature_levels import LEVEL_0_23
 from node.features.cost.budgets import state
@@ -33,7 +33,7 @@ from node.features.cost.money import format_fixed_point
 from node.features.cost.pricing import currency_of
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 __all__ = ["DeleteBudgetMutation", "GetBudget", "ListBudgets", "PutBudgetMutation"]
 

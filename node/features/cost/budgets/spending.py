@@ -12,8 +12,8 @@ from typing import Annotated, Final
 
 from msgspec import Struct
 
-from node.coordinator.state.cost.usage import DAY_S
-from node.coordinator.state.state import State
+from node.coordinator.interface.state import State
+from node.coordinator.interface.usage import DAY_S
 from node.features.cost.budgets.table import BudgetKey, BudgetTerms, Status
 from node.features.cost.calendar_days import month_containing
 from node.features.cost.money import BILLIONTHS_PER_UNIT, format_fixed_point

@@ -11,8 +11,8 @@ from typing import Annotated, Final, Literal, NamedTuple, get_args
 
 from msgspec import Struct
 
-from node.coordinator.state.executions.execution import Execution
-from node.coordinator.state.tables import Table, VersionedRows
+from node.coordinator.interface.state import Execution
+from node.coordinator.interface.tables import Table, VersionedRows
 from node.json_fields import Count, Doc, Internal, NullIfEmpty, Schema, Timestamp, schema_name
 from node.language.versions.calls import SubWorkflowCall
 from thaiyyal.api.workflows.names import split_name

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from node.coordinator.state.apply_context import ApplyContext
-from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.interface.state import ApplyContext
+from node.coordinator.interface.tables import AuditDescription, Command
 from node.feature_levels import COST_LEVEL
 from node.features.cost.prices.price_list import PRICE_LIST_KEY, PRICES, PriceList, Prices, price_list_of
 

@@ -19,7 +19,7 @@ from node.api.router import Route
 from node.api.server import Call
 from node.api.shared.analytics import ANALYTICS_PROBLEMS, query_analytics, tenant_scope_of
 from node.authorization.permissions import Permission
-from node.coordinator.state.cost.usage import DAY_S
+from node.coordinator.interface.usage import DAY_S
 from node.errors import Conflict
 from node.feature_levels import COST_LEVEL
 from node.features.cost.calendar_days import day_text, parse_day, parse_month

@@ -11,7 +11,7 @@ from node.api.router import Route
 from node.api.server import Call
 from node.api.shared.analytics import ANALYTICS_PROBLEMS, query_analytics, tenant_scope_of
 from node.authorization.permissions import Permission
-from node.coordinator.state.cost.usage import DAY_S
+from node.coordinator.interface.usage import DAY_S
 from node.feature_levels import COST_LEVEL
 from node.features.cost.right_sizing import advice as steps
 from node.features.cost.right_sizing.measurement import MeasuredStepUsage, UsageDistribution

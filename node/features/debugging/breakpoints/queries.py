@@ -15,15 +15,14 @@ from node.authorization.permissions import Permission
 from node.caller import masked_reads
 from node.cluster.classified_data import classified_data
 from node.cluster.rpc.queries import LeaderCaller, Mutation, OnceKey, Query
-from node.coordinator.engine import ExecutionView
-from node.coordinator.leader.operations.approval_bypass import check_edit
-from node.coordinator.leader.operations.replacement_values import check_replacement_value
-from node.coordinator.leader.security.authorizer import workflow_of
-from node.coordinator.run import commands as c
-from node.coordinator.run.interventions.operation_rules import is_repetition
-from node.coordinator.state.executions.execution import Execution
-from node.coordinator.state.executions.scopes import times_migrated
-from node.coordinator.state.refusal import Refusal
+from node.coordinator.interface.authorization import workflow_of
+from node.coordinator.interface.commands import commands as c
+from node.coordinator.interface.leader import check_edit
+from node.coordinator.interface.leader_extensions import check_replacement_value
+from node.coordinator.interface.rules import is_repetition
+from node.coordinator.interface.state import Execution, times_migrated
+from node.coordinator.interface.tables import Refusal
+from node.coordinator.interface.views import ExecutionView
 from node.errors import (
     Conflict,
     ExpressionInvalid,
@@ -49,7 +48,7 @@ from node.tenants import key_of
 from node.values.fields import BigValue
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 DEFAULT_DURATION_S: Final = 3600.0
 DEFAULT_PAUSED_MAX: Final = 10

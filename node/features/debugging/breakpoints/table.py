@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.state.tables import Rows, Table
+from node.coordinator.interface.tables import Rows, Table
 
 breakpoints_max: Final = 100
 """The maximum number of breakpoints per tenant."""

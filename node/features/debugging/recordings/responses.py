@@ -9,7 +9,7 @@ from typing import Annotated, Literal
 
 from msgspec import Struct
 
-from node.coordinator.engine import ExecutionEvent, ExecutionView
+from node.coordinator.interface.views import ExecutionEvent, ExecutionView
 from node.json_fields import Count, Doc, OmitIfNone, schema_name
 from node.language.messages import StepError
 from node.values.fields import BigValue

@@ -6,28 +6,32 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from node.coordinator.run import commands as c
-from node.coordinator.run.commands.approvals import PostApprovalMessage
-from node.coordinator.run.interventions import operator_actions
-from node.coordinator.run.interventions.operator_actions import terminate
-from node.coordinator.run.lifecycle import limits
-from node.coordinator.run.lifecycle.admission import begin_again
-from node.coordinator.run.lifecycle.resolution import reopen
-from node.coordinator.run.lifecycle.termination import end_execution, leave_gate
-from node.coordinator.run.recordings import recorded_events as m
-from node.coordinator.run.retries.revival import revive
-from node.coordinator.run.transition import Transition
-from node.coordinator.state.commands import Command
-from node.coordinator.state.effects import CommandRefused
-from node.coordinator.state.executions.execution import (
+from node.coordinator.interface.commands import PostApprovalMessage
+from node.coordinator.interface.commands import commands as c
+from node.coordinator.interface.executions import EntryKind, operation_of
+from node.coordinator.interface.recordings import recorded_events as m
+from node.coordinator.interface.rules import (
+    Transition,
+    begin_again,
+    end_execution,
+    give_slot,
+    leave_gate,
+    reject_at_limit,
+    release_blocked_attempt,
+    reopen,
+    revive,
+    terminate,
+)
+from node.coordinator.interface.state import (
+    CommandRefused,
     Execution,
     Gate,
     Stage,
     decode_execution,
     encode_execution,
+    times_migrated,
 )
-from node.coordinator.state.executions.journal import EntryKind, operation_of
-from node.coordinator.state.executions.scopes import times_migrated
+from node.coordinator.interface.tables import Command
 from node.features.debugging.breakpoints import pausing as breakpoints
 from node.features.debugging.breakpoints.state import Continue
 from node.features.debugging.recordings.timeline import TimelineTurn
@@ -81,7 +85,7 @@ def apply_external_event(driver: ReplayDriver, number: int) -> bool:
     elif isinstance(what, m.LimitRejected):
         found = driver.find((anchors[what.segment], what.path), Stage.SLOT, Stage.RATE)
         if found is not None:
-            driver.apply_command(CallbackCommand(lambda t: limits.reject_at_limit(t, *found, what.why)))
+            driver.apply_command(CallbackCommand(lambda t: reject_at_limit(t, *found, what.why)))
         return found is not None
     elif isinstance(what, Continue | m.BreakpointEnded):
         _resume_from_breakpoint(driver, what, anchors)
@@ -103,7 +107,7 @@ def release_waiting_step(driver: ReplayDriver, place: StepInRound, stage: Stage)
     if stage == Stage.QUEUED:
         driver.apply_command(c.GrantWrites([(x.id, attempt.segment, scope.path, attempt.number)]))
     else:
-        go = limits.give_slot if stage == Stage.SLOT else operator_actions.release_blocked_attempt
+        go = give_slot if stage == Stage.SLOT else release_blocked_attempt
         driver.apply_command(CallbackCommand(lambda t: go(t, *found)))
     return True
 

@@ -20,7 +20,7 @@ from node.features.debugging.recordings.state_at_event import StateAtEventJob
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 
 class StateAtEventResponse(Struct, frozen=True, array_like=True):

@@ -13,7 +13,7 @@ from node.api.openapi.schema import TEXT, Json, object_of, ref
 from node.api.openapi.type_schemas import SchemaBuilder
 from node.api.responses.common_types import ErrorJson
 from node.api.responses.render import event_object
-from node.coordinator.engine import ExecutionEvent
+from node.coordinator.interface.views import ExecutionEvent
 from node.features.debugging.recordings.lineage.lines import LineageLine
 from node.features.debugging.recordings.responses import RoundPath, RoundView, StepInputValue, ValueChange
 from node.json_fields import (

@@ -28,7 +28,7 @@ from node.api.shared.execution_ids import resolve_execution_id
 from node.authorization.evaluator import SOME
 from node.authorization.permissions import Permission
 from node.caller import acting_as
-from node.coordinator.engine import FULL_TEST_RUN, TEST_RUN_TAG, StartRequest
+from node.coordinator.interface.views import FULL_TEST_RUN, TEST_RUN_TAG, StartRequest
 from node.errors import AgreementNeeded, Conflict, Forbidden, NotFound, Problem, RequestInvalid, ThaiyyalError
 from node.feature_levels import TEST_RUNS_LEVEL
 from node.features.editor.test_runs.background import EditorProcessPool

@@ -10,11 +10,11 @@ from msgspec import Struct
 from node.authorization.evaluator import CLUSTER
 from node.authorization.permissions import Permission
 from node.caller import current_caller
-from node.coordinator.state.executions.execution import Execution
+from node.coordinator.interface.state import Execution
 from node.json_fields import Count, Doc, JsonName, NullIfEmpty, schema_name
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 BLOCKERS_MAX: Final = 200
 """The most blockers in one response."""

@@ -10,13 +10,11 @@ from collections.abc import Hashable
 from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
-from node.coordinator.leader.chunked_scan import scan_in_chunks
-from node.coordinator.leader.reads.wait_explainer import WaitExplainer
-from node.coordinator.run.lifecycle.triggers import trigger_rows_of
-from node.coordinator.state.executions.execution import Execution, Gate, Stage
-from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.scopes import scopes_of
-from node.coordinator.state.flow_control.slots import workflow_slot_key
+from node.coordinator.interface.executions import Program, workflow_slot_key
+from node.coordinator.interface.leader_extensions import WaitExplainer
+from node.coordinator.interface.rules import trigger_rows_of
+from node.coordinator.interface.runtime import scan_in_chunks
+from node.coordinator.interface.state import Execution, Gate, Stage, scopes_of
 from node.features.executions.blockers.report import Blocker, BlockerReport
 from node.features.executions.explanations.leader_view import LeaderView
 from node.features.executions.explanations.slot_holders import is_stalled, limit_text, stall_of
@@ -24,7 +22,7 @@ from node.features.executions.explanations.step_waits import explain_attempt
 from node.features.executions.explanations.why import explain_whole
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 _GATE_CODES: Final[dict[int, str]] = {
     Gate.TURN: "trigger_limit",

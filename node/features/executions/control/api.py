@@ -44,7 +44,7 @@ from node.api.shared.queries import SendSignal, SendSignalToStep
 from node.api.shared.step_refusals import StepRefusal, StepRefusalSource
 from node.authorization.permissions import Permission
 from node.caller import DRY_RUN, acting_as
-from node.coordinator.operations import (
+from node.coordinator.interface.views import (
     ExecutionExplanation,
     ForkOperation,
     Operation,

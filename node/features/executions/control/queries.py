@@ -5,14 +5,19 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
-from node.coordinator.engine import ExecutionView
-from node.coordinator.operations import ExecutionExplanation, ForkOperation, ForkPreview, Operation
+from node.coordinator.interface.views import (
+    ExecutionExplanation,
+    ExecutionView,
+    ForkOperation,
+    ForkPreview,
+    Operation,
+)
 from node.errors import Conflict
 from node.features.executions.control.forks import forecast, fork
 from node.features.executions.explanations.why import explain_execution
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 
 class ExplainExecution(Query[ExecutionExplanation], frozen=True):

@@ -10,22 +10,38 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from node.coordinator.operations import ExecutionExplanation, ForkPreview, WriteView
-from node.coordinator.run.interventions.operation_rules import cannot_supply_result
-from node.coordinator.run.retries.in_doubt_writes import in_doubt_write, key_suffix
-from node.coordinator.run.retries.legacy_retries import with_retry_state
-from node.coordinator.run.retries.loop_progress import is_loop
-from node.coordinator.run.retries.retry_tracking import REPLACED, AnyEntry, belongs_to
-from node.coordinator.state.executions.deadletters import DeadLetter, letter_id
-from node.coordinator.state.executions.execution import PHASE_MASK, Attempt, Execution, Scope, SegmentPhase
-from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.retry_state import ChildLink, RetryState, place_key
-from node.coordinator.state.executions.scopes import scope_at
-from node.coordinator.state.state import State
+from node.coordinator.interface.executions import (
+    ChildLink,
+    DeadLetter,
+    Program,
+    RetryState,
+    letter_id,
+    place_key,
+)
+from node.coordinator.interface.rules import (
+    REPLACED,
+    AnyEntry,
+    belongs_to,
+    cannot_supply_result,
+    in_doubt_write,
+    is_loop,
+    key_suffix,
+    with_retry_state,
+)
+from node.coordinator.interface.state import (
+    PHASE_MASK,
+    Attempt,
+    Execution,
+    Scope,
+    SegmentPhase,
+    State,
+    scope_at,
+)
+from node.coordinator.interface.views import ExecutionExplanation, ForkPreview, WriteView
 from node.errors import Forbidden, NotFound
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 WRITES_MAX: Final = 100
 _NAMES_MAX: Final = 8

@@ -34,7 +34,8 @@ from node.api.shared.times import parse_time_parameter
 from node.api.signatures import Response
 from node.authorization.permissions import Permission
 from node.caller import acting_as, masked_reads
-from node.coordinator.engine import (
+from node.coordinator.interface.tables import LEVEL
+from node.coordinator.interface.views import (
     TERMINAL,
     ExecutionEvent,
     ExecutionSummary,
@@ -42,7 +43,6 @@ from node.coordinator.engine import (
     StartRequest,
     Status,
 )
-from node.coordinator.state.feature_levels import LEVEL
 from node.errors import AgreementNeeded, RequestInvalid, ThaiyyalError
 from node.execution_duration import duration_s
 from node.feature_levels import EXECUTION_INPUTS_LEVEL

@@ -19,7 +19,7 @@ from node.api.openapi.schema import (
     object_of,
     ref,
 )
-from node.coordinator.engine import Status, StepStatus
+from node.coordinator.interface.views import Status, StepStatus
 
 _DEFINITION: Final[Json] = {
     "oneOf": [{"required": ["workflow"]}, {"required": ["workflow_id"]}],

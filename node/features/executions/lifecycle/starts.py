@@ -26,7 +26,7 @@ from node.authorization.permissions import Permission, describe_missing_permissi
 from node.caller import Caller
 from node.cluster.payloads.queries import GetInputClassification
 from node.cluster.read_context import RegionalRequest, current_regional_request
-from node.coordinator.engine import ExecutionView, StartRequest
+from node.coordinator.interface.views import ExecutionView, StartRequest
 from node.errors import Forbidden, NotFound, Problem, ThaiyyalError
 from node.telemetry.trace_ids import current_trace
 from thaiyyal.api.workflows.names import split_name

@@ -17,7 +17,7 @@ from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
-from node.coordinator.engine import usage_object
+from node.coordinator.interface.views import usage_object
 from node.features.executions.statistics.queries import GetExecutionDefinition, GetStatistics, GetUsage
 from node.features.executions.statistics.summary import ExecutionStatistics, GroupBy, UsageLine
 from node.json_fields import Doc, Schema

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from node.cluster.rpc.queries import Query
-from node.coordinator.engine import is_test_run
-from node.coordinator.state.executions.execution import Execution
+from node.coordinator.interface.state import Execution
+from node.coordinator.interface.views import is_test_run
 from node.features.executions.statistics.summary import (
     ExecutionStatistics,
     ExecutionTiming,
@@ -23,7 +23,7 @@ from node.tenants import may_see, visible_tenant
 from node.values.fields import BigValue, Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 _EXECUTIONS_MAX: Final = 20_000
 """The most live executions, and the most ended ones, that statistics read (about 60 ms of the history thread)."""

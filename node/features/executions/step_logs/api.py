@@ -19,7 +19,7 @@ from node.api.server import Call
 from node.api.shared.queries import GetHistory
 from node.authorization.permissions import Permission
 from node.caller import masked_reads
-from node.coordinator.engine import TERMINAL, ExecutionView
+from node.coordinator.interface.views import TERMINAL, ExecutionView
 from node.errors import Forbidden, NotFound, ThaiyyalError
 from node.features.executions.step_logs import gaps
 from node.features.executions.step_logs.background import StepLogService

@@ -23,9 +23,9 @@ from node.api.responses.json_types import render
 from node.api.shared.step_refusals import StepRefusal
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.leader_watch import LeaderWatch
-from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.feature_levels import LEVEL
-from node.coordinator.state.store.history import HistoryReader
+from node.coordinator.interface.leader import Coordinator
+from node.coordinator.interface.stores import HistoryReader
+from node.coordinator.interface.tables import LEVEL
 from node.errors import StorageFull, ThaiyyalError, Unavailable
 from node.feature_levels import LEVEL_0_23
 from node.features.executions.step_logs.backup import (

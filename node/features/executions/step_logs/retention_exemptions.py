@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from node.coordinator.coordinator import Coordinator
+from node.coordinator.interface.leader import Coordinator
 from node.tenants import key_of
 
 

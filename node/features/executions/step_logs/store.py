@@ -22,8 +22,7 @@ from typing import Final
 
 import msgspec
 
-from node.coordinator.state.store.sqlite import open_database
-from node.coordinator.state.store.vacuum import empty_wal, rebuild
+from node.coordinator.interface.sqlite import empty_wal, open_database, rebuild
 from node.features.executions.step_logs.lines import (
     REFUSALS_SUFFIX,
     StepLine,

@@ -21,7 +21,7 @@ from node.api.router import Route
 from node.api.server import Call
 from node.authorization.evaluator import CLUSTER
 from node.authorization.permissions import Permission
-from node.coordinator.state.resources.connections import StoredConnection
+from node.coordinator.interface.resources import StoredConnection
 from node.errors import Conflict, Forbidden, LoginTooOld, NotFound, Problem, RequestInvalid
 from node.features.integrations.connections import edits
 from node.features.integrations.connections.background import ConnectionService

@@ -11,7 +11,7 @@ from msgspec import Struct, msgpack
 from node import clocks
 from node.cluster.background import NodeContext
 from node.cluster.rpc.leader_client import LeaderClient
-from node.coordinator.state.resources.connections import HTTP, StoredConnection
+from node.coordinator.interface.resources import HTTP, StoredConnection
 from node.errors import Overloaded, ThaiyyalError
 from node.features.integrations.connections.http_requests import check_http_connection
 from node.features.integrations.connections.last_errors import ConnectionErrorTracker

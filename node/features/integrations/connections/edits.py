@@ -10,7 +10,7 @@ from msgspec import json
 
 from node.api.server import Call
 from node.authorization.step_validation import CONNECTION_NAME
-from node.coordinator.state.resources.connections import HTTP, StoredConnection, connection_in
+from node.coordinator.interface.resources import HTTP, StoredConnection, connection_in
 from node.errors import Conflict, Problem
 from node.feature_levels import CONNECTIONS_LEVEL, UNANNOUNCED_LEVEL
 from node.features.integrations.connections import http_type

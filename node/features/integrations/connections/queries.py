@@ -12,8 +12,8 @@ from msgspec import Struct, json
 
 from node.authorization.evaluator import PolicyResource
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.leader.chunked_scan import scan_in_chunks
-from node.coordinator.state.resources.connections import HTTP, StoredConnection, connection_in, types_in
+from node.coordinator.interface.resources import HTTP, StoredConnection, connection_in, types_in
+from node.coordinator.interface.runtime import scan_in_chunks
 from node.errors import Conflict, NotFound, RequestInvalid
 from node.features.integrations.connections import state
 from node.json_fields import Count
@@ -21,7 +21,7 @@ from node.tenants import name_of
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 users_named_max: Final = 100
 """The limit on workflows, and on schedules, listed as users of one connection. The rest are only counted."""

@@ -22,7 +22,7 @@ from node.api.signatures import Response
 from node.authorization.permissions import Permission
 from node.cluster.package_cache import package_not_found
 from node.cluster.payloads.sources import FileSource
-from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.interface.audit import CLUSTER
 from node.errors import Conflict, TooLarge
 from node.features.integrations.packages.background import PackageService
 from node.features.integrations.packages.queries import (

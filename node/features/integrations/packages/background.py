@@ -9,8 +9,7 @@ from typing import Final, Self
 import msgspec
 
 from node.cluster.background import BackgroundService, NodeContext
-from node.coordinator.state.feature_levels import level_not_reached_error
-from node.coordinator.state.tables import encode
+from node.coordinator.interface.tables import encode, level_not_reached_error
 from node.errors import RequestInvalid, ThaiyyalError, Unavailable
 from node.feature_levels import PACKAGES_LEVEL
 from node.features.integrations.packages.distribution import FOLLOW, PackageDistributor

@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Final
 
 from node.cluster.payloads.service import PayloadService
-from node.coordinator.state.audit.audit_records import CLUSTER
-from node.coordinator.state.resources.packages import Wheel
+from node.coordinator.interface.audit import CLUSTER
+from node.coordinator.interface.resources import Wheel
 from node.errors import StorageFull, ThaiyyalError, Unavailable
 from node.helper_process import (
     module_command,

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.leader.scheduling.sandbox_rules import is_python
-from node.coordinator.state.resources.packages import StoredPackage, Wheel
-from node.coordinator.state.tables import encode
+from node.coordinator.interface.resources import StoredPackage, Wheel
+from node.coordinator.interface.scheduling import is_python
+from node.coordinator.interface.tables import encode
 from node.errors import Conflict, NotFound, RequestInvalid, StorageFull, ThaiyyalError, TooLarge
 from node.features.integrations.packages.folders import PackageNotUnpacked
 from node.features.integrations.packages.machines import ClusterMachines, own_machine

@@ -14,9 +14,9 @@ from node.authorization.permissions import Permission, permits
 from node.caller import current_caller
 from node.cluster.package_cache import package_not_found
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.leader.scheduling.worker_selection import NOT_REPORTED, UNPACKING
-from node.coordinator.state.resources.packages import StoredPackage
-from node.coordinator.state.tables import encode
+from node.coordinator.interface.resources import StoredPackage
+from node.coordinator.interface.scheduling import NOT_REPORTED, UNPACKING
+from node.coordinator.interface.tables import encode
 from node.errors import Conflict, NotFound
 from node.features.integrations.packages import state
 from node.features.integrations.packages.state import (
@@ -29,7 +29,7 @@ from node.features.integrations.packages.state import (
 from node.sites import site_of
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 _DEPENDENTS_MAX: Final = 100
 

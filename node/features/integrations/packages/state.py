@@ -12,14 +12,16 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from node.caller import DEFAULT_TENANT
-from node.coordinator.state.apply_context import ApplyContext
-from node.coordinator.state.audit.audit_records import CLUSTER
-from node.coordinator.state.commands import AuditDescription, Command
-from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.resources.connections import types_in
-from node.coordinator.state.resources.packages import KINDS, PackageCatalog, StoredPackage
-from node.coordinator.state.resources.workflows import StoredWorkflow
-from node.coordinator.state.state import State
+from node.coordinator.interface.audit import CLUSTER
+from node.coordinator.interface.resources import (
+    KINDS,
+    PackageCatalog,
+    StoredPackage,
+    StoredWorkflow,
+    types_in,
+)
+from node.coordinator.interface.state import ApplyContext, State
+from node.coordinator.interface.tables import AuditDescription, Command, Refusal
 from node.feature_levels import PACKAGES_LEVEL
 from node.tenants import name_of
 

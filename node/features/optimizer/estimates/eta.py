@@ -11,31 +11,25 @@ import math
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
-from node.coordinator.leader.reads.duration_cache import (
-    DurationDetail,
-    DurationStats,
-    input_size_of,
-)
-from node.coordinator.leader.reads.eta_source import FETCH_AGE_MIN_S, EtaRange, EtaSource
-from node.coordinator.prediction.run_sample import runs_min
-from node.coordinator.prediction.step_stats import DurationQuantiles
-from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.executions.execution import (
+from node.coordinator.interface.executions import EntryKind, Program
+from node.coordinator.interface.leader import DurationDetail, DurationStats, input_size_of
+from node.coordinator.interface.leader_extensions import FETCH_AGE_MIN_S, EtaRange, EtaSource
+from node.coordinator.interface.state import (
     PHASE_MASK,
     Attempt,
     Execution,
+    ReadyAttempt,
     Scope,
     SegmentPhase,
     Stage,
+    State,
+    scopes_of,
 )
-from node.coordinator.state.executions.journal import EntryKind
-from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.scopes import scopes_of
-from node.coordinator.state.state import State
+from node.coordinator.interface.statistics import DurationQuantiles, runs_min
 from node.features.optimizer.estimates.remaining_time import OpenStep, open_steps_max, time_left
 
 if TYPE_CHECKING:
-    from node.coordinator.leader.leader import Leader
+    from node.coordinator.interface.leader import Leader
 
 log = logging.getLogger(__name__)
 

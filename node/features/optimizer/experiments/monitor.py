@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from node.analytics_query import BEHIND, CATCHING_UP, TenantScope
 from node.caller import NODE_SUBJECT, Caller, acting_as
-from node.coordinator.state.resources.releases import SHARE_SCALE, CanaryRelease
-from node.coordinator.state.tables import encode
+from node.coordinator.interface.resources import SHARE_SCALE, CanaryRelease
+from node.coordinator.interface.tables import encode
 from node.errors import Conflict, Forbidden, NotFound, RequestInvalid, ThaiyyalError
 from node.features.optimizer import rows
 from node.features.optimizer.experiments import evaluation, round_outcomes
@@ -37,7 +37,7 @@ from node.tenants import name_of
 
 if TYPE_CHECKING:
     from node.api.shared.analytics import AnalyticsQueryService
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 log: Final = logging.getLogger(__name__)
 

@@ -6,8 +6,8 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from node.coordinator.state.resources.releases import SHARE_SCALE, ReleaseTerms
-from node.coordinator.state.state import State
+from node.coordinator.interface.resources import SHARE_SCALE, ReleaseTerms
+from node.coordinator.interface.state import State
 from node.errors import Problem, RequestInvalid
 from node.features.cost.budgets.table import BUDGETS, applicable_budget_keys, budget_id
 from node.features.optimizer.experiments.evaluation import SAMPLE_SIZE_MIN, required_executions

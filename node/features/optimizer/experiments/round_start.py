@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from node.coordinator.engine import RegistrationOptions
-from node.coordinator.leader.versions.registry import find_registered
-from node.coordinator.state.resources.releases import OutcomeTally
-from node.coordinator.state.tables import encode
+from node.coordinator.interface.registry import find_registered
+from node.coordinator.interface.resources import OutcomeTally
+from node.coordinator.interface.tables import encode
+from node.coordinator.interface.views import RegistrationOptions
 from node.errors import Conflict
 from node.features.optimizer.lifecycle import TEXT_CHARS
 from node.features.optimizer.rows import Experiment, Suggestion, WorkflowSuggestions
@@ -20,7 +20,7 @@ from node.tenants import name_of
 from thaiyyal.api.workflows.names import LIVE
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 
 def suggestions_in(row: WorkflowSuggestions, numbers: Sequence[int]) -> list[Suggestion]:

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from node.coordinator.leader.scheduling.lanes import Labels
+from node.coordinator.interface.scheduling import Labels
 from node.features.optimizer.simulation.background_work import TASK_DURATION_S_MIN, BackgroundWork
 from node.features.optimizer.simulation.concurrency_timeline import ConcurrencyTimeline
 from node.features.optimizer.simulation.messages import SimulationMember, WhatIfScenario, paper_workers_max

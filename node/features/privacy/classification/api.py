@@ -17,7 +17,7 @@ from node.api.router import Route
 from node.api.server import Call
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
-from node.coordinator.state.tables import encode
+from node.coordinator.interface.tables import encode
 from node.errors import Conflict, Problem, TooLarge
 from node.feature_levels import CLASSIFICATION_LEVEL
 from node.features.privacy.classification.queries import (

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
-from node.coordinator.state.resources.payloads import DROPPED_PER_COMMAND_MAX
+from node.coordinator.interface.resources import DROPPED_PER_COMMAND_MAX
 from node.features.privacy.classification.candidates import history_after
 from node.features.privacy.classification.state import (
     REPLACED_PAYLOADS,
@@ -22,7 +22,7 @@ from node.features.privacy.classification.state import (
 from node.values.references import HASH_BYTES, REFERENCE_MARKER
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 _REFERENCE: Final = re.compile(re.escape(REFERENCE_MARKER) + b"(?=(.{%d}))" % HASH_BYTES, re.DOTALL)
 

@@ -37,7 +37,7 @@ from node.values.fields import Plain
 from thaiyyal.api.workflows.names import VersionPin
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 
 class ClassificationView(Struct, frozen=True, array_like=True):

@@ -17,9 +17,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.api.server import Call
-from node.coordinator.state.executions.execution import Execution, decode_execution, encode_execution
-from node.coordinator.state.executions.scopes import values_of
-from node.coordinator.state.tables import encode
+from node.coordinator.interface.state import Execution, decode_execution, encode_execution, values_of
+from node.coordinator.interface.tables import encode
 from node.errors import Conflict, NotFound, RequestInvalid, TooLarge
 from node.features.privacy.classification import state
 from node.features.privacy.classification.candidates import (

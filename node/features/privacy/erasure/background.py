@@ -15,8 +15,8 @@ from typing import Any, Final, Self
 
 from node.beat import until_beat
 from node.cluster.background import BackgroundService, NodeContext
-from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.store.retention_exemptions import ALL_EXEMPT, NO_EXEMPTIONS, RetentionExemptions
+from node.coordinator.interface.leader import Coordinator
+from node.coordinator.interface.stores import ALL_EXEMPT, NO_EXEMPTIONS, RetentionExemptions
 from node.errors import NotFound, NotLeader, StorageFull, ThaiyyalError
 from node.features.privacy.erasure import state as c
 from node.features.privacy.erasure.disk_scrub import DiskScrubber

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.caller import NODE_SUBJECT, Caller
-from node.coordinator.state.executions.execution import Execution
+from node.coordinator.interface.state import Execution
 from node.errors import Conflict, NotFound
 from node.features.privacy.erasure import state as c
 from node.features.privacy.erasure.item_rows import ROWS_PER_BATCH
@@ -28,7 +28,7 @@ from node.features.privacy.erasure.survey import ErasureSurvey, survey_subject
 from node.features.privacy.protection.legal_holds import HOLDS
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 log = logging.getLogger(__name__)
 

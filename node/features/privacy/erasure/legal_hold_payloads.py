@@ -19,7 +19,7 @@ from node.features.privacy.protection.legal_holds import HOLDS, HoldKey, LegalHo
 from node.values.references import HASH_BYTES
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 _HASHES_PER_COMMAND: Final = 1000
 

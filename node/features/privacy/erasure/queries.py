@@ -38,7 +38,7 @@ from node.values.classified_format import ROW_BYTES
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 _METHOD: Final = "engine.erasure"
 _SLICES_PER_QUERY: Final = 100

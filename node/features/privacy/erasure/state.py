@@ -14,13 +14,10 @@ from typing import ClassVar
 
 from msgspec.structs import replace
 
-from node.coordinator.run.interventions.operator_actions import terminate
-from node.coordinator.run.transition import Transition
-from node.coordinator.state.apply_context import ApplyContext
-from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
-from node.coordinator.state.executions.journal import operation_entry
-from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.state import State
+from node.coordinator.interface.executions import operation_entry
+from node.coordinator.interface.rules import Transition, terminate
+from node.coordinator.interface.state import ApplyContext, State
+from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
 from node.feature_levels import DATA_SUBJECTS_LEVEL
 from node.features.privacy.erasure.item_rows import (
     ITEM_LOOKUP_COST,

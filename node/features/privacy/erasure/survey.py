@@ -9,8 +9,7 @@ import asyncio
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from node.coordinator.state.executions.execution import Execution
-from node.coordinator.state.state import State
+from node.coordinator.interface.state import Execution, State
 from node.features.privacy.erasure.item_rows import ROWS_PER_BATCH
 from node.features.privacy.erasure.obstacles import ErasureObstacles, ObstacleFinder
 from node.features.privacy.erasure.rows import ErasureCounts
@@ -20,7 +19,7 @@ from node.values.classified_format import ROW_BYTES
 from node.values.key_row_format import KeyRow
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 _EXECUTIONS_PER_SLICE: Final = 10_000
 listed_max: Final = 100

@@ -7,7 +7,7 @@ from typing import Any, Final
 import msgspec
 
 from node.api.responses.render import time_or_null, time_text
-from node.coordinator.state.state import State
+from node.coordinator.interface.state import State
 from node.features.privacy.erasure.receipts import counts_object
 from node.features.privacy.erasure.rows import OPEN, SCRUBBING, SCRUBS, Erasure, replica_nodes
 from node.features.privacy.erasure.scrub_failures import ScrubFailure

@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.state.tables import Table, VersionedRows
+from node.coordinator.interface.tables import Table, VersionedRows
 from node.language.messages import BUILT_IN_CLASSES, WorkflowClassification
 
 

@@ -6,17 +6,16 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from node.coordinator.definition_cache import CompiledDefinition, FeatureRequirement
-from node.coordinator.engine import StartRequest
-from node.coordinator.leader.security.value_guard import (
+from node.coordinator.interface.definitions import CompiledDefinition, FeatureRequirement
+from node.coordinator.interface.leader_extensions import (
     SignalEncryption,
     SignalEncryptor,
     ValueGuard,
     invalid_declarations,
 )
-from node.coordinator.leader.versions.definition_checks import check_requirement
-from node.coordinator.state.executions.execution import Attempt, Execution
-from node.coordinator.state.state import State
+from node.coordinator.interface.registry import check_requirement
+from node.coordinator.interface.state import Attempt, Execution, State
+from node.coordinator.interface.views import StartRequest
 from node.errors import Problem, RequestInvalid
 from node.feature_levels import CLASSIFICATION_LEVEL
 from node.features.privacy.protection.data_classes import STORED_CLASSIFICATIONS

@@ -16,8 +16,7 @@ from node.cluster.payloads.offload import offload_if_large
 from node.cluster.payloads.queries import GetInputClassification
 from node.cluster.payloads.value_transform import InputTransform, ValueTransform
 from node.cluster.rpc.queries import LeaderCaller
-from node.coordinator.engine import StartRequest
-from node.coordinator.operations import ForkOperation
+from node.coordinator.interface.views import ForkOperation, StartRequest
 from node.errors import NotFound, RequestInvalid, TooLarge
 from node.features.privacy.protection.queries import RegisterUploads
 from node.language.codec import BYTES, extension_type_of

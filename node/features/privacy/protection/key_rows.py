@@ -12,14 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.state.tables import (
-    Columns,
-    OnDiskRows,
-    Rows,
-    SqlReader,
-    Table,
-    TableOwner,
-)
+from node.coordinator.interface.tables import Columns, OnDiskRows, Rows, SqlReader, Table, TableOwner
 from node.values.class_keys import derive_item_key_part, derive_key_part
 from node.values.classified_format import ITEM_BYTES, ROW_BYTES, encode_classes
 from node.values.data_subjects import DIGEST_BYTES, merge_digests, split_digests

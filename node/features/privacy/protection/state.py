@@ -7,11 +7,9 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.run.transition import Transition
-from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
-from node.coordinator.state.effects import FeatureRecord
-from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.tables import encode
+from node.coordinator.interface.rules import Transition
+from node.coordinator.interface.state import FeatureRecord
+from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal, encode
 from node.feature_levels import CLASSIFICATION_LEVEL
 from node.features.privacy.protection.data_classes import CLASSES as CLASSES
 from node.features.privacy.protection.data_classes import STORED_CLASSIFICATIONS as STORED_CLASSIFICATIONS

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from node.coordinator.state.state import State
+from node.coordinator.interface.state import State
 from node.feature_levels import CLASSIFICATION_LEVEL
 from node.features.privacy.protection.data_classes import CLASSES, STORED_CLASSIFICATIONS
 from node.language.messages import ControlPlan, WorkflowClassification

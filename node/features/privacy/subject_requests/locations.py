@@ -9,9 +9,9 @@ from msgspec import Struct
 
 from node.authorization.evaluator import TENANT
 from node.authorization.permissions import Permission
-from node.coordinator.leader.security.authorizer import workflow_of
-from node.coordinator.state.auth.change_requests import ChangeRequest
-from node.coordinator.state.state import State
+from node.coordinator.interface.access import ChangeRequest
+from node.coordinator.interface.authorization import workflow_of
+from node.coordinator.interface.state import State
 from node.errors import Unavailable
 from node.features.privacy.protection.data_classes import CLASSES
 from node.features.privacy.protection.key_rows import LAST, KeyRows, execution_of, key_rows_of
@@ -23,7 +23,7 @@ from node.values.fields import Plain
 from node.values.key_row_format import KeyRow
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 rows_per_query_max: Final = 250
 """The maximum number of key rows in one query, which takes about 5 ms of the leader's event loop."""

@@ -14,8 +14,8 @@ from node.authorization.permissions import Permission
 from node.caller import acting_as, current_caller, person_of
 from node.cluster.payloads.value_crypto import callers_tenant
 from node.cluster.rpc.queries import Query
-from node.coordinator.run.approvals.decisions import names_of_login
-from node.coordinator.state.audit.audit_records import record_of
+from node.coordinator.interface.approvals import names_of_login
+from node.coordinator.interface.audit import record_of
 from node.errors import Forbidden, NotFound, RequestInvalid
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.record_filter import AuditRecordFilter
@@ -42,8 +42,8 @@ from node.features.privacy.subject_requests.locations import (
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
-    from node.coordinator.state.executions.execution import Execution
+    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.interface.state import Execution
     from node.language.messages import ControlPlan
 
 answer_bytes_max: Final = 4 * 1024 * 1024

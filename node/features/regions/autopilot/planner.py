@@ -10,7 +10,7 @@ from typing import Final, Protocol
 
 from node.cluster.membership.autopilot import AutopilotMemory, AutopilotSettings, ClusterObservation
 from node.cluster.rpc.start_counter import StartCounter
-from node.coordinator.coordinator import Coordinator
+from node.coordinator.interface.leader import Coordinator
 from node.errors import ThaiyyalError
 from node.feature_levels import REGIONS_LEVEL
 from node.features.regions.autopilot import home, leader_placement, resilience_report

@@ -11,8 +11,8 @@ from node.cluster.membership.autopilot import (
     ClusterObservation,
 )
 from node.cluster.membership.voter_policy import VoterPolicy
-from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.interface.leader import Coordinator
+from node.coordinator.interface.members import ClusterMember
 from node.errors import Conflict
 from node.features.regions.autopilot import leader_placement, region_autopilot
 from node.features.regions.autopilot.planner import RegionPlanner

@@ -13,10 +13,9 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from node.cluster.background import NodeContext
-from node.coordinator.coordinator import Coordinator
-from node.coordinator.leader.pending_call import refusal_error
-from node.coordinator.state.effects import CommandRefused
-from node.coordinator.state.refusal import Refusal
+from node.coordinator.interface.leader import Coordinator, refusal_error
+from node.coordinator.interface.state import CommandRefused
+from node.coordinator.interface.tables import Refusal
 from node.errors import Conflict, ThaiyyalError, Unavailable
 from node.features.regions import state
 from node.features.regions.drills import safety_checks

@@ -5,17 +5,15 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING
 
-from node.coordinator.state.cluster.members import ClusterMember
-from node.coordinator.state.executions.execution import AttemptKey
-from node.coordinator.state.executions.scopes import scope_at
-from node.coordinator.state.state import State
+from node.coordinator.interface.members import ClusterMember
+from node.coordinator.interface.state import AttemptKey, State, scope_at
 from node.features.regions.autopilot.survival import RegionVote, fatal_regions
 from node.features.regions.drills.phases import format_node_ids
 from node.features.regions.rows import Drill
 from node.sites import site_of
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 
 def why_not_survived(

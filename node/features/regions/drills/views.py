@@ -11,7 +11,7 @@ from node.features.regions.rows import Drill, DrillOutcome, DrillPhase
 from node.json_fields import Count, Doc, NullIfEmpty, Rounded, Schema, Seconds, Timestamp, schema_name
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 
 @schema_name("Drill")

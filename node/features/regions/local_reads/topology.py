@@ -28,7 +28,7 @@ from node.sites import site_of
 
 if TYPE_CHECKING:
     from node.cluster.membership.discovery import DiscoveredPeer
-    from node.coordinator.state.cluster.members import ClusterMember
+    from node.coordinator.interface.members import ClusterMember
 
 T = TypeVar("T")
 

@@ -31,7 +31,7 @@ from node.features.regions.scheduling.placer import region_placer
 from node.sites import site_of
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 METHOD: Final = "admin.regions_seen"
 LEADER_TIMEOUT_S: Final = 3.0

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from node.coordinator.state.cluster.members import MembershipTables
+from node.coordinator.interface.members import MembershipTables
 from node.feature_levels import REGIONS_LEVEL
 from node.sites import site_of
 

@@ -10,14 +10,9 @@ from typing import Final, Protocol
 
 from msgspec.structs import replace
 
-from node.coordinator.leader.scheduling.placement import (
-    PlacementContext,
-    TaskPlacer,
-)
-from node.coordinator.leader.scheduling.queue_demand import DispatchRate
-from node.coordinator.leader.scheduling.worker_selection import Worker
-from node.coordinator.state.effects import Effects, FinishedExecution, ReadyAttempt
-from node.coordinator.state.executions.execution import AttemptKey
+from node.coordinator.interface.leader_extensions import PlacementContext, TaskPlacer
+from node.coordinator.interface.scheduling import DispatchRate, Worker
+from node.coordinator.interface.state import AttemptKey, Effects, FinishedExecution, ReadyAttempt
 from node.feature_levels import REGIONS_LEVEL
 from node.features.regions.rows import RegionTables, members_in
 from node.features.regions.scheduling.leases import lease_extensions

@@ -10,7 +10,7 @@ from node.api.requests.workflow_names import workflow_id_of
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.server import Call
 from node.api.shared.queries import GetWorkflow
-from node.coordinator.engine import WorkflowView
+from node.coordinator.interface.views import WorkflowView
 from node.errors import NotFound, RequestInvalid
 from node.feature_levels import TEMPLATES_LEVEL
 from node.features.templates.format.origin import OriginInvalid, TemplateOrigin, read_template_origin

@@ -19,7 +19,7 @@ from node.features.triggers.rows import BACKFILLS, Backfill
 from node.features.triggers.views import get_authorized_schedule
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 _SHOWN_MAX: Final = 1000
 _BACKFILL_MAX: Final = 100_000

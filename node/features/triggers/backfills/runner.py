@@ -13,8 +13,8 @@ from typing import Final
 from node.beat import BEAT_S, until_beat
 from node.cluster.interfaces import ExecutionStarter
 from node.cluster.rpc.queries import LeaderCaller
-from node.coordinator.coordinator import Coordinator
-from node.coordinator.engine import StartRequest
+from node.coordinator.interface.leader import Coordinator
+from node.coordinator.interface.views import StartRequest
 from node.errors import Conflict, ThaiyyalError
 from node.features.triggers.lookups import completed_times, load_timetable
 from node.features.triggers.planner import Timetable

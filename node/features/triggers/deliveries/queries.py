@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.interface.authorization import workflow_of
 from node.errors import NotFound, TooLarge
 from node.features.triggers import state as commands
 from node.features.triggers.definition import INPUTS_BYTES_MAX, definition_of
@@ -18,7 +18,7 @@ from node.features.triggers.views import get_authorized_schedule
 from node.values.fields import Plain, Value
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 _STARTED_MAX: Final = 1000
 """The most runs that one request can start. The leader finds the matches without yielding to its event loop."""

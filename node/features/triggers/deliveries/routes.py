@@ -39,8 +39,8 @@ from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.caller import Caller, set_caller
 from node.cluster.payloads.queries import GetInputClassification
-from node.coordinator.engine import TERMINAL, ExecutionView, StartRequest
-from node.coordinator.leader.admission.waiting_clients import LIMIT as CLIENTS_WAITING
+from node.coordinator.interface.leader import LIMIT as CLIENTS_WAITING
+from node.coordinator.interface.views import TERMINAL, ExecutionView, StartRequest
 from node.errors import (
     Conflict,
     Forbidden,

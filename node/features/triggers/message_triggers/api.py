@@ -18,7 +18,7 @@ from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
-from node.coordinator.engine import StartRequest
+from node.coordinator.interface.views import StartRequest
 from node.errors import RequestInvalid
 from node.features.triggers.definition import ScheduleBody, ScheduleDefinition, definition_of
 from node.features.triggers.message_triggers.queries import (

@@ -14,8 +14,8 @@ import msgspec
 from node.beat import until_beat
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.membership.facts import UnaryRpc
-from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.tables import encode
+from node.coordinator.interface.leader import Coordinator
+from node.coordinator.interface.tables import encode
 from node.errors import ThaiyyalError
 from node.features.triggers.message_triggers.leader_state import (
     ConsumerRequirements,

@@ -13,7 +13,7 @@ from typing import Final
 
 from node.api.ids import new_execution_id
 from node.cluster.payloads.queries import GetInputClassification
-from node.coordinator.engine import StartRequest
+from node.coordinator.interface.views import StartRequest
 from node.errors import Conflict, Overloaded, RequestInvalid, StorageFull, ThaiyyalError, TooLarge
 from node.features.triggers.message_triggers.assignment_task import ConsumerContext, ReadSessionSuperseded
 from node.features.triggers.message_triggers.ledger import LedgerStep, PlannedLedgerStep

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
-from node.coordinator.leader.scheduling.lanes import PACKAGE_LABEL, SANDBOX_LABEL, Labels, labels_of
+from node.coordinator.interface.scheduling import PACKAGE_LABEL, SANDBOX_LABEL, Labels, labels_of
 from node.features.triggers.message_triggers.rows import MessageTrigger
 from node.features.triggers.message_triggers.wire import AssignmentFailure, AssignmentKey, AssignmentReport
 from node.features.triggers.rows import Key
@@ -18,7 +18,7 @@ from node.sites import site_of
 
 if TYPE_CHECKING:
     from node.cluster.membership.facts import UnaryRpc
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 
 @dataclass(slots=True)

@@ -9,8 +9,8 @@ from msgspec import Struct
 
 from node.authorization.permissions import Permission
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
-from node.coordinator.run.commands.executions import MESSAGE_REFUSED
-from node.coordinator.state.tables import encode
+from node.coordinator.interface.commands import MESSAGE_REFUSED
+from node.coordinator.interface.tables import encode
 from node.errors import Conflict, NotFound, OutcomeUnknown, RequestInvalid, Unavailable
 from node.features.triggers.definition import definition_of
 from node.features.triggers.lookups import is_workflow_classified
@@ -38,7 +38,7 @@ from node.values.fields import BigValue, Plain, Value
 from thaiyyal.api.workflows.names import VersionPin
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 _METHOD: Final = "engine.triggers"
 

@@ -9,10 +9,10 @@ from zlib import crc32
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from node.coordinator.state.cluster.members import PauseInfo
-from node.coordinator.state.resources.packages import PackageCatalog
-from node.coordinator.state.state import State
-from node.coordinator.state.tables import Rows, Table
+from node.coordinator.interface.members import PauseInfo
+from node.coordinator.interface.resources import PackageCatalog
+from node.coordinator.interface.state import State
+from node.coordinator.interface.tables import Rows, Table
 from node.features.triggers.message_triggers.ledger import PartitionLedger
 from node.features.triggers.rows import SCHEDULE_PROGRESS, Key, PerScheduleRows
 from node.json_fields import Timestamp

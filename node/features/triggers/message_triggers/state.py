@@ -6,11 +6,9 @@ from typing import ClassVar, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.run.lifecycle.triggers import TriggerStart
-from node.coordinator.run.transition import Transition
-from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
-from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.state import State
+from node.coordinator.interface.rules import Transition, TriggerStart
+from node.coordinator.interface.state import State
+from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
 from node.feature_levels import PACKAGES_LEVEL
 from node.features.triggers.message_triggers.ledger import LedgerStep, PartitionLedger
 from node.features.triggers.message_triggers.rows import (

@@ -6,9 +6,8 @@ from difflib import get_close_matches
 from secrets import token_hex
 from typing import TYPE_CHECKING, Literal
 
-from node.coordinator.state.resources.connections import connection_in
-from node.coordinator.state.resources.packages import PackageCatalog
-from node.coordinator.state.state import State
+from node.coordinator.interface.resources import PackageCatalog, connection_in
+from node.coordinator.interface.state import State
 from node.errors import Conflict, Problem, RequestInvalid
 from node.feature_levels import PACKAGES_LEVEL
 from node.features.triggers.definition import definition_of
@@ -20,7 +19,7 @@ from node.language.packages.descriptions import PackageDescription
 from node.language.packages.schema_validation import validate_against_schema
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 PositionPolicy = Literal["", "keep", "forget"]
 

@@ -29,7 +29,7 @@ from node.features.triggers.rows import Key
 from node.json_fields import After, Count, Doc, schema_name
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 _WORST_FIRST: Final = get_args(TriggerStatus)
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.coordinator.run.lifecycle.admission import slots_in_use
-from node.coordinator.state.flow_control.slots import execution_limit_key, workflow_slot_key
-from node.coordinator.state.resources.workflows import resolve
+from node.coordinator.interface.executions import execution_limit_key, workflow_slot_key
+from node.coordinator.interface.resources import resolve
+from node.coordinator.interface.rules import slots_in_use
 from node.features.triggers.definition import ScheduleDefinition
 from node.tenants import key_of
 
 if TYPE_CHECKING:
-    from node.coordinator.state.state import State
+    from node.coordinator.interface.state import State
 
 
 def workflow_capacity(

@@ -9,9 +9,10 @@ from collections.abc import Callable
 from typing import Final
 
 from node.cluster.classified_data import classified_data
-from node.coordinator.run.approvals.decisions import APPROVAL
-from node.coordinator.run.retries.in_doubt_writes import leaves_doubt
-from node.coordinator.state.executions.execution import (
+from node.coordinator.interface.approvals import APPROVAL
+from node.coordinator.interface.executions import Program
+from node.coordinator.interface.rules import leaves_doubt
+from node.coordinator.interface.state import (
     PHASE_MASK,
     Attempt,
     AttemptKey,
@@ -20,10 +21,9 @@ from node.coordinator.state.executions.execution import (
     Scope,
     SegmentPhase,
     Stage,
+    State,
+    scopes_of,
 )
-from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.scopes import scopes_of
-from node.coordinator.state.state import State
 from node.features.workflows.migrations.layout import MigrationLayout, SettledSteps
 from node.features.workflows.migrations.reasons import CannotMigrate, MigrationFinding
 from node.features.workflows.migrations.version_diff import VersionPair

@@ -11,24 +11,36 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from node.coordinator.run.extension_points import report_biased_outcome
-from node.coordinator.run.interventions.operator_actions import pause_ready_attempts, resume_paused_attempts
-from node.coordinator.run.lifecycle.activation import open_segment
-from node.coordinator.run.lifecycle.admission import admit_with_slot
-from node.coordinator.run.lifecycle.attempts import drop_edit, park, unpark
-from node.coordinator.run.lifecycle.limits import admit_waiters
-from node.coordinator.run.lifecycle.termination import (
-    abandon_or_cancel_child,
-    close_approval,
-    finish,
-    leave_gate,
+from node.coordinator.interface.approvals import ENDED
+from node.coordinator.interface.executions import (
+    MIGRATED,
+    EntryKind,
+    JournalEntry,
+    Steps,
+    operation_entry,
+    steps_of,
+    workflow_slot_key,
 )
-from node.coordinator.run.retries.dead_letters import redrive_dead_letter
-from node.coordinator.run.retries.retry_tracking import input_replaced
-from node.coordinator.run.retries.saved_progress import discard_loop_progress
-from node.coordinator.run.transition import Transition
-from node.coordinator.state.executions.approval_request import ENDED
-from node.coordinator.state.executions.execution import (
+from node.coordinator.interface.extensions import report_biased_outcome
+from node.coordinator.interface.rules import (
+    Transition,
+    abandon_or_cancel_child,
+    admit_waiters,
+    admit_with_slot,
+    close_approval,
+    discard_loop_progress,
+    drop_edit,
+    finish,
+    input_replaced,
+    leave_gate,
+    open_segment,
+    park,
+    pause_ready_attempts,
+    redrive_dead_letter,
+    resume_paused_attempts,
+    unpark,
+)
+from node.coordinator.interface.state import (
     PHASE_MASK,
     Attempt,
     Execution,
@@ -40,19 +52,12 @@ from node.coordinator.state.executions.execution import (
     Scope,
     SegmentPhase,
     Stage,
+    held_bytes,
+    index_all_slots,
+    scopes_of,
+    times_migrated,
 )
-from node.coordinator.state.executions.journal import (
-    MIGRATED,
-    EntryKind,
-    JournalEntry,
-    Steps,
-    operation_entry,
-    steps_of,
-)
-from node.coordinator.state.executions.scopes import held_bytes, scopes_of, times_migrated
-from node.coordinator.state.flow_control.slots import workflow_slot_key
-from node.coordinator.state.state import index_all_slots
-from node.coordinator.state.timers import TimerKey, TimerSet
+from node.coordinator.interface.tables import TimerKey, TimerSet
 from node.feature_levels import LEVEL_0_23
 from node.features.workflows.migrations.breakpoints import lift_breakpoints, restore_breakpoints
 from node.features.workflows.migrations.compatibility import MigrationFit

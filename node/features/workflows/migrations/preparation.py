@@ -5,9 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from node.coordinator.definition_cache import CompiledDefinition
-from node.coordinator.state.executions.execution import Execution
-from node.coordinator.state.state import StoredDefinition
+from node.coordinator.interface.definitions import CompiledDefinition
+from node.coordinator.interface.state import Execution, StoredDefinition
 from node.errors import ThaiyyalError
 from node.features.workflows.migrations.inputs import MigratedInputs, migrate_inputs
 from node.features.workflows.migrations.reasons import CannotMigrate
@@ -17,7 +16,7 @@ from node.language.messages import ControlPlan
 from node.values.input_binding import InputBinder
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 _SCAN_CHUNK: Final = 2000  # Executions per event loop iteration: under 1 ms.
 

@@ -33,7 +33,7 @@ from node.features.workflows.migrations.state import (
 from node.tenants import key_of, own_tenant
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 _YIELD_INTERVAL_S: Final = 0.001
 """The interval at which a dry run yields to the event loop."""

@@ -13,15 +13,20 @@ from zlib import crc32
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.run.interventions.operation_rules import remember_operation
-from node.coordinator.run.transition import Transition
-from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
-from node.coordinator.state.executions.execution import Execution, Stage
-from node.coordinator.state.executions.scopes import scopes_of
-from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.state import State
-from node.coordinator.state.tables import SLICES, Rows, Table
-from node.coordinator.state.timers import ROW_TIMER, TimerKey, TimerSet
+from node.coordinator.interface.rules import Transition, remember_operation
+from node.coordinator.interface.state import Execution, Stage, State, scopes_of
+from node.coordinator.interface.tables import (
+    ROW_TIMER,
+    SLICES,
+    AuditDescription,
+    Command,
+    InternalCommand,
+    Refusal,
+    Rows,
+    Table,
+    TimerKey,
+    TimerSet,
+)
 from node.feature_levels import MIGRATIONS_LEVEL
 from node.features.workflows.migrations.compatibility import MigrationFit
 from node.features.workflows.migrations.execution_move import (

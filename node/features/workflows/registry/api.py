@@ -46,8 +46,8 @@ from node.api.signatures import Response
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
 from node.caller import DRY_RUN, acting_as
-from node.coordinator.engine import RegistrationOptions, WorkflowView
-from node.coordinator.run.commands.workflows import stale_version_message
+from node.coordinator.interface.commands import stale_version_message
+from node.coordinator.interface.views import RegistrationOptions, WorkflowView
 from node.errors import AgreementNeeded, Conflict, NotFound, Problem
 from node.feature_levels import LABELS_LEVEL
 from node.features.workflows.registry.queries import (

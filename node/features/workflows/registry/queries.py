@@ -21,7 +21,7 @@ from node.authorization.policies import GRANTS_RULE
 from node.authorization.signers import NAMESPACE
 from node.caller import RECOVERY, current_caller
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
-from node.coordinator.engine import RegistrationOptions, WorkflowView
+from node.coordinator.interface.views import RegistrationOptions, WorkflowView
 from node.errors import AgreementNeeded, NotFound, Problem, RequestInvalid
 from node.feature_levels import SIGNED_WORKFLOWS_LEVEL
 from node.features.workflows.registry import state
@@ -33,7 +33,7 @@ from node.tenants import own_tenant
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 signatures_max: Final = 16
 """The most signatures of one file."""

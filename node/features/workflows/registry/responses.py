@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 from msgspec import Raw, Struct
 
-from node.coordinator.engine import Compatibility, VersionStatus, WorkflowView
+from node.coordinator.interface.views import Compatibility, VersionStatus, WorkflowView
 from node.json_fields import (
     Count,
     Doc,

@@ -9,10 +9,8 @@ from typing import Annotated, Final
 
 from msgspec import Struct
 
-from node.coordinator.state.apply_context import ApplyContext
-from node.coordinator.state.commands import AuditDescription, Command
-from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.tables import Rows, Table
+from node.coordinator.interface.state import ApplyContext
+from node.coordinator.interface.tables import AuditDescription, Command, Refusal, Rows, Table
 from node.feature_levels import SIGNED_WORKFLOWS_LEVEL
 from node.json_fields import Doc, JsonName, Timestamp
 

@@ -18,7 +18,7 @@ from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
-from node.coordinator.engine import Compatibility
+from node.coordinator.interface.views import Compatibility
 from node.features.workflows.releases import queries as q
 from node.features.workflows.releases.canary_options import (
     ByKey,

@@ -14,10 +14,10 @@ from typing import Final, Self
 from node.beat import until_beat
 from node.caller import NODE_SUBJECT, Caller
 from node.cluster.background import BackgroundService, NodeContext
-from node.coordinator.coordinator import Coordinator
-from node.coordinator.leader.chunked_scan import scan_in_chunks
-from node.coordinator.state.executions.active_time import active_s
-from node.coordinator.state.resources.releases import CanaryRelease
+from node.coordinator.interface.executions import active_s
+from node.coordinator.interface.leader import Coordinator
+from node.coordinator.interface.resources import CanaryRelease
+from node.coordinator.interface.runtime import scan_in_chunks
 from node.errors import ThaiyyalError
 from node.features.workflows.releases import canary_analysis
 from node.features.workflows.releases.state import (

@@ -7,9 +7,9 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.state.executions.execution import Execution
-from node.coordinator.state.resources.releases import OutcomeTally
-from node.coordinator.state.tables import Rows, Table
+from node.coordinator.interface.resources import OutcomeTally
+from node.coordinator.interface.state import Execution
+from node.coordinator.interface.tables import Rows, Table
 
 release_steps_max: Final = 10
 """The maximum number of shares that a release steps through."""

@@ -13,7 +13,7 @@ from node.api.requests.bodies import WorkflowObject
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
-from node.coordinator.payload_validation import CheckReport
+from node.coordinator.interface.definitions import CheckReport
 from node.errors import Problem
 from node.features.workflows.validation.locations import ValidationFinding
 from node.features.workflows.validation.preflight import PreflightResult, run_preflight

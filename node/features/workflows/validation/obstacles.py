@@ -9,12 +9,14 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from node.coordinator.compiler import feature_requirements_of
-from node.coordinator.leader.scheduling.lanes import labels_of
-from node.coordinator.leader.scheduling.sandbox_rules import is_python
-from node.coordinator.oversized_steps import find_oversized_steps
-from node.coordinator.remote_step_types import PythonStep, python_steps
-from node.coordinator.state.resources.connections import HTTP
+from node.coordinator.interface.definitions import (
+    PythonStep,
+    feature_requirements_of,
+    find_oversized_steps,
+    python_steps,
+)
+from node.coordinator.interface.resources import HTTP
+from node.coordinator.interface.scheduling import is_python, labels_of
 from node.feature_levels import COST_LEVEL
 from node.features.workflows.validation.locations import ValidationFinding, locate_name
 from node.features.workflows.validation.queries import CandidateWorker, ClusterReadiness

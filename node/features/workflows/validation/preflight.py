@@ -13,7 +13,7 @@ from node.api.server import Call
 from node.api.shared.queries import GetWorkflow
 from node.authorization.evaluator import CLUSTER, PolicyResource
 from node.authorization.permissions import Permission
-from node.coordinator.payload_validation import CheckReport, problems_max
+from node.coordinator.interface.definitions import CheckReport, problems_max
 from node.errors import (
     AgreementNeeded,
     Forbidden,

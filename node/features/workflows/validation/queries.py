@@ -8,15 +8,14 @@ import msgspec
 from msgspec import Struct
 
 from node.cluster.rpc.queries import Query
-from node.coordinator.oversized_steps import MemberResources, member_resources_of
-from node.coordinator.state.resources.connections import types_in
-from node.coordinator.state.resources.vault import links_in
+from node.coordinator.interface.definitions import MemberResources, member_resources_of
+from node.coordinator.interface.resources import links_in, types_in
 from node.identity.master_keys import ID_BYTES
 from node.tenants import own_tenant
 from node.worker.capabilities import WorkerCapabilities
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 
 class CandidateWorker(Struct, frozen=True, array_like=True):

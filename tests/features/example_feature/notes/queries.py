@@ -13,7 +13,7 @@ from node.json_fields import Timestamp, schema_name
 from node.values.fields import Value
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 
 @schema_name("Note")

@@ -11,20 +11,19 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from node.coordinator.run.approvals.decisions import APPROVAL
-from node.coordinator.run.encoded_values import NIL
-from node.coordinator.run.recordings.recorded_events import SettledStep, SpawnedLoop
-from node.coordinator.run.retries.saved_progress import has_progress
-from node.coordinator.state.executions.execution import (
+from node.coordinator.interface.approvals import APPROVAL
+from node.coordinator.interface.executions import NIL, EntryKind, JournalEntry, encode_timings
+from node.coordinator.interface.recordings import SettledStep, SpawnedLoop
+from node.coordinator.interface.rules import has_progress
+from node.coordinator.interface.state import (
     LIVE,
     PHASE_MASK,
     InheritedProgress,
     LoopBody,
     SavedLoopProgress,
     SegmentPhase,
+    partial_body_bytes,
 )
-from node.coordinator.state.executions.journal import EntryKind, JournalEntry, encode_timings
-from node.coordinator.state.executions.scopes import partial_body_bytes
 from node.errors import Conflict
 from node.features.debugging.recordings.forks.graph import (
     DefinitionDifferences,

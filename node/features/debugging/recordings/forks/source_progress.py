@@ -8,9 +8,8 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from node.coordinator.engine import ExecutionEvent
-from node.coordinator.run.encoded_values import NIL
-from node.coordinator.run.recordings.recorded_events import (
+from node.coordinator.interface.executions import NIL
+from node.coordinator.interface.recordings import (
     LookupKind,
     PriorRecord,
     RecordSnapshot,
@@ -18,7 +17,7 @@ from node.coordinator.run.recordings.recorded_events import (
     SharedStateUpdate,
     SpawnedLoop,
 )
-from node.coordinator.state.executions.execution import (
+from node.coordinator.interface.state import (
     PHASE_MASK,
     Attempt,
     Execution,
@@ -26,10 +25,12 @@ from node.coordinator.state.executions.execution import (
     Scope,
     SegmentPhase,
     Stage,
+    StoredDefinition,
+    scopes_of,
     spawn_of,
+    steps_given,
 )
-from node.coordinator.state.executions.scopes import scopes_of, steps_given
-from node.coordinator.state.state import StoredDefinition
+from node.coordinator.interface.views import ExecutionEvent
 from node.features.debugging.recordings.forks.graph import DefinitionGraph, Path, StepInRound
 from node.features.debugging.recordings.player import AcceptedReport
 from node.features.debugging.recordings.timeline import Timeline, TimelineTurn

@@ -26,7 +26,7 @@ from node.helper_process import (
 )
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.interface.leader import Coordinator
 
 log = logging.getLogger(__name__)
 

@@ -15,7 +15,7 @@ from typing import Any, Final
 import msgspec
 
 from node.cluster.classified_data import ReleasedKeys
-from node.coordinator.state.executions.recordings import RecordingPart
+from node.coordinator.interface.recordings import RecordingPart
 from node.errors import NotFound, Unavailable
 from node.failure import SerializedError, deserialize_error
 from node.features.debugging.recordings.plans import compile_for_inspection

@@ -21,9 +21,9 @@ from typing import Final, NoReturn
 import msgspec
 from msgspec.structs import replace
 
-from node.coordinator.engine import DRAFT_SUFFIX, INLINE_SUFFIX
-from node.coordinator.payload_validation import check_payload
-from node.coordinator.state.executions.execution import decode_execution
+from node.coordinator.interface.definitions import check_payload
+from node.coordinator.interface.state import decode_execution
+from node.coordinator.interface.views import DRAFT_SUFFIX, INLINE_SUFFIX
 from node.errors import NotRecorded, ThaiyyalError
 from node.features.debugging.bundles.format.file import unpack_bundle
 from node.features.debugging.bundles.format.reader import BundleRecordingReader

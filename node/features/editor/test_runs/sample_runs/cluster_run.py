@@ -18,7 +18,7 @@ from node.authorization.permissions import Permission
 from node.caller import acting_as, current_caller
 from node.cluster.background import BackgroundService
 from node.cluster.payloads.offload import offload_if_large
-from node.coordinator.engine import FULL_TEST_RUN, TERMINAL, TEST_RUN_TAG, StartRequest
+from node.coordinator.interface.views import FULL_TEST_RUN, TERMINAL, TEST_RUN_TAG, StartRequest
 from node.errors import AgreementNeeded, Conflict, NotFound, ThaiyyalError
 from node.feature_levels import TEMPLATES_LEVEL
 from node.features.editor.test_runs.sample_runs.queries import GetVerdict

@@ -1,0 +1,30 @@
+"""An execution's compiled program, journal, dead letters and flow control."""
+
+from node.coordinator.run.encoded_values import NIL, RECEIVED
+from node.coordinator.state.executions.active_time import active_s, update_stopwatch
+from node.coordinator.state.executions.deadletters import BY_POLICY, DeadLetter, letter_id, number_of
+from node.coordinator.state.executions.journal import (
+    MIGRATED,
+    EntryKind,
+    JournalEntry,
+    JournalExpander,
+    Steps,
+    encode_timings,
+    expand,
+    operation_entry,
+    operation_of,
+    steps_of,
+    timings_of,
+)
+from node.coordinator.state.executions.migration_history import migrations_of
+from node.coordinator.state.executions.program import (
+    UNKNOWN_COST_S,
+    Program,
+    RateRule,
+    SlotRule,
+    key_expressions,
+)
+from node.coordinator.state.executions.retry_state import ChildLink, RetryState, place_key
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.flow_control.breakers import CLOSED, HALF_OPEN
+from node.coordinator.state.flow_control.slots import TURN, execution_limit_key, workflow_slot_key

@@ -1,0 +1,15 @@
+"""Looks up registered workflows on the leader, and checks their callers and requirements."""
+
+from node.coordinator.leader.versions.callers import check_no_broken_callers, live_executions_of
+from node.coordinator.leader.versions.definition_checks import (
+    check_analytics_access,
+    check_feature_levels,
+    check_requirement,
+    may_read_all,
+)
+from node.coordinator.leader.versions.node_requirements import (
+    WorkflowNodeUsage,
+    check_nodes_available,
+    node_usage_of,
+)
+from node.coordinator.leader.versions.registry import displayed_version, find_registered

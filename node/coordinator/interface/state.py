@@ -1,0 +1,46 @@
+"""The replicated state, its executions and attempts, and the effects of applying a command."""
+
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.effects import (
+    CommandRefused,
+    CommandResponse,
+    Effects,
+    FeatureRecord,
+    FinishedExecution,
+    ReadyAttempt,
+    StartAccepted,
+    no_effects,
+)
+from node.coordinator.state.executions.execution import (
+    LIVE,
+    PHASE_MASK,
+    Attempt,
+    AttemptKey,
+    BreakpointStop,
+    Execution,
+    Gate,
+    InheritedProgress,
+    LoopBody,
+    LoopState,
+    MigrationState,
+    SavedLoopProgress,
+    Scope,
+    SegmentPhase,
+    Stage,
+    decode_execution,
+    encode_execution,
+    spawn_of,
+)
+from node.coordinator.state.executions.scopes import (
+    held_bytes,
+    partial_body_bytes,
+    paused_attempts_of,
+    scope_at,
+    scopes_of,
+    size_of,
+    spawn_values,
+    steps_given,
+    times_migrated,
+    values_of,
+)
+from node.coordinator.state.state import State, StoredDefinition, decode_control, index_all_slots

@@ -1,0 +1,20 @@
+"""The types with which a feature declares its replicated tables, commands and timers."""
+
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.feature_levels import LEVEL, level_not_reached_error
+from node.coordinator.state.limits import DraftLimits
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.tables import (
+    SLICES,
+    Columns,
+    OnDiskRows,
+    PackedRows,
+    Rows,
+    SingleRowTable,
+    SqlReader,
+    Table,
+    TableOwner,
+    VersionedRows,
+    encode,
+)
+from node.coordinator.state.timers import ROW_TIMER, TimerKey, TimerSet
