@@ -24,7 +24,7 @@ from typing import Annotated, Any, ClassVar, Final, Generic, Protocol, TypeVar, 
 
 from msgspec import Struct
 
-from node.json_fields import After, Doc, Internal, Timestamp, schema_name
+from node.json_fields import After, Count, Doc, Internal, Timestamp, schema_name
 
 A = TypeVar("A")
 
@@ -70,12 +70,24 @@ class AnalyticsQuery(Struct, Generic[A], frozen=True, tag=True, tag_field="inqui
         return ()
 
 
+@schema_name("AnalyticsWithheld")
 class WithheldValue(Struct, frozen=True):
     """A fact, or the input hashes, that some executions of a workflow lack because their data is encrypted."""
 
     workflow: str
     name: str
-    executions: int
+    executions: Count
+
+    json_properties = ("text",)
+
+    @property
+    def text(self) -> str:
+        """The explanation for the user."""
+        executions = f"{self.executions:,} execution{'' if self.executions == 1 else 's'}"
+        return (
+            f"{self.name} is NULL for {executions} of {self.workflow or 'unnamed workflows'}, "
+            "because it may reveal encrypted data"
+        )
 
 
 class TenantScope(Struct, frozen=True):

@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Any, Final, TypeVar
-
-from msgspec.structs import asdict
 
 from node.analytics_query import (
     AnalyticsQuery,
     AnalyticsResult,
     Freshness,
     TenantScope,
-    WithheldValue,
 )
 from node.api.openapi.schema import TEXT, TIME, Json, ref
 from node.api.responses.json_types import render
@@ -66,16 +62,3 @@ async def query_analytics(
 def freshness_object(freshness: Freshness) -> dict[str, Any]:
     """Render the fields in `FRESHNESS_PROPERTIES`."""
     return dict(render(freshness))
-
-
-def withheld_objects(withheld: Sequence[WithheldValue]) -> list[dict[str, Any]]:
-    """Return the field `withheld` of a response that can contain facts or input hashes."""
-    return [{**asdict(each), "text": _withheld_text(each)} for each in withheld]
-
-
-def _withheld_text(withheld: WithheldValue) -> str:
-    executions = f"{withheld.executions:,} execution{'' if withheld.executions == 1 else 's'}"
-    return (
-        f"{withheld.name} is NULL for {executions} of {withheld.workflow or 'unnamed workflows'}, "
-        "because it may reveal encrypted data"
-    )

@@ -4,26 +4,21 @@ from __future__ import annotations
 
 import math
 import time
-from typing import Final
+from typing import Annotated, Final
 
-from node.api.openapi.schema import TEXT, query
+from msgspec import Struct
+
 from node.api.responses.problems import invalid_query
-from node.api.server import Call, QueryParameters
+from node.api.server import Call
 from node.api.shared.times import parse_time_parameter
 from node.features.analytics.background import AnalyticsService
 from node.features.analytics.query_router import AnalyticsQueryRouter
 from node.features.analytics.schema import DAY_S, LOG_PREFIX
+from node.json_fields import Doc
 from node.language.durations import DurationInvalid, parse_duration_or_days
 
 TAG: Final = "analytics"
 DEFAULT_PERIOD_S: Final = 7.0 * DAY_S
-PERIOD_PARAMETERS: Final = (
-    query(
-        "last", TEXT, "Executions that ended within so long before `until`: `90m`, `7d`. Without a period 7d."
-    ),
-    query("since", TEXT, "Or from this time on: `2026-11-01`, `2026-11-01T08:00+01:00`; UTC unless it says."),
-    query("until", TEXT, "And before this one; now without."),
-)
 
 
 def tables_of(call: Call) -> AnalyticsQueryRouter:
@@ -31,27 +26,37 @@ def tables_of(call: Call) -> AnalyticsQueryRouter:
     return call.node.service(AnalyticsService).tables
 
 
-def parse_period(
-    values: QueryParameters, *, workflow: str = "", last_s: float = DEFAULT_PERIOD_S
-) -> tuple[float, float]:
-    """Return (since, until) from the `PERIOD_PARAMETERS` of a request. Raises ApiError.
+class Period(Struct, frozen=True):
+    """The query parameters that select executions by their end time."""
 
-    `until` defaults to infinity. For an imported log, the default period covers the whole log.
-    """
-    if "last" in values and "since" in values:
-        raise invalid_query("last", "and `since` both say where the period begins; give one of them")
-    until = parse_time_parameter("until", values["until"]) if "until" in values else math.inf
-    if "since" in values:
-        since = parse_time_parameter("since", values["since"])
-    elif "last" in values or not workflow.startswith(LOG_PREFIX):
-        since = min(until, time.time()) - (
-            parse_duration_parameter("last", values["last"]) if "last" in values else last_s
-        )
-    else:
-        since = -math.inf
-    if since >= until:
-        raise invalid_query("since", "is not before `until`")
-    return since, until
+    last: Annotated[
+        str | None,
+        Doc("Executions that ended within so long before `until`: `90m`, `7d`. Without a period 7d."),
+    ] = None
+    since: Annotated[
+        str | None, Doc("Or from this time on: `2026-11-01`, `2026-11-01T08:00+01:00`; UTC unless it says.")
+    ] = None
+    until: Annotated[str | None, Doc("And before this one; now without.")] = None
+
+    def bounds(self, *, workflow: str = "", last_s: float = DEFAULT_PERIOD_S) -> tuple[float, float]:
+        """Return (since, until) in Unix seconds. Raises ApiError.
+
+        `until` defaults to infinity. For an imported log, the default period covers the whole log.
+        """
+        if self.last is not None and self.since is not None:
+            raise invalid_query("last", "and `since` both say where the period begins; give one of them")
+        until = parse_time_parameter("until", self.until) if self.until is not None else math.inf
+        if self.since is not None:
+            since = parse_time_parameter("since", self.since)
+        elif self.last is not None or not workflow.startswith(LOG_PREFIX):
+            since = min(until, time.time()) - (
+                parse_duration_parameter("last", self.last) if self.last is not None else last_s
+            )
+        else:
+            since = -math.inf
+        if since >= until:
+            raise invalid_query("since", "is not before `until`")
+        return since, until
 
 
 def parse_duration_parameter(name: str, text: str) -> float:

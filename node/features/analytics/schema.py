@@ -10,6 +10,8 @@ from typing import Annotated, Final, NamedTuple, get_args, get_type_hints
 
 from msgspec import Struct
 
+from node.json_fields import Internal
+
 Text = Annotated[str, "VARCHAR"]
 TextOrNull = Annotated[str | None, "VARCHAR"]
 BigInt = Annotated[int, "BIGINT"]
@@ -183,8 +185,8 @@ class TableSchema(NamedTuple):
     name: str
     about: str
     columns: tuple[ColumnSchema, ...]
-    execution: str = "execution_id"
-    ended: str = "execution_ended_at"
+    execution: Internal[str] = "execution_id"
+    ended: Internal[str] = "execution_ended_at"
 
 
 def _table(name: str, row: type[Struct], *keys: str) -> TableSchema:

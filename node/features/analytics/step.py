@@ -21,7 +21,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from node.analytics_query import TenantScope
-from node.api.shared.analytics import freshness_object, withheld_objects
+from node.api.responses.json_types import render
 from node.authorization.permissions import Permission
 from node.authorization.policies import load_policies
 from node.authorization.step_evaluator import StepPrincipal, default_decision, denial_reason
@@ -34,6 +34,7 @@ from node.features.analytics import limits
 from node.features.analytics.analytics_queries import Params, Select
 from node.features.analytics.query_router import AnalyticsQueryRouter
 from node.features.analytics.saved_queries.state import SAVED_QUERIES, query_not_found_message
+from node.features.analytics.sql_response import SqlResponse
 from node.worker.broker.access_broker import AccessSession, StepRefused
 
 AUDIENCE: Final = "thaiyyal.analytics"
@@ -87,10 +88,7 @@ class AnalyticsStepHandler:
                 found = await self._tables.run_query(select, TenantScope(visit.tenant))
             except RequestInvalid as error:
                 raise QueryInvalid(error.message) from None
-        columns = [{"name": name, "type": kind} for name, kind in found.value.columns]
-        rows = msgspec.Raw(found.value.rows)
-        about = {**freshness_object(found.freshness), "withheld": withheld_objects(found.freshness.withheld)}
-        return msgspec.json.encode({"columns": columns, "rows": rows, **about})
+        return msgspec.json.encode(render(SqlResponse.of(found)))
 
     async def _request_admission(self, request: _AdmissionRequest) -> str:
         try:

@@ -9,22 +9,19 @@ import re
 import time
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
 from node.api.openapi.schema import (
     CREATE_PROBLEMS,
-    CURSOR_QUERY,
-    LIMIT_QUERY,
-    TEXT,
     VALIDATED_UPDATE_PROBLEMS,
     Json,
-    query,
 )
+from node.api.requests.query_parameters import BooleanFlag, Cursor, Limit, Parse
 from node.api.requests.uploads import receive_to_file
 from node.api.responses.problems import invalid_query, invalid_value
-from node.api.responses.replies import AnyReply, Reply, StreamReply, as_json
+from node.api.responses.replies import AnyReply, Reply, StreamReply
 from node.api.router import Route
 from node.api.server import Call
 from node.api.shared.payload_transfers import PayloadTransferLimits, spool_files
@@ -45,7 +42,9 @@ from node.features.templates.instantiation.api import (
 from node.features.templates.instantiation.openapi import INSTANTIATION_SCHEMAS
 from node.features.templates.publishing.api import PUBLISHING_SCHEMAS, find_secrets, get_drawn_sample
 from node.features.templates.queries import CatalogueListing, RemoveCatalogueMutation
+from node.features.templates.render import CatalogueView
 from node.features.templates.state import BUILT_IN
+from node.json_fields import Count, Doc, Envelope
 
 # Re-exported because routes are discovered in this module.
 __all__ = [
@@ -103,40 +102,56 @@ class CatalogueRefreshBody(Struct, frozen=True, forbid_unknown_fields=True):
     folder: _Parts = []
 
 
+class CataloguePart(Struct, frozen=True):
+    """An uploaded part of a folder's zip file."""
+
+    payload: str
+    bytes: Count
+
+
+def _parse_text(text: str) -> str:
+    if len(text) > query_chars_max:
+        raise ValueError(f"may have {query_chars_max} characters (limit: query_chars_max)")
+    return text
+
+
+def _parse_names(text: str) -> frozenset[str]:
+    return frozenset(each.strip().lower() for each in _parse_text(text).split(",")) - {""}
+
+
+SearchText = Annotated[str, Parse(_parse_text)]
+Names = Annotated[frozenset[str], Parse(_parse_names)]
+
+
 @Route(
     "GET /v1/templates",
     "listTemplates",
     Permission.WORKFLOWS,
     {200: "Templates"},
-    parameters=(
-        query("q", TEXT, "Words, or their beginnings."),
-        query("system", TEXT, "Only those with these systems; commas between them."),
-        query("tag", TEXT, "Only those with these tags; commas between them."),
-        query("catalogue", TEXT, "Only those of this one."),
-        query("ready", {"type": "boolean"}, "Only those that the caller's connections and packages allow."),
-        LIMIT_QUERY,
-        CURSOR_QUERY,
-    ),
     problems=(400, 404, 503),
     resource="Some",
 )
-async def list_templates(call: Call) -> AnyReply:
+async def list_templates(
+    call: Call,
+    *,
+    q: Annotated[SearchText, Doc("Words, or their beginnings.")] = "",
+    system: Annotated[Names, Doc("Only those with these systems; commas between them.")] = frozenset(),
+    tag: Annotated[Names, Doc("Only those with these tags; commas between them.")] = frozenset(),
+    catalogue: Annotated[SearchText, Doc("Only those of this one.")] = "",
+    ready: Annotated[
+        BooleanFlag, Doc("Only those that the caller's connections and packages allow.")
+    ] = False,
+    limit: Limit = _PAGE,
+    cursor: Cursor = None,
+) -> AnyReply:
     """Search for templates. Returns the best matches first, with counts per system and tag."""
     from node.features.templates.gallery_pages import TemplateFilter, search_response
 
-    given = call.query()
-    cursor = given.get("cursor") or "0"
+    cursor = cursor or "0"
     if not re.fullmatch("[0-9]{1,7}", cursor):
         raise invalid_query("cursor", "is the `next_cursor` of the page before")
-    if long := [name for name, text in given.items() if len(text) > query_chars_max]:
-        raise invalid_query(long[0], f"may have {query_chars_max} characters (limit: query_chars_max)")
-    systems, tags = (
-        frozenset(each.strip().lower() for each in given.get(name, "").split(",")) - {""}
-        for name in ("system", "tag")
-    )
-    end = int(cursor) + given.integer("limit", _PAGE)
-    search_filter = TemplateFilter(given.get("q", ""), systems, tags, given.flag("ready"), int(cursor), end)
-    return Reply(await search_response(call, given.get("catalogue", ""), search_filter))
+    search_filter = TemplateFilter(q, system, tag, ready, int(cursor), int(cursor) + limit)
+    return Reply(await search_response(call, catalogue, search_filter))
 
 
 @Route(
@@ -158,36 +173,28 @@ async def get_template(call: Call) -> AnyReply:
     return Reply(await template_response(call, call.parameters["catalogue"], call.parameters["name"]))
 
 
-@Route(
-    "GET /v1/catalogues",
-    "listCatalogues",
-    Permission.WORKFLOWS,
-    {200: "Catalogues"},
-    problems=(400, 503),
-    resource="Some",
-)
-async def list_catalogues(call: Call) -> AnyReply:
+@Route("GET /v1/catalogues", "listCatalogues", Permission.WORKFLOWS, problems=(400, 503), resource="Some")
+async def list_catalogues(call: Call) -> Annotated[list[CatalogueView], Envelope("Catalogues", "catalogues")]:
     """List the catalogues: the built-in one, then those of the cluster and the tenant by name."""
     from node.features.templates.gallery import list_added_catalogues
 
     call.query()
     built_in, _ = await call.node.service(TemplateService).manifests.built_in()
-    added = [render.catalogue_object(each, time.time()) for each in await list_added_catalogues(call)]
-    return Reply(as_json({"catalogues": [render.built_in_object(built_in), *added]}))
+    added = [render.added_view(each, time.time()) for each in await list_added_catalogues(call)]
+    return [render.built_in_view(built_in), *added]
 
 
 @Route(
     "GET /v1/catalogues/{name}",
     "getCatalogue",
     Permission.WORKFLOWS,
-    {200: "Catalogue"},
     problems=(400, 404, 503),
     resource="Some",
 )
-async def get_catalogue(call: Call) -> AnyReply:
+async def get_catalogue(call: Call) -> CatalogueView:
     """Get a catalogue, with its invalid templates and its files under `packages/`."""
     call.query()
-    return Reply(as_json(await _catalogue_details(call, call.parameters["name"])))
+    return await _catalogue_details(call, call.parameters["name"])
 
 
 @Route(
@@ -224,17 +231,15 @@ async def get_catalogue_file(call: Call) -> AnyReply:
     "POST /v1/catalogues",
     "addCatalogue",
     Permission.WRITE,
-    {201: "Catalogue"},
-    body=CatalogueBody,
+    statuses=(201,),
     problems=CREATE_PROBLEMS,
     resource="Tenant",
     is_node_local=True,
 )
-async def add_catalogue(call: Call) -> AnyReply:
+async def add_catalogue(call: Call, body: CatalogueBody) -> CatalogueView:
     """Add a catalogue: fetch it, verify it and pin its key. A cluster-wide one requires a cluster admin."""
     from node.features.templates.sources import parse_catalogue_source
 
-    body = await call.read(CatalogueBody)
     source = parse_catalogue_source(body, call.caller.tenant)
     if body.cluster:
         await call.check(Permission.CLUSTER_ADMIN, evaluator.CLUSTER)
@@ -242,24 +247,22 @@ async def add_catalogue(call: Call) -> AnyReply:
     await _service_for_fetching(call).syncer.add(
         owner, body.name, source, body.folder, by=call.caller.subject
     )
-    return Reply(as_json(await _catalogue_details(call, body.name)), status=201)
+    return await _catalogue_details(call, body.name)
 
 
 @Route(
     "POST /v1/catalogues/{name}/refresh",
     "refreshCatalogue",
     Permission.WRITE,
-    {200: "Catalogue"},
-    body=CatalogueRefreshBody,
     body_optional=True,
     problems=VALIDATED_UPDATE_PROBLEMS,
     resource="Tenant",
     row="catalogues name",
     is_node_local=True,
 )
-async def refresh_catalogue(call: Call) -> AnyReply:
+async def refresh_catalogue(call: Call, body: CatalogueRefreshBody) -> CatalogueView:
     """Fetch all files of a catalogue again. If they are rejected, the last valid edition stays in use."""
-    body, listed = await call.read(CatalogueRefreshBody), await _modifiable_catalogue(call)
+    listed = await _modifiable_catalogue(call)
     source = listed.row.source
     if source.kind == "folder" and not body.folder:
         how = f"`thaiyyal-node catalogues refresh {listed.name} FOLDER` sends it again"
@@ -269,38 +272,36 @@ async def refresh_catalogue(call: Call) -> AnyReply:
     if source.kind != "folder" and body.folder:
         raise invalid_value("folder", f"{listed.name} is fetched from {source.address}: leave the folder out")
     await _service_for_fetching(call).syncer.refresh(listed, body.folder, sender=call.caller.tenant)
-    return Reply(as_json(await _catalogue_details(call, listed.name)))
+    return await _catalogue_details(call, listed.name)
 
 
 @Route(
     "DELETE /v1/catalogues/{name}",
     "removeCatalogue",
     Permission.WRITE,
-    {204: None},
     problems=(400, 404, 409, 429, 503, 507),
     resource="Tenant",
     row="catalogues name",
 )
-async def remove_catalogue(call: Call) -> AnyReply:
+async def remove_catalogue(call: Call) -> None:
     """Remove a catalogue with its pinned key and edition number. Workflows created from it remain."""
     call.query()
     listed = await _modifiable_catalogue(call)
     await call.call_leader(RemoveCatalogueMutation(listed.owner, listed.name, listed.row.revision))
-    return Reply(b"", status=204, content_type="")
 
 
 @Route(
     "POST /v1/catalogue-parts",
     "putCataloguePart",
     Permission.WRITE,
-    {201: "CataloguePart"},
+    statuses=(201,),
     any_body=True,
     problems=CREATE_PROBLEMS,
     resource="Tenant",
     is_dry_run=True,
     is_audited=True,
 )
-async def put_catalogue_part(call: Call) -> AnyReply:
+async def put_catalogue_part(call: Call) -> CataloguePart:
     """Upload up to 32 MiB of a folder's zip file, for use in the `folder` field within a day."""
     from node.features.templates.storage import store_file
 
@@ -319,7 +320,7 @@ async def put_catalogue_part(call: Call) -> AnyReply:
                 "body", "it is empty; send the zip file itself: with curl, --data-binary @FILE"
             )
         payload = await store_file(payloads, path, call.caller.tenant, _PART_RETENTION_S)
-    return Reply(as_json({"payload": payload, "bytes": size}), status=201)
+    return CataloguePart(payload, size)
 
 
 def _service_for_fetching(call: Call) -> TemplateService:
@@ -350,13 +351,13 @@ async def _modifiable_catalogue(call: Call) -> CatalogueListing:
     return listed
 
 
-async def _catalogue_details(call: Call, name: str) -> dict[str, Any]:
+async def _catalogue_details(call: Call, name: str) -> CatalogueView:
     from node.features.templates.gallery import catalogue_for
 
     catalogue = await catalogue_for(call, name)
-    row = (
-        render.catalogue_object(catalogue.listed, time.time())
+    view = (
+        render.added_view(catalogue.listed, time.time())
         if catalogue.listed
-        else render.built_in_object(catalogue.manifest)
+        else render.built_in_view(catalogue.manifest)
     )
-    return row | render.details_object(catalogue.manifest)
+    return render.with_details(view, catalogue.manifest)

@@ -19,7 +19,7 @@ from node.features.templates.background import TemplateService
 from node.features.templates.format.packed import CatalogueEntry
 from node.features.templates.format.template import Template, TemplateInvalid, read_template
 from node.features.templates.queries import CatalogueListing, ListCatalogues
-from node.features.templates.render import signer_of
+from node.features.templates.render import Signer, signer_of
 from node.features.templates.state import BUILT_IN
 from node.features.templates.storage import CatalogueManifest, read_stored_file
 
@@ -40,7 +40,7 @@ class LoadedCatalogue:
     manifest: CatalogueManifest
 
     @property
-    def signer(self) -> dict[str, str] | None:
+    def signer(self) -> Signer | None:
         """The fingerprint and comment of the catalogue's key, or None if it is unsigned."""
         return signer_of(self.listed)
 
@@ -66,7 +66,7 @@ class GalleryTemplate:
         return self.loaded_catalogue.name
 
     @property
-    def signer(self) -> dict[str, str] | None:
+    def signer(self) -> Signer | None:
         """The fingerprint and comment of the catalogue's key, or None if it is unsigned."""
         return self.loaded_catalogue.signer
 

@@ -1,22 +1,24 @@
-"""Renders catalogues as JSON, and defines the OpenAPI schemas of catalogues and templates."""
+"""The response types of catalogues, and the OpenAPI schemas of templates, whose cards are stored as JSON."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Annotated, Final, Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from node.api.openapi.schema import (
     COUNT,
-    COUNT_OR_NULL,
     TEXT,
     TEXT_OR_NULL,
-    TIME_OR_NULL,
     Json,
     object_of,
     ref,
 )
-from node.api.responses.render import time_text
+from node.api.openapi.type_schemas import SchemaBuilder
 from node.features.templates.queries import CatalogueListing
 from node.features.templates.state import BUILT_IN
+from node.json_fields import Count, Doc, NullIfEmpty, OmitIfNone, Timestamp, schema_name
 
 if TYPE_CHECKING:
     from node.features.templates.storage import CatalogueManifest
@@ -24,60 +26,103 @@ if TYPE_CHECKING:
 _LEFT_OUT_SHOWN_MAX: Final = 100
 
 
-def catalogue_object(listed: CatalogueListing, now: float) -> dict[str, Any]:
-    """Render a catalogue that a user added."""
+class Signer(Struct, frozen=True):
+    """The public key that signs a catalogue."""
+
+    fingerprint: str
+    comment: str
+
+
+class InvalidTemplate(Struct, frozen=True):
+    """A folder that is not a valid template."""
+
+    name: str
+    reason: str
+
+
+class ListedPackage(Struct, frozen=True):
+    """A wheel or lock file under `packages/`."""
+
+    file: str
+    sha256: str
+    bytes: Count
+
+
+@schema_name("Catalogue")
+class CatalogueView(Struct, frozen=True, kw_only=True):
+    """A catalogue. The defaults describe the built-in one."""
+
+    name: str = BUILT_IN
+    of: Literal["release", "cluster", "tenant"] = "release"
+    kind: Literal["built-in", "folder", "git", "http"] = "built-in"
+    source: str | None = None
+    ref: NullIfEmpty[str] = ""
+    connection: NullIfEmpty[str] = ""
+    signer: Signer | None = None
+    number: Annotated[NullIfEmpty[Count], Doc("Of the state that is in use.")] = 0
+    commit: NullIfEmpty[str] = ""
+    expires_at: NullIfEmpty[Timestamp] = 0
+    expired: Annotated[bool, Doc("It stays in use, but nothing says that it is the newest.")] = False
+    templates: Count
+    left_out: Annotated[Count, Doc("Folders that are no valid templates.")]
+    bytes: Count | None = None
+    every_s: Count | None = None
+    added_at: Timestamp | None = None
+    added_by: str | None = None
+    taken_at: Timestamp | None = None
+    checked_at: Timestamp | None = None
+    problem: Annotated[
+        NullIfEmpty[str], Doc("Why the last look at its source was refused, or has failed.")
+    ] = ""
+    invalid: OmitIfNone[list[InvalidTemplate]] = None
+    packages: OmitIfNone[list[ListedPackage]] = None
+
+
+def added_view(listed: CatalogueListing, now: float) -> CatalogueView:
+    """Describe a catalogue that a user added."""
     row, source, content = listed.row, listed.row.source, listed.row.taken
     expires_at = content.edition.expires_at
-    return {
-        "name": listed.name,
-        "of": "tenant" if listed.owner else "cluster",
-        "kind": source.kind,
-        "source": source.address,
-        "ref": source.ref or None,
-        "connection": source.connection or None,
-        "signer": signer_of(listed),
-        "number": content.edition.number or None,
-        "commit": content.commit or None,
-        "expires_at": time_text(expires_at) if expires_at else None,
-        "expired": 0 < expires_at <= now,
-        "templates": content.templates,
-        "left_out": content.left_out,
-        "bytes": content.size,
-        "every_s": None if source.kind == "folder" else round(source.every_s),
-        "added_at": time_text(row.changed_at),
-        "added_by": row.added_by,
-        "taken_at": time_text(row.taken_at),
-        "checked_at": time_text(row.checked_at),
-        "problem": row.problem or None,
-    }
-
-
-def built_in_object(manifest: CatalogueManifest) -> dict[str, Any]:
-    """Render the built-in catalogue with the same fields as `catalogue_object`."""
-    counts = {"templates": len(manifest.contents.entries), "left_out": len(manifest.contents.left_out)}
-    return (
-        dict.fromkeys(_CATALOGUE)
-        | {"name": BUILT_IN, "of": "release", "kind": "built-in", "expired": False}
-        | counts
+    return CatalogueView(
+        name=listed.name,
+        of="tenant" if listed.owner else "cluster",
+        kind=source.kind,
+        source=source.address,
+        ref=source.ref,
+        connection=source.connection,
+        signer=signer_of(listed),
+        number=content.edition.number,
+        commit=content.commit,
+        expires_at=expires_at,
+        expired=0 < expires_at <= now,
+        templates=content.templates,
+        left_out=content.left_out,
+        bytes=content.size,
+        every_s=None if source.kind == "folder" else round(source.every_s),
+        added_at=row.changed_at,
+        added_by=row.added_by,
+        taken_at=row.taken_at,
+        checked_at=row.checked_at,
+        problem=row.problem,
     )
 
 
-def details_object(manifest: CatalogueManifest) -> dict[str, Any]:
-    """Render the fields that only the detail view has: invalid templates and package files."""
+def built_in_view(manifest: CatalogueManifest) -> CatalogueView:
+    """Describe the built-in catalogue."""
+    return CatalogueView(templates=len(manifest.contents.entries), left_out=len(manifest.contents.left_out))
+
+
+def with_details(view: CatalogueView, manifest: CatalogueManifest) -> CatalogueView:
+    """Add the fields that a list omits: invalid templates and package files."""
     left_out = list(manifest.contents.left_out.items())[:_LEFT_OUT_SHOWN_MAX]
-    return {
-        "invalid": [{"name": name, "reason": reason} for name, reason in left_out],
-        "packages": [
-            {"file": each.file, "sha256": each.sha256, "bytes": each.size} for each in manifest.packages
-        ],
-    }
+    packages = [ListedPackage(each.file, each.sha256, each.size) for each in manifest.packages]
+    return replace(view, invalid=[InvalidTemplate(*each) for each in left_out], packages=packages)
 
 
-def signer_of(listed: CatalogueListing | None) -> dict[str, str] | None:
+def signer_of(listed: CatalogueListing | None) -> Signer | None:
     """Return the `fingerprint` and `comment` of the catalogue's key, or None if it has no key."""
     if listed is None or not listed.row.source.key:
         return None
-    return {"fingerprint": listed.row.source.signer, "comment": listed.row.source.key_comment}
+    return Signer(listed.row.source.signer, listed.row.source.key_comment)
 
 
 def _list_of(item: Json) -> Json:
@@ -86,39 +131,12 @@ def _list_of(item: Json) -> Json:
 
 _FLAG: Final[Json] = {"type": "boolean"}
 _TEXTS: Final = _list_of(TEXT)
-_SIGNER: Final[Json] = {**object_of({"fingerprint": TEXT, "comment": TEXT}), "type": ["object", "null"]}
 _FACET: Final = _list_of(ref("TemplateFacet"))
-_CATALOGUE: Final[dict[str, Json]] = {
-    "name": TEXT,
-    "of": {"type": "string", "enum": ["release", "cluster", "tenant"]},
-    "kind": {"type": "string", "enum": ["built-in", "folder", "git", "http"]},
-    "source": TEXT_OR_NULL,
-    "ref": TEXT_OR_NULL,
-    "connection": TEXT_OR_NULL,
-    "signer": _SIGNER,
-    "number": {**COUNT_OR_NULL, "description": "Of the state that is in use."},
-    "commit": TEXT_OR_NULL,
-    "expires_at": TIME_OR_NULL,
-    "expired": {**_FLAG, "description": "It stays in use, but nothing says that it is the newest."},
-    "templates": COUNT,
-    "left_out": {**COUNT, "description": "Folders that are no valid templates."},
-    "bytes": COUNT_OR_NULL,
-    "every_s": COUNT_OR_NULL,
-    "added_at": TIME_OR_NULL,
-    "added_by": TEXT_OR_NULL,
-    "taken_at": TIME_OR_NULL,
-    "checked_at": TIME_OR_NULL,
-    "problem": {**TEXT_OR_NULL, "description": "Why the last look at its source was refused, or has failed."},
-}
-_DETAILS: Final[dict[str, Json]] = {
-    "invalid": _list_of(object_of({"name": TEXT, "reason": TEXT})),
-    "packages": _list_of(object_of({"file": TEXT, "sha256": TEXT, "bytes": COUNT})),
-}
 _CARD: Final[dict[str, Json]] = {
     **dict.fromkeys(("name", "catalogue", "title", "description", "version", "hash", "licence"), TEXT),
     "tags": _TEXTS,
     "withdrawn": {**TEXT_OR_NULL, "description": "Why."},
-    "signer": _SIGNER,
+    "signer": SchemaBuilder().schema(Signer | None),
     "needs": object_of(
         {
             "connections": _list_of(object_of({"name": TEXT, "type": TEXT, "steps": _TEXTS})),
@@ -149,9 +167,6 @@ _TEMPLATE_DETAILS: Final[dict[str, Json]] = {
 }
 
 SCHEMAS: Final[dict[str, Json]] = {
-    "Catalogue": object_of(_CATALOGUE | _DETAILS, optional=tuple(_DETAILS)),
-    "Catalogues": object_of({"catalogues": _list_of(ref("Catalogue"))}),
-    "CataloguePart": object_of({"payload": TEXT, "bytes": COUNT}),
     "Template": object_of(_CARD | _TEMPLATE_DETAILS, optional=tuple(_TEMPLATE_DETAILS)),
     "TemplateFacet": object_of({"name": TEXT, "count": COUNT}),
     "Templates": object_of(

@@ -12,6 +12,8 @@ from cli.analytics.comparison import print_comparison
 from cli.analytics.formatting import seconds_text, share_text
 from cli.analytics.health import AnalyticsHealth, findings
 from cli.analytics.insights import path_text, print_anomalies
+from node.analytics_query import Freshness
+from node.api.responses.json_types import render
 from node.features.analytics.insights import responses
 from node.features.analytics.insights.anomalies import Anomaly, AnomalyReport
 from node.features.analytics.insights.comparison import compare_scopes
@@ -50,9 +52,8 @@ def compared(folder, capsys, before, after):
         InsightScope("order", MONDAY + week, MONDAY + 2 * week),
     )
     with tables_with(folder, rows) as tables:
-        print_comparison(
-            responses.round_floats(responses.comparison_object(compare_scopes(tables, a, b), a, b))
-        )
+        found = responses.comparison_response(compare_scopes(tables, a, b), a, b, Freshness("n1", b.until))
+        print_comparison(responses.round_floats(render(found)))
     return capsys.readouterr().out.partition("\n\n")[0].splitlines()
 
 
@@ -157,9 +158,9 @@ def test_anomaly_output_shows_statistics_or_reports_missing_history(capsys):
     slow = Anomaly(
         "order", "pay", "time", 1.8e9, 1.8e9 + 3600, worst, [("x1", 9.0)], SuspectedRelease(4, 3, 1.8e9)
     )
-    print_anomalies(responses.anomalies_object(AnomalyReport([slow], 1, 168, 0)))
+    print_anomalies(render(AnomalyReport([slow], 1, 168, 0)))
     title, numbers, slowest = capsys.readouterr().out.splitlines()
     assert title == transcribed("order", "pay", "2027-01-15 08:00", "2027-01-15 09:00")
     assert (numbers, slowest) == (transcribed("4"), "  x1  9 s")
-    print_anomalies(responses.anomalies_object(AnomalyReport([], 0, 0, 5)))
+    print_anomalies(render(AnomalyReport([], 0, 0, 5)))
     assert capsys.readouterr().err == transcribed()

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
 
 from msgspec import Struct
 
@@ -26,6 +26,7 @@ from node.features.analytics.insights.outlier_detection import (
 )
 from node.features.analytics.insights.scope import ATTEMPT_DURATION, HAS_FAILED, period_condition
 from node.features.analytics.schema import DAY_S, RUN, TEST_RUN
+from node.json_fields import Convert, Count, Doc, Flattened, Seconds, Timestamp
 
 if TYPE_CHECKING:
     from node.features.analytics.process.tables import AnalyticsViews
@@ -41,6 +42,21 @@ _StepKey = tuple[str, str]
 """A (workflow, step) pair."""
 
 
+class SlowAttempt(Struct, frozen=True):
+    """The execution ID and duration of one of an hour's slowest attempts."""
+
+    id: str
+    took_s: Seconds
+
+
+def _slow_attempts(slowest: list[tuple[str, float]]) -> list[SlowAttempt]:
+    return [SlowAttempt(*each) for each in slowest]
+
+
+def _seconds(seconds: float) -> str:
+    return f"{seconds:,.0f} s" if seconds >= 100 else f"{round(seconds, 4):.3g} s"
+
+
 class Anomaly(Struct, frozen=True):
     """Consecutive anomalous hours of one step.
 
@@ -51,11 +67,28 @@ class Anomaly(Struct, frozen=True):
     workflow: str
     step: str
     measure: AnomalyMeasure
-    since: float
-    until: float
-    worst: OutlierHour
-    slowest: list[tuple[str, float]]
+    since: Timestamp
+    until: Timestamp
+    worst: Flattened[OutlierHour]
+    slowest: Annotated[list[tuple[str, float]], Convert(_slow_attempts)]
     release: SuspectedRelease | None
+
+    json_properties = ("text",)
+
+    @property
+    def text(self) -> str:
+        """The description for the user."""
+        worst, release = self.worst, self.release
+        if self.measure == "time":
+            text = f"the median of {worst.attempts:,} attempts took {_seconds(worst.value)}, against "
+            text += f"{_seconds(worst.usual)} ± {_seconds(worst.deviation)}"
+        else:
+            text = f"{worst.value:.1%} of {worst.attempts:,} first attempts failed, against "
+            text += f"{worst.usual:.1%} ± {worst.deviation:.1%}"
+        text += f" in the same hour of {len(worst.before)} weeks before"
+        if release is not None:
+            text += f"; likely cause: version {release.version}, which followed {release.previous}"
+        return text
 
 
 class AnomalyReport(Struct, frozen=True):
@@ -66,9 +99,9 @@ class AnomalyReport(Struct, frozen=True):
     """
 
     anomalies: list[Anomaly]
-    found: int
-    hours_judged: int
-    hours_without_past: int
+    found: Annotated[Count, Doc("With those beyond `limit`.")]
+    hours_judged: Annotated[Count, Doc("Of all steps. Where it is 0, no anomalies say nothing.")]
+    hours_without_past: Annotated[Count, Doc("They have enough attempts, but too few weeks before them.")]
 
 
 class AnomalyScope(NamedTuple):

@@ -9,11 +9,12 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from statistics import NormalDist, fmean
-from typing import Final, Literal, NamedTuple
+from typing import Annotated, Final, Literal, NamedTuple
 
 from msgspec import Struct
 
 from node.coordinator.interface.statistics import wilson
+from node.json_fields import Doc, schema_name
 
 CONFIDENCE: Final = 0.95
 executions_min: Final = 30
@@ -22,15 +23,31 @@ executions_min: Final = 30
 DifferenceVerdict = Literal["higher", "lower", "no_difference", "too_few"]
 
 
+_VERDICTS: Final = {
+    "higher": "higher",
+    "lower": "lower",
+    "no_difference": "no difference can be told",
+    "too_few": f"too few executions to tell: each side needs {executions_min}",
+}
+
+
+@schema_name("AnalyticsDifference")
 class EstimatedDifference(Struct, frozen=True):
     """The difference b - a, with a confidence interval from `low` to `high`. Unknown values are None."""
 
     a: float | None
     b: float | None
-    difference: float | None
+    difference: Annotated[float | None, Doc("b less a; the true one lies between `low` and `high`.")]
     low: float | None
     high: float | None
     verdict: DifferenceVerdict
+
+    json_properties = ("text",)
+
+    @property
+    def text(self) -> str:
+        """The verdict in words."""
+        return _VERDICTS[self.verdict]
 
 
 class SampleEstimate(NamedTuple):

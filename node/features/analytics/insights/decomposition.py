@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 from msgspec import Struct
 
@@ -30,6 +30,7 @@ from node.features.analytics.insights.confidence_intervals import (
     variance_of_difference,
 )
 from node.features.analytics.insights.scope import ratio
+from node.json_fields import After, Count, Internal
 
 GROUPS: Final = 64
 _GROUPS_MIN: Final = 16
@@ -76,11 +77,23 @@ class StepTimeComparison(Struct, frozen=True):
     """The differences for one step. `slower_s` and `mix_s` are its contributions to the decomposition."""
 
     step: str
-    attempts: tuple[int, int]
+    attempts: Internal[tuple[int, int]]
     time_per_attempt_s: EstimatedDifference
     attempts_per_execution: EstimatedDifference
     slower_s: float
     mix_s: float
+
+    json_properties = ("attempts_a", "attempts_b")
+
+    @property
+    def attempts_a(self) -> Annotated[Count, After("step")]:
+        """The number of attempts on the first side."""
+        return self.attempts[0]
+
+    @property
+    def attempts_b(self) -> Annotated[Count, After("attempts_a")]:
+        """The number of attempts on the second side."""
+        return self.attempts[1]
 
 
 class DurationDecomposition(Struct, frozen=True):

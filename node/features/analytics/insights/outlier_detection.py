@@ -10,9 +10,11 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from statistics import median
-from typing import Final, Literal, NamedTuple
+from typing import Annotated, Final, Literal, NamedTuple
 
 from msgspec import Struct
+
+from node.json_fields import Convert, Count, Doc, Timestamp
 
 HOUR_S: Final = 3600
 WEEK_HOURS: Final = 168
@@ -58,6 +60,26 @@ class HourlyStepStats(NamedTuple):
         return self.times_s[-1]
 
 
+def _start_of(hour: int) -> Timestamp:
+    return hour * HOUR_S
+
+
+Hour = Annotated[int, Convert(_start_of)]
+"""Hours since 1970, which the API shows as a time."""
+
+
+class BaselineHour(Struct, frozen=True):
+    """The same hour in an earlier week."""
+
+    hour: Hour
+    value: float
+    attempts: Count
+
+
+def _baseline(before: list[tuple[int, float, int]]) -> list[BaselineHour]:
+    return [BaselineHour(*each) for each in before]
+
+
 class OutlierHour(Struct, frozen=True):
     """An hour's `value`, in seconds or as a failure rate, with its baseline.
 
@@ -65,20 +87,20 @@ class OutlierHour(Struct, frozen=True):
     absolute deviation.
     """
 
-    hour: int
-    attempts: int
-    value: float
-    usual: float
-    deviation: float
-    before: list[tuple[int, float, int]]
+    hour: Annotated[Hour, Doc("The worst between them; the numbers are of it.")]
+    attempts: Count
+    value: Annotated[float, Doc("The median seconds of an attempt, or the share that failed.")]
+    usual: Annotated[float, Doc("The median of `before`.")]
+    deviation: Annotated[float, Doc("Their median distance from it.")]
+    before: Annotated[list[tuple[int, float, int]], Convert(_baseline)]
 
 
 class SuspectedRelease(Struct, frozen=True):
     """A version change that may explain an anomaly. `at` is when its first attempt in the hour of the change ended."""
 
-    version: int
-    previous: int
-    at: float
+    version: Count
+    previous: Count
+    at: Timestamp
 
 
 def weeks_before(hour: int, hours: Mapping[int, HourlyStepStats]) -> dict[int, HourlyStepStats]:

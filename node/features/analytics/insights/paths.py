@@ -16,6 +16,7 @@ from msgspec import Struct
 from node.features.analytics import limits
 from node.features.analytics.insights.scope import ATTEMPT_DURATION, HAS_FAILED, InsightScope, steps_max
 from node.features.analytics.schema import EXECUTIONS, STEPS
+from node.json_fields import Count, Seconds
 
 if TYPE_CHECKING:
     from node.features.analytics.process.tables import AnalyticsViews
@@ -35,8 +36,8 @@ class StepRepetition(Struct, frozen=True):
     """How often a step started within one execution, for a step that sometimes repeats."""
 
     step: str
-    min: int
-    max: int
+    min: Count
+    max: Count
 
 
 class PathVariant(Struct, frozen=True):
@@ -44,19 +45,19 @@ class PathVariant(Struct, frozen=True):
 
     steps: list[str]
     loops: list[StepRepetition]
-    executions: int
-    failed: int
-    median_s: float
-    p95_s: float
+    executions: Count
+    failed: Count
+    median_s: Seconds
+    p95_s: Seconds
     example: str
 
 
 class RareVariants(Struct, frozen=True):
     """Totals for the variants that are not listed."""
 
-    variants: int = 0
-    executions: int = 0
-    failed: int = 0
+    variants: Count = 0
+    executions: Count = 0
+    failed: Count = 0
     mean_s: float | None = None
 
 
@@ -64,10 +65,10 @@ class PathStepStats(Struct, frozen=True):
     """Statistics for one step. `mean_s` is the mean time from when an attempt became ready until it ended."""
 
     step: str
-    executions: int
-    attempts: int
-    failures: int
-    mean_s: float
+    executions: Count
+    attempts: Count
+    failures: Count
+    mean_s: Seconds
 
 
 class PathReport(Struct, frozen=True):

@@ -1,61 +1,32 @@
-"""Converts insights to API responses. Each conversion function is followed by its JSON schema."""
+"""The response types of the insight routes, which add the request and derived figures to the query results."""
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
-from typing import Any, Final, get_args
+from typing import Annotated, Any, Final
 
-from msgspec import to_builtins
+from msgspec import Struct
 
-from node.api.openapi.schema import (
-    COUNT,
-    COUNT_OR_NULL,
-    SECONDS,
-    TEXT,
-    TEXT_OR_NULL,
-    TIME,
-    TIME_OR_NULL,
-    Json,
-    object_of,
-    ref,
-)
-from node.api.responses.render import time_text
-from node.api.shared.analytics import FRESHNESS_PROPERTIES
-from node.features.analytics.insights.anomalies import Anomaly, AnomalyReport
+from node.analytics_query import Freshness
+from node.features.analytics.insights.anomalies import AnomalyReport
 from node.features.analytics.insights.comparison import ScopeComparison
-from node.features.analytics.insights.confidence_intervals import (
-    CONFIDENCE,
-    DifferenceVerdict,
-    EstimatedDifference,
-    executions_min,
+from node.features.analytics.insights.confidence_intervals import CONFIDENCE, EstimatedDifference
+from node.features.analytics.insights.decomposition import DurationDecomposition, StepTimeComparison
+from node.features.analytics.insights.paths import PathReport, PathStepStats, PathVariant, RareVariants
+from node.features.analytics.insights.scope import (
+    TIME_COLUMNS,
+    InsightScope,
+    PeriodBound,
+    TimeCategories,
+    ratio,
 )
-from node.features.analytics.insights.outlier_detection import HOUR_S, AnomalyMeasure
-from node.features.analytics.insights.paths import PathReport
-from node.features.analytics.insights.scope import TIME_COLUMNS, InsightScope, ratio
-from node.features.analytics.insights.time_spent import TimeBreakdown
+from node.features.analytics.insights.time_spent import BucketTimeBreakdown, SlowExecution, TimeBreakdown
+from node.json_fields import After, Count, Doc, Flattened, Schema, Seconds, from_fields, schema_name
 
-ResponseObject = dict[str, Any]
-
-_NUMBER: Final[Json] = {"type": "number"}
-_NUMBER_OR_NULL: Final[Json] = {"type": ["number", "null"]}
-_SHARE: Final[Json] = {"type": "number", "minimum": 0, "description": "Of 1."}
-_BOOLEAN: Final[Json] = {"type": "boolean"}
 _CATEGORY_NAMES: Final = tuple(kind.removesuffix("_s") for kind in TIME_COLUMNS)
-_VERDICTS: Final = {
-    "higher": "higher",
-    "lower": "lower",
-    "no_difference": "no difference can be told",
-    "too_few": f"too few executions to tell: each side needs {executions_min}",
-}
 
-
-def _list_of(properties: dict[str, Json]) -> Json:
-    return {"type": "array", "items": object_of(properties)}
-
-
-def _or_null(properties: dict[str, Json]) -> Json:
-    return {**object_of(properties), "type": ["object", "null"]}
+Category = Annotated[str, Schema(enum=list(_CATEGORY_NAMES))]
+Share = Annotated[float, Schema(minimum=0), Doc("Of 1.")]
 
 
 def round_floats(value: Any) -> Any:
@@ -67,74 +38,94 @@ def round_floats(value: Any) -> Any:
     return [round_floats(each) for each in value] if isinstance(value, list) else value
 
 
-def period_object(since: float, until: float) -> ResponseObject:
-    """Return `since` and `until` as strings, with None for an open end."""
-    return {
-        name: time_text(at) if math.isfinite(at) else None
-        for name, at in (("since", since), ("until", until))
-    }
-
-
-def scope_object(scope: InsightScope) -> ResponseObject:
-    """Return the requested workflow, version and period."""
-    return {"workflow": scope.workflow, "version": scope.version, **period_object(scope.since, scope.until)}
-
-
-_SCOPE: Final = {"workflow": TEXT, "version": COUNT_OR_NULL, "since": TIME_OR_NULL, "until": TIME_OR_NULL}
-
 # ---- time ------------------------------------------------------------------------------------------------------------
 
 
-def time_object(found: TimeBreakdown) -> ResponseObject:
-    """Build an `AnalyticsTime` response."""
+class CategoryTime(Struct, frozen=True):
+    """The critical-path time in one category."""
+
+    kind: Category
+    mean_s: Seconds
+    share: Share
+
+
+class TimeSpent(Struct, frozen=True):
+    """Critical-path time, in total and by category."""
+
+    mean_s: Annotated[Seconds, Doc("On the critical path, as a mean over all executions.")]
+    share: Share
+    categories: Flattened[TimeCategories]
+
+
+class StepTime(Struct, frozen=True):
+    """One step's critical-path time and attempts."""
+
+    step: str
+    spent: Flattened[TimeSpent]
+    attempts: Count
+    failures: Count
+    critical_share: Annotated[Share, Doc("Of its attempts, those on the critical path.")]
+
+
+class Sampling(Struct, frozen=True):
+    """The fractions of the rows that were read for estimated figures."""
+
+    quantiles: Share
+    steps: Share
+    text: str
+
+
+class AnalyticsTime(Struct, frozen=True):
+    """The time breakdown of a workflow's executions."""
+
+    scope: Flattened[InsightScope]
+    executions: Count
+    failed: Count
+    mean_s: float | None
+    median_s: float | None
+    p95_s: float | None
+    kinds: list[CategoryTime]
+    steps: list[StepTime]
+    outside_steps: TimeSpent
+    part_s: Annotated[Count, Doc("How long each part of `series` is.")]
+    series: list[BucketTimeBreakdown]
+    slowest: list[SlowExecution]
+    sampled: Sampling | None
+    freshness: Flattened[Freshness]
+
+
+def time_response(found: TimeBreakdown, scope: InsightScope, freshness: Freshness) -> AnalyticsTime:
+    """Add the means and shares to a time breakdown."""
     mean_s = sum(found.kinds)
 
-    def spent(kinds: Sequence[float]) -> ResponseObject:
-        return {
-            "mean_s": sum(kinds),
-            "share": ratio(sum(kinds), mean_s),
-            **dict(zip(TIME_COLUMNS, kinds, strict=True)),
-        }
+    def spent(kinds: Sequence[float]) -> TimeSpent:
+        return TimeSpent(sum(kinds), ratio(sum(kinds), mean_s), TimeCategories(*kinds))
 
-    return {
-        "executions": found.executions,
-        "failed": found.failed,
-        "mean_s": mean_s if found.executions else None,
-        "median_s": found.median_s,
-        "p95_s": found.p95_s,
-        "kinds": [
-            {"kind": name, "mean_s": seconds, "share": ratio(seconds, mean_s)}
+    return from_fields(
+        AnalyticsTime,
+        found,
+        scope=scope,
+        mean_s=mean_s if found.executions else None,
+        kinds=[
+            CategoryTime(name, seconds, ratio(seconds, mean_s))
             for name, seconds in zip(_CATEGORY_NAMES, found.kinds, strict=True)
         ],
-        "steps": [
-            {
-                "step": step.step,
-                **spent(step.kinds),
-                "attempts": step.attempts,
-                "failures": step.failures,
-                "critical_share": ratio(step.critical_attempts, step.attempts),
-            }
+        steps=[
+            from_fields(
+                StepTime,
+                step,
+                spent=spent(step.kinds),
+                critical_share=ratio(step.critical_attempts, step.attempts),
+            )
             for step in found.steps
         ],
-        "outside_steps": spent(found.outside_steps),
-        "part_s": found.part_s,
-        "series": [
-            {
-                "since": time_text(part.since),
-                "executions": part.executions,
-                "failed": part.failed,
-                "mean_s": sum(part.kinds) if part.executions else None,
-                "p95_s": part.p95_s,
-                **dict(zip(TIME_COLUMNS, part.kinds, strict=True)),
-            }
-            for part in found.series
-        ],
-        "slowest": [to_builtins(each) | {"ended_at": time_text(each.ended_at)} for each in found.slowest],
-        "sampled": _sampled(found),
-    }
+        outside_steps=spent(found.outside_steps),
+        sampled=_sampled(found),
+        freshness=freshness,
+    )
 
 
-def _sampled(found: TimeBreakdown) -> ResponseObject | None:
+def _sampled(found: TimeBreakdown) -> Sampling | None:
     notes = []
     if found.quantiles_of < 1:
         notes.append(f"median and p95 are of a random {found.quantiles_of:.1%} of the executions")
@@ -143,290 +134,162 @@ def _sampled(found: TimeBreakdown) -> ResponseObject | None:
             f"the steps are estimated from parts of the period that have {found.steps_of:.1%} of the attempts"
         )
     text = f"{'; '.join(notes)}; all else is exact, and so is a shorter period"
-    return {"quantiles": found.quantiles_of, "steps": found.steps_of, "text": text} if notes else None
+    return Sampling(found.quantiles_of, found.steps_of, text) if notes else None
 
-
-_KINDS: Final = dict.fromkeys(TIME_COLUMNS, SECONDS)
-_KIND: Final[Json] = {**TEXT, "enum": list(_CATEGORY_NAMES)}
-_SPENT: Final = {
-    "mean_s": {**SECONDS, "description": "On the critical path, as a mean over all executions."},
-    "share": _SHARE,
-    **_KINDS,
-}
-_TIME: Final = {
-    **_SCOPE,
-    "executions": COUNT,
-    "failed": COUNT,
-    "mean_s": _NUMBER_OR_NULL,
-    "median_s": _NUMBER_OR_NULL,
-    "p95_s": _NUMBER_OR_NULL,
-    "kinds": _list_of({"kind": _KIND, "mean_s": SECONDS, "share": _SHARE}),
-    "steps": _list_of(
-        {
-            "step": TEXT,
-            **_SPENT,
-            "attempts": COUNT,
-            "failures": COUNT,
-            "critical_share": {**_SHARE, "description": "Of its attempts, those on the critical path."},
-        }
-    ),
-    "outside_steps": object_of(_SPENT),
-    "part_s": {**COUNT, "description": "How long each part of `series` is."},
-    "series": _list_of(
-        {
-            "since": TIME,
-            "executions": COUNT,
-            "failed": COUNT,
-            "mean_s": _NUMBER_OR_NULL,
-            "p95_s": _NUMBER_OR_NULL,
-            **_KINDS,
-        }
-    ),
-    "slowest": _list_of({"id": TEXT, "duration_s": SECONDS, "status": TEXT, "ended_at": TIME}),
-    "sampled": _or_null({"quantiles": _SHARE, "steps": _SHARE, "text": TEXT}),
-}
 
 # ---- paths -----------------------------------------------------------------------------------------------------------
 
 
-def paths_object(found: PathReport) -> ResponseObject:
-    """Build an `AnalyticsPaths` response."""
+class VariantShare(PathVariant, frozen=True, kw_only=True):
+    """A path, with its share of the executions."""
 
-    def with_share(group: Any) -> ResponseObject:
-        return {**to_builtins(group), "share": ratio(group.executions, found.executions)}
-
-    return {
-        "executions": found.executions,
-        "versions": [{"version": version, "executions": count} for version, count in found.versions],
-        "variants": [with_share(each) for each in found.variants],
-        "rare": with_share(found.rare),
-        "steps": [with_share(each) for each in found.steps],
-        "pairs": [{"a": a, "b": b, "executions": count} for a, b, count in found.pairs],
-        "follows": [{"source": a, "target": b, "count": count} for a, b, count in found.follows],
-        "is_graph_whole": found.is_graph_whole,
-        "are_quantiles_exact": found.are_quantiles_exact,
-    }
+    share: Annotated[Share, After("executions")]
 
 
-_COUNT_AND_SHARE: Final = {"executions": COUNT, "share": _SHARE}
-_PATHS: Final = {
-    **_SCOPE,
-    "executions": COUNT,
-    "versions": _list_of({"version": COUNT_OR_NULL, "executions": COUNT}),
-    "variants": _list_of(
-        {
-            "steps": {"type": "array", "items": TEXT},
-            "loops": _list_of({"step": TEXT, "min": COUNT, "max": COUNT}),
-            **_COUNT_AND_SHARE,
-            "failed": COUNT,
-            "median_s": SECONDS,
-            "p95_s": SECONDS,
-            "example": TEXT,
-        }
-    ),
-    "rare": object_of({"variants": COUNT, **_COUNT_AND_SHARE, "failed": COUNT, "mean_s": _NUMBER_OR_NULL}),
-    "steps": _list_of(
-        {"step": TEXT, **_COUNT_AND_SHARE, "attempts": COUNT, "failures": COUNT, "mean_s": SECONDS}
-    ),
-    "pairs": {
-        **_list_of({"a": TEXT, "b": TEXT, "executions": COUNT}),
-        "description": "Of a workflow: how many executions took both steps, in any order. Each pair stands once.",
-    },
-    "follows": {
-        **_list_of({"source": TEXT_OR_NULL, "target": TEXT_OR_NULL, "count": COUNT}),
-        "description": "Of a log: how often one activity came right after another. Null: a case began, or ended.",
-    },
-    "is_graph_whole": {**_BOOLEAN, "description": "No bound has cut `steps`, `pairs` or `follows`."},
-    "are_quantiles_exact": _BOOLEAN,
-}
+class RareShare(RareVariants, frozen=True, kw_only=True):
+    """The unlisted paths, with their share of the executions."""
+
+    share: Annotated[Share, After("executions")]
+
+
+class StepShare(PathStepStats, frozen=True, kw_only=True):
+    """A step, with the share of the executions that ran it."""
+
+    share: Annotated[Share, After("executions")]
+
+
+class VersionCount(Struct, frozen=True):
+    """The number of executions of one version."""
+
+    version: Count | None
+    executions: Count
+
+
+class StepPair(Struct, frozen=True):
+    """The number of executions that ran both steps."""
+
+    a: str
+    b: str
+    executions: Count
+
+
+class Succession(Struct, frozen=True):
+    """The number of times that one activity directly followed another."""
+
+    source: str | None
+    target: str | None
+    count: Count
+
+
+class AnalyticsPaths(Struct, frozen=True):
+    """The paths that a workflow's executions took."""
+
+    scope: Flattened[InsightScope]
+    executions: Count
+    versions: list[VersionCount]
+    variants: list[VariantShare]
+    rare: RareShare
+    steps: list[StepShare]
+    pairs: Annotated[
+        list[StepPair],
+        Doc("Of a workflow: how many executions took both steps, in any order. Each pair stands once."),
+    ]
+    follows: Annotated[
+        list[Succession],
+        Doc("Of a log: how often one activity came right after another. Null: a case began, or ended."),
+    ]
+    is_graph_whole: Annotated[bool, Doc("No bound has cut `steps`, `pairs` or `follows`.")]
+    are_quantiles_exact: bool
+    freshness: Flattened[Freshness]
+
+
+def paths_response(found: PathReport, scope: InsightScope, freshness: Freshness) -> AnalyticsPaths:
+    """Add the shares to a path report."""
+    total = found.executions
+    return from_fields(
+        AnalyticsPaths,
+        found,
+        scope=scope,
+        versions=[VersionCount(*each) for each in found.versions],
+        variants=[
+            from_fields(VariantShare, each, share=ratio(each.executions, total)) for each in found.variants
+        ],
+        rare=from_fields(RareShare, found.rare, share=ratio(found.rare.executions, total)),
+        steps=[from_fields(StepShare, each, share=ratio(each.executions, total)) for each in found.steps],
+        pairs=[StepPair(*each) for each in found.pairs],
+        follows=[Succession(*each) for each in found.follows],
+        freshness=freshness,
+    )
+
 
 # ---- comparison ------------------------------------------------------------------------------------------------------
 
 
-def comparison_object(found: ScopeComparison, a: InsightScope, b: InsightScope) -> ResponseObject:
-    """Build an `AnalyticsComparison` response."""
-    split = found.split
-    return {
-        "workflow": a.workflow,
-        **{
-            name: {
-                "version": scope.version,
-                **period_object(scope.since, scope.until),
-                "executions": executions,
-                "failed": failed,
-            }
-            for name, scope, executions, failed in zip(
-                "ab", (a, b), found.executions, found.failed, strict=True
-            )
-        },
-        "confidence": CONFIDENCE,
-        "mean_s": _difference(found.mean_s),
-        "median_s": _difference(found.median_s),
-        "failure_rate": _difference(found.failure_rate),
-        "kinds": [
-            {"kind": name, "mean_s": _difference(each)}
-            for name, each in zip(_CATEGORY_NAMES, found.kinds, strict=True)
-        ],
-        "steps": [
-            {
-                "step": step.step,
-                "attempts_a": step.attempts[0],
-                "attempts_b": step.attempts[1],
-                "time_per_attempt_s": _difference(step.time_per_attempt_s),
-                "attempts_per_execution": _difference(step.attempts_per_execution),
-                "slower_s": step.slower_s,
-                "mix_s": step.mix_s,
-            }
-            for step in found.steps
-        ],
-        "split": None
-        if split is None
-        else {**to_builtins(split), "slower": _difference(split.slower), "mix": _difference(split.mix)},
-    }
+@schema_name("AnalyticsSide")
+class ComparedSide(Struct, frozen=True):
+    """One of the two sets of executions in a comparison."""
+
+    version: Count | None
+    since: PeriodBound
+    until: PeriodBound
+    executions: Count
+    failed: Count
 
 
-def _difference(difference: EstimatedDifference) -> ResponseObject:
-    return {**to_builtins(difference), "text": _VERDICTS[difference.verdict]}
+class CategoryDifference(Struct, frozen=True):
+    """The difference in one time category."""
+
+    kind: Category
+    mean_s: EstimatedDifference
 
 
-_DIFFERENCE: Final = {
-    "a": _NUMBER_OR_NULL,
-    "b": _NUMBER_OR_NULL,
-    "difference": {**_NUMBER_OR_NULL, "description": "b less a; the true one lies between `low` and `high`."},
-    "low": _NUMBER_OR_NULL,
-    "high": _NUMBER_OR_NULL,
-    "verdict": {**TEXT, "enum": list(get_args(DifferenceVerdict))},
-    "text": TEXT,
-}
-_DIFFERENCE_REF: Final = ref("AnalyticsDifference")
-_SIDE: Final = {
-    "version": COUNT_OR_NULL,
-    "since": TIME_OR_NULL,
-    "until": TIME_OR_NULL,
-    "executions": COUNT,
-    "failed": COUNT,
-}
-_COMPARISON: Final = {
-    "workflow": TEXT,
-    "a": ref("AnalyticsSide"),
-    "b": ref("AnalyticsSide"),
-    "confidence": {
-        **_SHARE,
-        "description": "Of each interval; of those in `kinds`, and in `steps`, all together.",
-    },
-    "mean_s": _DIFFERENCE_REF,
-    "median_s": _DIFFERENCE_REF,
-    "failure_rate": _DIFFERENCE_REF,
-    "kinds": _list_of({"kind": _KIND, "mean_s": _DIFFERENCE_REF}),
-    "steps": _list_of(
-        {
-            "step": TEXT,
-            "attempts_a": COUNT,
-            "attempts_b": COUNT,
-            "time_per_attempt_s": _DIFFERENCE_REF,
-            "attempts_per_execution": _DIFFERENCE_REF,
-            "slower_s": _NUMBER,
-            "mix_s": _NUMBER,
-        }
-    ),
-    "split": {
-        **_or_null(
-            {
-                "slower": _DIFFERENCE_REF,
-                "mix": _DIFFERENCE_REF,
-                "other_steps_s": _NUMBER,
-                "outside_steps_s": _NUMBER,
-            }
+class AnalyticsComparison(Struct, frozen=True):
+    """The differences between two versions or periods."""
+
+    workflow: str
+    a: ComparedSide
+    b: ComparedSide
+    confidence: Annotated[Share, Doc("Of each interval; of those in `kinds`, and in `steps`, all together.")]
+    mean_s: EstimatedDifference
+    median_s: EstimatedDifference
+    failure_rate: EstimatedDifference
+    kinds: list[CategoryDifference]
+    steps: list[StepTimeComparison]
+    split: Annotated[
+        DurationDecomposition | None,
+        Doc(
+            "The difference of `mean_s`: steps are slower; they are taken more often; one side alone has "
+            "them; executions waited as a whole."
         ),
-        "description": "The difference of `mean_s`: steps are slower; they are taken more often; one side alone has "
-        "them; executions waited as a whole.",
-    },
-}
+    ]
+    freshness: Flattened[Freshness]
+
+
+def comparison_response(
+    found: ScopeComparison, a: InsightScope, b: InsightScope, freshness: Freshness
+) -> AnalyticsComparison:
+    """Combine a comparison with the scopes that it compares."""
+    return from_fields(
+        AnalyticsComparison,
+        found,
+        workflow=a.workflow,
+        a=ComparedSide(a.version, a.since, a.until, found.executions[0], found.failed[0]),
+        b=ComparedSide(b.version, b.since, b.until, found.executions[1], found.failed[1]),
+        confidence=CONFIDENCE,
+        kinds=[CategoryDifference(*each) for each in zip(_CATEGORY_NAMES, found.kinds, strict=True)],
+        freshness=freshness,
+    )
+
 
 # ---- anomalies -------------------------------------------------------------------------------------------------------
 
 
-def anomalies_object(found: AnomalyReport) -> ResponseObject:
-    """Build an `AnalyticsAnomalies` response."""
-    return {
-        "anomalies": [_anomaly(each) for each in found.anomalies],
-        "found": found.found,
-        "hours_judged": found.hours_judged,
-        "hours_without_past": found.hours_without_past,
-    }
+class AnalyticsAnomalies(Struct, frozen=True):
+    """The anomalies of one workflow, or of all, in a period."""
 
-
-def _anomaly(anomaly: Anomaly) -> ResponseObject:
-    worst, release = anomaly.worst, anomaly.release
-    if anomaly.measure == "time":
-        text = f"the median of {worst.attempts:,} attempts took {_seconds(worst.value)}, against "
-        text += f"{_seconds(worst.usual)} ± {_seconds(worst.deviation)}"
-    else:
-        text = f"{worst.value:.1%} of {worst.attempts:,} first attempts failed, against "
-        text += f"{worst.usual:.1%} ± {worst.deviation:.1%}"
-    text += f" in the same hour of {len(worst.before)} weeks before"
-    if release is not None:
-        text += f"; likely cause: version {release.version}, which followed {release.previous}"
-    return {
-        "workflow": anomaly.workflow,
-        "step": anomaly.step,
-        "measure": anomaly.measure,
-        **period_object(anomaly.since, anomaly.until),
-        "hour": time_text(worst.hour * HOUR_S),
-        "attempts": worst.attempts,
-        "value": worst.value,
-        "usual": worst.usual,
-        "deviation": worst.deviation,
-        "before": [
-            {"hour": time_text(at * HOUR_S), "value": value, "attempts": n} for at, value, n in worst.before
-        ],
-        "slowest": [{"id": id, "took_s": seconds} for id, seconds in anomaly.slowest],
-        "release": None if release is None else {**to_builtins(release), "at": time_text(release.at)},
-        "text": text,
-    }
-
-
-def _seconds(seconds: float) -> str:
-    return f"{seconds:,.0f} s" if seconds >= 100 else f"{round(seconds, 4):.3g} s"
-
-
-_ANOMALIES: Final = {
-    **_SCOPE,
-    "workflow": TEXT_OR_NULL,
-    "anomalies": _list_of(
-        {
-            "workflow": TEXT,
-            "step": TEXT,
-            "measure": {**TEXT, "enum": list(get_args(AnomalyMeasure))},
-            "since": TIME,
-            "until": TIME,
-            "hour": {**TIME, "description": "The worst between them; the numbers are of it."},
-            "attempts": COUNT,
-            "value": {
-                **_NUMBER,
-                "description": "The median seconds of an attempt, or the share that failed.",
-            },
-            "usual": {**_NUMBER, "description": "The median of `before`."},
-            "deviation": {**_NUMBER, "description": "Their median distance from it."},
-            "before": _list_of({"hour": TIME, "value": _NUMBER, "attempts": COUNT}),
-            "slowest": _list_of({"id": TEXT, "took_s": SECONDS}),
-            "release": _or_null({"version": COUNT, "previous": COUNT, "at": TIME}),
-            "text": TEXT,
-        }
-    ),
-    "found": {**COUNT, "description": "With those beyond `limit`."},
-    "hours_judged": {**COUNT, "description": "Of all steps. Where it is 0, no anomalies say nothing."},
-    "hours_without_past": {
-        **COUNT,
-        "description": "They have enough attempts, but too few weeks before them.",
-    },
-}
-
-SCHEMAS: Final[dict[str, Json]] = {
-    "AnalyticsTime": object_of({**_TIME, **FRESHNESS_PROPERTIES}),
-    "AnalyticsPaths": object_of({**_PATHS, **FRESHNESS_PROPERTIES}),
-    "AnalyticsDifference": object_of(_DIFFERENCE),
-    "AnalyticsSide": object_of(_SIDE),
-    "AnalyticsComparison": object_of({**_COMPARISON, **FRESHNESS_PROPERTIES}),
-    "AnalyticsAnomalies": object_of({**_ANOMALIES, **FRESHNESS_PROPERTIES}),
-}
+    workflow: str | None
+    version: Count | None
+    since: PeriodBound
+    until: PeriodBound
+    report: Flattened[AnomalyReport]
+    freshness: Flattened[Freshness]

@@ -6,13 +6,25 @@ Statements are built only from constants and numbers. The workflow name is alway
 from __future__ import annotations
 
 import math
-from typing import Final
+from typing import Annotated, Final, NamedTuple
 
 from msgspec import Struct
 
 from node.features.analytics.schema import EXECUTIONS, LOG_PREFIX, TEST_RUN, TableSchema
+from node.json_fields import After, Convert, Count, Seconds, Timestamp
 
-TIME_COLUMNS: Final = ("queued_s", "limited_s", "waited_s", "ran_s", "retried_s")
+
+class TimeCategories(NamedTuple):
+    """The seconds that were spent in each time category."""
+
+    queued_s: Seconds
+    limited_s: Seconds
+    waited_s: Seconds
+    ran_s: Seconds
+    retried_s: Seconds
+
+
+TIME_COLUMNS: Final = TimeCategories._fields
 """The column names of the five time categories."""
 ATTEMPT_DURATION: Final = "(queued_s + limited_s + waited_s + ran_s)"
 """The SQL for the time from when an attempt became ready until it ended."""
@@ -25,13 +37,21 @@ significant steps.
 """
 
 
+def _finite(at: float) -> Timestamp | None:
+    return at if math.isfinite(at) else None
+
+
+PeriodBound = Annotated[float, Convert(_finite)]
+"""The start or end of a period. An open end is infinite, and is null in the API."""
+
+
 class InsightScope(Struct, frozen=True):
     """Selects a workflow's executions, or a log's cases, that ended in [since, until). Test runs are excluded."""
 
     workflow: str
-    since: float = -math.inf
-    until: float = math.inf
-    version: int | None = None
+    since: PeriodBound = -math.inf
+    until: PeriodBound = math.inf
+    version: Annotated[Count | None, After("workflow")] = None
 
     @property
     def is_log(self) -> bool:

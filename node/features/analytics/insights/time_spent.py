@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
 
 from msgspec import Struct
 
@@ -19,11 +19,13 @@ from node.features.analytics.insights.scope import (
     HAS_FAILED,
     TIME_COLUMNS,
     InsightScope,
+    TimeCategories,
     period_condition,
     ratio,
     steps_max,
 )
 from node.features.analytics.schema import EXECUTIONS, STEPS, WAITS
+from node.json_fields import After, Count, Flattened, Internal, Seconds, Timestamp
 
 if TYPE_CHECKING:
     from node.features.analytics.process.tables import AnalyticsViews
@@ -54,20 +56,32 @@ class StepTimeBreakdown(Struct, frozen=True):
 class BucketTimeBreakdown(Struct, frozen=True):
     """Statistics for the executions that ended in one time bucket. `kinds` has the mean of each time category."""
 
-    since: float
-    executions: int
-    failed: int
+    since: Timestamp
+    executions: Count
+    failed: Count
     p95_s: float | None
-    kinds: list[float]
+    kinds: Internal[list[float]]
+
+    json_properties = ("mean_s", "categories")
+
+    @property
+    def mean_s(self) -> Annotated[float | None, After("failed")]:
+        """The mean duration, or None without executions."""
+        return sum(self.kinds) if self.executions else None
+
+    @property
+    def categories(self) -> Flattened[TimeCategories]:
+        """The values of `kinds` by name."""
+        return TimeCategories(*self.kinds)
 
 
 class SlowExecution(Struct, frozen=True):
     """One of the slowest executions."""
 
     id: str
-    duration_s: float
+    duration_s: Seconds
     status: str
-    ended_at: float
+    ended_at: Timestamp
 
 
 class TimeBreakdown(Struct, frozen=True):

@@ -7,27 +7,17 @@ permissions.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
-from typing import Annotated, Any, Final, Literal, TypeVar, get_args
+from typing import Annotated, Final, TypeVar
 
 import msgspec
 from msgspec import Meta, Struct
 
 from node.api.openapi.schema import (
-    COUNT,
     CREATE_PROBLEMS,
-    CURSOR_QUERY,
-    LIMIT_QUERY,
-    TEXT,
-    TEXT_OR_NULL,
-    TIME,
-    Json,
-    object_of,
-    ref,
 )
+from node.api.requests.query_parameters import Cursor, Limit
+from node.api.responses.json_types import render
 from node.api.responses.problems import invalid_value
-from node.api.responses.render import page_json, time_text
-from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.api.shared.analytics import tenant_scope_of
@@ -38,7 +28,14 @@ from node.features.analytics import limits
 from node.features.analytics.api_helpers import tables_of
 from node.features.analytics.saved_queries import queries
 from node.features.analytics.saved_queries.analytics_queries import CheckQueries
-from node.features.analytics.saved_queries.state import DashboardPanel, SavedDashboard, SavedQuery
+from node.features.analytics.saved_queries.state import (
+    DashboardPanel,
+    PanelDisplay,
+    SavedDashboard,
+    SavedQuery,
+)
+from node.json_fields import Envelope, Flattened, schema_name
+from node.pages import Page
 
 __all__ = [
     "delete_dashboard",
@@ -51,7 +48,7 @@ __all__ = [
     "put_saved_query",
 ]
 
-R = TypeVar("R")
+Named = TypeVar("Named", "NamedQuery", "NamedDashboard")
 
 panels_max: Final = 24
 """The most panels in a dashboard. It must stay below `queries_waiting_max`, because all panels load at once."""
@@ -61,7 +58,6 @@ _DELETE_PROBLEMS: Final = (400, 404, 409, 429, 503, 507)
 
 Sql = Annotated[str, Meta(min_length=1, max_length=limits.query_chars_max)]
 Title = Annotated[str, Meta(max_length=200)]
-PanelDisplay = Literal["table", "bars", "lines", "number"]
 
 
 class SavedQueryBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -87,32 +83,39 @@ class DashboardBody(Struct, frozen=True, forbid_unknown_fields=True):
     title: Title = ""
 
 
-@Route(
-    "GET /v1/analytics/queries",
-    "listSavedQueries",
-    Permission.READ,
-    {200: "SavedQueryPage"},
-    parameters=(LIMIT_QUERY, CURSOR_QUERY),
-    problems=(400, 409, 503),
-)
-async def list_saved_queries(call: Call) -> AnyReply:
+@schema_name("SavedQuery")
+class NamedQuery(Struct, frozen=True):
+    """A saved query with its name."""
+
+    name: str
+    query: Flattened[SavedQuery]
+
+
+@schema_name("Dashboard")
+class NamedDashboard(Struct, frozen=True):
+    """A dashboard with its name."""
+
+    name: str
+    dashboard: Flattened[SavedDashboard]
+
+
+@Route("GET /v1/analytics/queries", "listSavedQueries", Permission.READ, problems=(400, 409, 503))
+async def list_saved_queries(
+    call: Call, *, limit: Limit = 100, cursor: Cursor = None
+) -> Annotated[Page[NamedQuery], Envelope("SavedQueryPage", "items")]:
     """List the tenant's saved queries by name."""
-    after, limit = _page_of(call)
-    found = await call.call_leader(queries.ListSavedQueries(call.caller.tenant, after, limit + 1))
-    return _page(found, limit, _query_object)
+    _check_level(call)
+    found = await call.call_leader(
+        queries.ListSavedQueries(call.caller.tenant, (cursor or "")[:100], limit + 1)
+    )
+    return _page([NamedQuery(*each) for each in found], limit)
 
 
-@Route(
-    "GET /v1/analytics/queries/{name}",
-    "getSavedQuery",
-    Permission.READ,
-    {200: "SavedQuery"},
-    problems=_READ_PROBLEMS,
-)
-async def get_saved_query(call: Call) -> AnyReply:
+@Route("GET /v1/analytics/queries/{name}", "getSavedQuery", Permission.READ, problems=_READ_PROBLEMS)
+async def get_saved_query(call: Call) -> NamedQuery:
     """Get a saved query. To run it, send its text to `POST /v1/analytics/sql`."""
     tenant, name = _key(call)
-    return Reply(as_json(_query_object(name, await call.call_leader(queries.GetSavedQuery(tenant, name)))))
+    return NamedQuery(name, await call.call_leader(queries.GetSavedQuery(tenant, name)))
 
 
 async def _query_before(call: Call) -> object:
@@ -124,69 +127,54 @@ async def _query_before(call: Call) -> object:
     "PUT /v1/analytics/queries/{name}",
     "putSavedQuery",
     Permission.WRITE,
-    {200: "SavedQuery"},
-    body=SavedQueryBody,
     problems=CREATE_PROBLEMS,
     row="analytics_queries name",
     before=_query_before,
 )
-async def put_saved_query(call: Call) -> AnyReply:
+async def put_saved_query(call: Call, body: SavedQueryBody) -> NamedQuery:
     """Save a query under a name. The SQL is validated but not run."""
-    body = await call.read(SavedQueryBody)
     (tenant, name), sql = _key(call), body.sql.removeprefix("\ufeff")
     await _validate_sql(call, {"sql": sql})
     saved = await call.call_leader(queries.PutSavedQueryMutation(tenant, name, sql, body.about))
-    return Reply(as_json(_query_object(name, saved)))
+    return NamedQuery(name, saved)
 
 
 @Route(
     "DELETE /v1/analytics/queries/{name}",
     "deleteSavedQuery",
     Permission.WRITE,
-    {204: None},
     problems=_DELETE_PROBLEMS,
     row="analytics_queries name",
     before=_query_before,
 )
-async def delete_saved_query(call: Call) -> AnyReply:
+async def delete_saved_query(call: Call) -> None:
     """Delete a saved query that no dashboard uses."""
     await call.call_leader(queries.DeleteSavedQueryMutation(*_key(call)))
-    return Reply(b"", status=204, content_type="")
 
 
-@Route(
-    "GET /v1/analytics/dashboards",
-    "listDashboards",
-    Permission.READ,
-    {200: "DashboardPage"},
-    parameters=(LIMIT_QUERY, CURSOR_QUERY),
-    problems=(400, 409, 503),
-)
-async def list_dashboards(call: Call) -> AnyReply:
+@Route("GET /v1/analytics/dashboards", "listDashboards", Permission.READ, problems=(400, 409, 503))
+async def list_dashboards(
+    call: Call, *, limit: Limit = 100, cursor: Cursor = None
+) -> Annotated[Page[NamedDashboard], Envelope("DashboardPage", "items")]:
     """List the tenant's dashboards by name."""
-    after, limit = _page_of(call)
-    found = await call.call_leader(queries.ListDashboards(call.caller.tenant, after, limit + 1))
-    return _page(found, limit, _dashboard_object)
+    _check_level(call)
+    found = await call.call_leader(
+        queries.ListDashboards(call.caller.tenant, (cursor or "")[:100], limit + 1)
+    )
+    return _page([NamedDashboard(*each) for each in found], limit)
 
 
-@Route(
-    "GET /v1/analytics/dashboards/{name}",
-    "getDashboard",
-    Permission.READ,
-    {200: "Dashboard"},
-    problems=_READ_PROBLEMS,
-)
-async def get_dashboard(call: Call) -> AnyReply:
+@Route("GET /v1/analytics/dashboards/{name}", "getDashboard", Permission.READ, problems=_READ_PROBLEMS)
+async def get_dashboard(call: Call) -> NamedDashboard:
     """Get a dashboard with its panels."""
     tenant, name = _key(call)
-    return Reply(as_json(_dashboard_object(name, await call.call_leader(queries.GetDashboard(tenant, name)))))
+    return NamedDashboard(name, await call.call_leader(queries.GetDashboard(tenant, name)))
 
 
 async def _dashboard_before(call: Call) -> object:
     found = await call.call_leader(queries.GetDashboard(*_key(call)))
     panels = [
-        {field: value for field, value in _panel_object(each).items() if value is not None}
-        for each in found.panels
+        {field: value for field, value in render(each).items() if value is not None} for each in found.panels
     ]
     return {"title": found.title, "panels": panels}
 
@@ -195,15 +183,12 @@ async def _dashboard_before(call: Call) -> object:
     "PUT /v1/analytics/dashboards/{name}",
     "putDashboard",
     Permission.WRITE,
-    {200: "Dashboard"},
-    body=DashboardBody,
     problems=(*CREATE_PROBLEMS, 404),
     row="analytics_dashboards name",
     before=_dashboard_before,
 )
-async def put_dashboard(call: Call) -> AnyReply:
+async def put_dashboard(call: Call, body: DashboardBody) -> NamedDashboard:
     """Save a dashboard with up to 24 panels. Their SQL is validated but not run."""
-    body = await call.read(DashboardBody)
     tenant, name = _key(call)
     for index, each in enumerate(body.panels):
         if (each.query is None) == (each.sql is None):
@@ -217,22 +202,20 @@ async def put_dashboard(call: Call) -> AnyReply:
         DashboardPanel(each.title, each.query or "", each.sql or "", each.show) for each in body.panels
     )
     saved = await call.call_leader(queries.PutDashboardMutation(tenant, name, body.title or name, panels))
-    return Reply(as_json(_dashboard_object(name, saved)))
+    return NamedDashboard(name, saved)
 
 
 @Route(
     "DELETE /v1/analytics/dashboards/{name}",
     "deleteDashboard",
     Permission.WRITE,
-    {204: None},
     problems=_DELETE_PROBLEMS,
     row="analytics_dashboards name",
     before=_dashboard_before,
 )
-async def delete_dashboard(call: Call) -> AnyReply:
+async def delete_dashboard(call: Call) -> None:
     """Delete a dashboard. The saved queries that it uses are not deleted."""
     await call.call_leader(queries.DeleteDashboardMutation(*_key(call)))
-    return Reply(b"", status=204, content_type="")
 
 
 def _key(call: Call) -> tuple[str, str]:
@@ -241,20 +224,16 @@ def _key(call: Call) -> tuple[str, str]:
         raise invalid_value(
             "name", "is a letter or a digit, and up to 99 more of these and of `.`, `_` and `-`"
         )
-    call.check_level(ANALYTICS_LEVEL, "saved queries and dashboards")
+    _check_level(call)
     return call.caller.tenant, call.parameters["name"]
 
 
-def _page_of(call: Call) -> tuple[str, int]:
-    query = call.query()
-    limit = query.integer("limit", 100)
+def _check_level(call: Call) -> None:
     call.check_level(ANALYTICS_LEVEL, "saved queries and dashboards")
-    return query.get("cursor", "")[:100], limit
 
 
-def _page(found: list[tuple[str, R]], limit: int, render: Callable[[str, R], dict[str, Any]]) -> Reply:
-    items = [render(name, row) for name, row in found[:limit]]
-    return Reply(page_json("items", items, found[limit - 1][0] if len(found) > limit else None))
+def _page(found: list[Named], limit: int) -> Page[Named]:
+    return Page(found[:limit], found[limit - 1].name if len(found) > limit else None)
 
 
 async def _validate_sql(call: Call, queries: dict[str, str]) -> None:
@@ -272,43 +251,3 @@ async def _validate_sql(call: Call, queries: dict[str, str]) -> None:
         raise RequestInvalid(
             f"{problems[0].path}: {problems[0].message}", code="query_invalid", problems=problems
         )
-
-
-def _change_object(row: SavedQuery | SavedDashboard) -> dict[str, Any]:
-    return {"revision": row.revision, "changed_at": time_text(row.changed_at), "changed_by": row.changed_by}
-
-
-def _query_object(name: str, row: SavedQuery) -> dict[str, Any]:
-    return {"name": name, "sql": row.sql, "about": row.about, **_change_object(row)}
-
-
-def _panel_object(panel: DashboardPanel) -> dict[str, Any]:
-    return {"title": panel.title, "query": panel.query or None, "sql": panel.sql or None, "show": panel.show}
-
-
-def _dashboard_object(name: str, row: SavedDashboard) -> dict[str, Any]:
-    panels = [_panel_object(each) for each in row.panels]
-    return {"name": name, "title": row.title, "panels": panels, **_change_object(row)}
-
-
-_CHANGE: Final = {"revision": COUNT, "changed_at": TIME, "changed_by": TEXT}
-SCHEMAS: Final[dict[str, Json]] = {
-    "SavedQuery": object_of({"name": TEXT, "sql": TEXT, "about": TEXT, **_CHANGE}),
-    "SavedQueryPage": object_of(
-        {"items": {"type": "array", "items": ref("SavedQuery")}, "cursor": TEXT_OR_NULL}
-    ),
-    "DashboardPanel": object_of(
-        {
-            "title": TEXT,
-            "query": {**TEXT_OR_NULL, "description": "The name of a saved query; or else it has `sql`."},
-            "sql": TEXT_OR_NULL,
-            "show": {"enum": list(get_args(PanelDisplay))},
-        }
-    ),
-    "Dashboard": object_of(
-        {"name": TEXT, "title": TEXT, "panels": {"type": "array", "items": ref("DashboardPanel")}, **_CHANGE}
-    ),
-    "DashboardPage": object_of(
-        {"items": {"type": "array", "items": ref("Dashboard")}, "cursor": TEXT_OR_NULL}
-    ),
-}

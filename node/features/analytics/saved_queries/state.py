@@ -6,7 +6,7 @@ state machine.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Annotated, Any, Final, Literal, get_args
 
 from msgspec import Struct
 
@@ -14,6 +14,7 @@ from node.coordinator.interface.state import ApplyContext
 from node.coordinator.interface.tables import AuditDescription, Command, Refusal, Table
 from node.feature_levels import ANALYTICS_LEVEL
 from node.features.analytics.saved_queries.named_rows import TenantNamedRows, TenantNameKey
+from node.json_fields import Count, Doc, NullIfEmpty, Schema, Timestamp, schema_name
 
 __all__ = [
     "DASHBOARDS",
@@ -32,13 +33,16 @@ saved_bytes_max: Final = 2 * 1024 * 1024
 _NAMES_IN_ERROR_MAX: Final = 5
 
 
+PanelDisplay = Literal["table", "bars", "lines", "number"]
+
+
 class SavedQuery(Struct, array_like=True, frozen=True, gc=False):
     """A tenant's saved query. A user who runs it sees the rows that they may read. A step sees all workflows."""
 
     sql: str
     about: str
-    revision: int
-    changed_at: float
+    revision: Count
+    changed_at: Timestamp
     changed_by: str
 
     @property
@@ -47,13 +51,14 @@ class SavedQuery(Struct, array_like=True, frozen=True, gc=False):
         return _size(self.sql, self.about)
 
 
+@schema_name("DashboardPanel")
 class DashboardPanel(Struct, array_like=True, frozen=True, gc=False):
     """A panel, with either the name of a saved `query` or its own `sql`."""
 
     title: str
-    query: str
-    sql: str
-    show: str
+    query: Annotated[NullIfEmpty[str], Doc("The name of a saved query; or else it has `sql`.")]
+    sql: NullIfEmpty[str]
+    show: Annotated[str, Schema(enum=list(get_args(PanelDisplay)))]
 
 
 class SavedDashboard(Struct, array_like=True, frozen=True):
@@ -61,8 +66,8 @@ class SavedDashboard(Struct, array_like=True, frozen=True):
 
     title: str
     panels: tuple[DashboardPanel, ...]
-    revision: int
-    changed_at: float
+    revision: Count
+    changed_at: Timestamp
     changed_by: str
 
     @property

@@ -13,6 +13,8 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
+from node.json_fields import NullIfEmpty, Seconds
+
 missed_min: Final = 3
 """The fewest misses that can cause a breach.
 
@@ -33,9 +35,9 @@ class SloTerms(Struct, array_like=True, frozen=True, gc=False):
     """
 
     workflow: str
-    within_s: float
+    within_s: NullIfEmpty[float]
     share: float
-    over_s: float
+    over_s: Seconds
 
 
 class BurnWindowPair(NamedTuple):

@@ -11,7 +11,7 @@ one.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Annotated, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -22,6 +22,7 @@ from node.feature_levels import ANALYTICS_LEVEL
 from node.features.analytics.saved_queries.named_rows import TenantNamedRows, TenantNameKey
 from node.features.analytics.slos.burn_rate import SloStatus, SloTerms
 from node.features.analytics.slos.notification import BREACH_INPUT_NAMES
+from node.json_fields import Count, Doc, Flattened, Internal, NullIfEmpty, Timestamp, schema_name
 from node.language.versions.calls import SubWorkflowCall
 from node.tenants import key_of
 from thaiyyal.api.workflows.names import split_name
@@ -39,6 +40,7 @@ STALE_OBSERVATION_S: Final = 60.0
 """An observation that predates an SLO's last change by more than this does not start a breach."""
 
 
+@schema_name("GoalBreach")
 class SloBreach(Struct, array_like=True, frozen=True):
     """One breach of an SLO, with a unique `id`.
 
@@ -47,13 +49,15 @@ class SloBreach(Struct, array_like=True, frozen=True):
     outcome of starting the `notify` workflow.
     """
 
-    id: str
-    since: float
-    seen_at: float
-    standing: SloStatus
-    until: float = 0.0
-    execution_id: str = ""
-    problem: str = ""
+    id: Internal[str]
+    since: Timestamp
+    seen_at: Internal[float]
+    standing: Internal[SloStatus]
+    until: Annotated[NullIfEmpty[Timestamp], Doc("Null while it goes on.")] = 0.0
+    execution_id: Annotated[NullIfEmpty[str], Doc("Of `notify`, once it is started.")] = ""
+    problem: Annotated[
+        NullIfEmpty[str], Doc("Why that cannot be started; it is tried while the breach goes on.")
+    ] = ""
 
 
 class Slo(Struct, array_like=True, frozen=True):
@@ -62,12 +66,12 @@ class Slo(Struct, array_like=True, frozen=True):
     `notify` names a workflow, optionally with a version or label. It is "" if there is none.
     """
 
-    terms: SloTerms
-    notify: str
-    revision: int
-    changed_at: float
+    terms: Flattened[SloTerms]
+    notify: NullIfEmpty[str]
+    revision: Count
+    changed_at: Timestamp
     changed_by: str
-    breach: SloBreach | None = None
+    breach: Internal[SloBreach | None] = None
 
     @property
     def open_breach(self) -> SloBreach | None:

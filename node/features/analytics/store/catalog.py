@@ -12,7 +12,7 @@ import secrets
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Final, Self
+from typing import Annotated, Final, Self
 
 import msgspec
 
@@ -22,6 +22,7 @@ from node.features.analytics.schema import DAY_S, day_of
 from node.features.analytics.store.coverage import TableCoverage
 from node.features.analytics.store.number_set import ExecutionNumberSet
 from node.features.analytics.store.parts import CATALOG_FILE, TablePart
+from node.json_fields import After, Internal, Timestamp
 
 _FORMAT: Final = 1
 _SCHEMA: Final = """
@@ -60,14 +61,14 @@ class DamagedFile(msgspec.Struct, frozen=True):
     `executions` is how many executions the tenant had on that day up to `last_end`, including those in the file.
     """
 
-    at: float
+    at: Annotated[Timestamp, After("file")]
     file: str
-    since: float
-    until: float
-    day: int
-    tenant: str
-    executions: int
-    last_end: float
+    since: Internal[float]
+    until: Internal[float]
+    day: Internal[int]
+    tenant: Internal[str]
+    executions: Internal[int]
+    last_end: Internal[float]
     is_repaired: bool = msgspec.field(name="is_mended")
 
 

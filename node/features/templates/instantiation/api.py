@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from node.api.openapi.schema import CREATE_PROBLEMS, CURSOR_QUERY, LIMIT_QUERY
+from node.api.openapi.schema import CREATE_PROBLEMS
+from node.api.requests.query_parameters import Cursor, Limit
 from node.api.responses.replies import AnyReply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
@@ -13,6 +14,7 @@ from node.features.templates.instantiation.bodies import (
     TemplateUpdateBody,
     TemplateUseBody,
 )
+from node.features.templates.instantiation.openapi import MadeWorkflow, MadeWorkflowPage
 
 _PROBLEMS = (*CREATE_PROBLEMS, 404)
 
@@ -22,20 +24,19 @@ _PROBLEMS = (*CREATE_PROBLEMS, 404)
     "tryTemplate",
     Permission.START,
     {200: "TemplateTrial", 202: "TemplateTrial"},
-    body=TemplateTrialBody,
     body_optional=True,
     problems=_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
     row="catalogues catalogue",
 )
-async def try_template(call: Call) -> AnyReply:
+async def try_template(call: Call, body: TemplateTrialBody) -> AnyReply:
     """Run a template on one of its samples, without sending anything.
 
     This is a test run of an inline workflow, and is authorized as one.
     """
     from node.features.templates.instantiation import operations
 
-    return await operations.run_on_sample(call, await call.read(TemplateTrialBody))
+    return await operations.run_on_sample(call, body)
 
 
 @Route(
@@ -43,49 +44,45 @@ async def try_template(call: Call) -> AnyReply:
     "useTemplate",
     Permission.WRITE,
     {200: "TemplateUse", 201: "TemplateUse"},
-    body=TemplateUseBody,
     body_optional=True,
     problems=_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
 )
-async def use_template(call: Call) -> AnyReply:
+async def use_template(call: Call, body: TemplateUseBody) -> AnyReply:
     """Create a workflow from a template and register it.
 
     The workflow is registered through `registerWorkflow`. If that needs approval, the approvers see that call.
     """
     from node.features.templates.instantiation import operations
 
-    return await operations.create_workflow(call, await call.read(TemplateUseBody))
+    return await operations.create_workflow(call, body)
 
 
 @Route(
     "GET /v1/workflows:from-templates",
     "listMadeWorkflows",
     Permission.WORKFLOWS,
-    {200: "MadeWorkflowPage"},
-    parameters=(LIMIT_QUERY, CURSOR_QUERY),
     problems=(400, 503),
     resource=CHECKED_ON_LOOKUP,
 )
-async def list_made_workflows(call: Call) -> AnyReply:
+async def list_made_workflows(call: Call, *, limit: Limit = 100, cursor: Cursor = None) -> MadeWorkflowPage:
     """List the workflows that were created from templates, with the current state of each template.
 
     `limit` counts all workflows, so a page may be empty and still have a cursor.
     """
     from node.features.templates.instantiation import origins
 
-    return await origins.list_origins(call)
+    return await origins.list_origins(call, limit, cursor)
 
 
 @Route(
     "GET /v1/workflows/{id}/template",
     "getWorkflowTemplate",
     Permission.WORKFLOWS,
-    {200: "MadeWorkflow"},
     problems=(400, 404, 422, 503),
     resource="Workflow id",
 )
-async def get_workflow_template(call: Call) -> AnyReply:
+async def get_workflow_template(call: Call) -> MadeWorkflow:
     """Get the template that a workflow was created from, and whether it was updated or withdrawn."""
     from node.features.templates.instantiation import origins
 
@@ -97,16 +94,15 @@ async def get_workflow_template(call: Call) -> AnyReply:
     "updateFromTemplate",
     Permission.WRITE,
     {200: "TemplateUpdate", 201: "TemplateUpdate"},
-    body=TemplateUpdateBody,
     body_optional=True,
     problems=_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
 )
-async def update_from_template(call: Call) -> AnyReply:
+async def update_from_template(call: Call, body: TemplateUpdateBody) -> AnyReply:
     """Merge a template's changes into a workflow that was created from it, as a new version.
 
     Returns 409 if a conflict is unresolved or a sample fails. The version is registered through `registerWorkflow`.
     """
     from node.features.templates.instantiation import operations
 
-    return await operations.update_workflow(call, await call.read(TemplateUpdateBody))
+    return await operations.update_workflow(call, body)

@@ -1,11 +1,51 @@
-"""The OpenAPI response schemas of the routes in `api.py`."""
+"""The response types of the routes in `api.py`, and the schemas of responses that contain JSON from a subprocess."""
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Annotated, Final, Literal
+
+from msgspec import Struct
 
 from node.api.openapi.schema import ANY, COUNT, COUNT_OR_NULL, TEXT, TEXT_OR_NULL, Json, object_of, ref
 from node.features.editor.test_runs.sample_runs.cluster_run import VERDICT_FIELDS
+from node.json_fields import Count, Doc, NullIfEmpty, OmitIfNone, schema_name
+
+
+@schema_name("TemplateEdition")
+class TemplateEdition(Struct, frozen=True):
+    """One version of a template."""
+
+    version: str
+    hash: str
+
+
+class OriginView(Struct, frozen=True, kw_only=True):
+    """The template and parameter values that a workflow was created from."""
+
+    catalogue: str
+    name: str
+    version: str
+    hash: str
+    answers: OmitIfNone[object] = None
+
+
+@schema_name("MadeWorkflow")
+class MadeWorkflow(Struct, frozen=True):
+    """A workflow's origin, and the current state of its template."""
+
+    id: str
+    version: Count
+    origin: OriginView
+    state: Literal["current", "newer", "withdrawn", "gone"]
+    newest: Annotated[TemplateEdition | None, Doc("What the catalogue has; null: it is gone.")]
+    withdrawn: Annotated[NullIfEmpty[str], Doc("Why.")]
+
+
+class MadeWorkflowPage(Struct, frozen=True):
+    """One page of the workflows that were created from templates."""
+
+    items: Annotated[list[MadeWorkflow], Doc("Without answers.")]
+    cursor: str | None
 
 
 def _array(items: Json, description: str) -> Json:
@@ -42,23 +82,6 @@ INSTANTIATION_SCHEMAS: Final[dict[str, Json]] = {
             "schedule": {"description": "What starts it, for `putSchedule`; null: nothing is suggested."},
             "existing_version": {**COUNT_OR_NULL, "description": "Of a workflow that had this id before."},
         }
-    ),
-    "TemplateEdition": object_of({"version": TEXT, "hash": TEXT}),
-    "MadeWorkflow": object_of(
-        {
-            "id": TEXT,
-            "version": COUNT,
-            "origin": object_of(
-                {"catalogue": TEXT, "name": TEXT, "version": TEXT, "hash": TEXT, "answers": ANY},
-                optional=("answers",),
-            ),
-            "state": {"enum": ["current", "newer", "withdrawn", "gone"]},
-            "newest": _or_null(ref("TemplateEdition"), "What the catalogue has; null: it is gone."),
-            "withdrawn": {**TEXT_OR_NULL, "description": "Why."},
-        }
-    ),
-    "MadeWorkflowPage": object_of(
-        {"items": _array(ref("MadeWorkflow"), "Without answers."), "cursor": TEXT_OR_NULL}
     ),
     "TemplateChange": object_of(
         {

@@ -6,10 +6,10 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from node.api.openapi.schema import COUNT, TEXT, Json, object_of
+from node.api.openapi.schema import TEXT, Json, object_of
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.render import value_json
-from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
@@ -17,18 +17,10 @@ from node.authorization.permissions import Permission
 from node.cluster.payloads.offload import offload_if_large
 from node.feature_levels import TEMPLATES_LEVEL
 from node.features.templates.publishing.queries import GetExecutionSample
+from node.features.templates.publishing.responses import FoundSecrets
 
 searched_texts_max: Final = 20_000
 
-_FOUND: Final = object_of(
-    {
-        "text": {**COUNT, "description": "Its place among the texts."},
-        "start": COUNT,
-        "end": COUNT,
-        "kind": {"enum": ["secret", "connection"]},
-        "name": TEXT,
-    }
-)
 PUBLISHING_SCHEMAS: Final[dict[str, Json]] = {
     "DrawnSample": object_of(
         {
@@ -45,13 +37,6 @@ PUBLISHING_SCHEMAS: Final[dict[str, Json]] = {
                 "description": "Where the sample has null for a value that is marked, or gone.",
             },
             "steps": {"type": "array", "items": TEXT, "description": "Those that ran."},
-        }
-    ),
-    "FoundSecrets": object_of(
-        {
-            "found": {"type": "array", "items": _FOUND},
-            "more": {"type": "boolean", "description": "There are more than are listed."},
-            "passed_over": {**COUNT, "description": "Linked or short ones, and what the caller may not set."},
         }
     ),
 }
@@ -86,15 +71,13 @@ async def get_drawn_sample(call: Call) -> AnyReply:
     "POST /v1/secrets:find",
     "findSecrets",
     Permission.WRITE,
-    {200: "FoundSecrets"},
-    body=FindSecretsBody,
     problems=(400, 408, 413, 415, 422, 429, 503),
     is_secret=True,
     has_secret_body=True,
     is_dry_run=True,
     is_audited=True,
 )
-async def find_secrets(call: Call) -> AnyReply:
+async def find_secrets(call: Call, body: FindSecretsBody) -> FoundSecrets:
     """Find the tenant's secrets and secret connection fields in the given texts.
 
     Only values that the caller may set are searched for, and only complete values match. Each call is recorded in the
@@ -102,4 +85,4 @@ async def find_secrets(call: Call) -> AnyReply:
     """
     from node.features.templates.publishing.secret_search import search_for_secrets
 
-    return Reply(as_json(await search_for_secrets(call, (await call.read(FindSecretsBody)).texts)))
+    return await search_for_secrets(call, body.texts)

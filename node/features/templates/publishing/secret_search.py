@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Sequence
 from itertools import islice
-from typing import Any, Final
+from typing import Final
 
 from msgspec import json
 
@@ -19,6 +19,7 @@ from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission, permits
 from node.errors import Forbidden, Overloaded, TooLarge
 from node.features.templates.format.publishing.fragments import leaves
+from node.features.templates.publishing.responses import FoundSecrets, SecretMatch
 from node.worker.data_protection.redaction import PART_CHARS_MIN, iter_encoded_forms
 
 searched_chars_max: Final = 2 * 1024 * 1024
@@ -34,7 +35,7 @@ class ActiveSecretSearches:
     count = 0
 
 
-async def search_for_secrets(call: Call, texts: Sequence[str]) -> dict[str, Any]:
+async def search_for_secrets(call: Call, texts: Sequence[str]) -> FoundSecrets:
     """Return the positions of vault values in the texts.
 
     Raises `TooLarge`, `Overloaded`, `KeyMissing` or `Unavailable`.
@@ -54,7 +55,7 @@ async def search_for_secrets(call: Call, texts: Sequence[str]) -> dict[str, Any]
         found = await asyncio.to_thread(lambda: list(islice(_matches(texts, values), found_max + 1)))
     finally:
         searches.count -= 1
-    return {"found": found[:found_max], "more": len(found) > found_max, "passed_over": skipped}
+    return FoundSecrets(found[:found_max], more=len(found) > found_max, passed_over=skipped)
 
 
 async def _searchable_values(call: Call) -> tuple[list[tuple[PolicyResource, str]], int]:
@@ -89,7 +90,7 @@ def _bare_value(value: str) -> str:
     return (key if key and scheme.lower() in ("bearer", "basic", "token") else value).strip()
 
 
-def _matches(texts: Sequence[str], values: list[tuple[PolicyResource, str]]) -> Iterator[dict[str, Any]]:
+def _matches(texts: Sequence[str], values: list[tuple[PolicyResource, str]]) -> Iterator[SecretMatch]:
     joined = "\0".join(texts)
     for thing, value in values:
         parts = {value, value.strip(), _bare_value(value)}
@@ -98,10 +99,10 @@ def _matches(texts: Sequence[str], values: list[tuple[PolicyResource, str]]) -> 
         for number, text in enumerate(texts) if forms else ():
             if form := next((each for each in longest_first if each in text), ""):
                 start = text.index(form)
-                yield {
-                    "text": number,
-                    "start": start,
-                    "end": start + len(form),
-                    "kind": thing.kind.lower(),
-                    "name": thing.name,
-                }
+                yield SecretMatch(
+                    number,
+                    start,
+                    start + len(form),
+                    "secret" if thing.kind == "Secret" else "connection",
+                    thing.name,
+                )

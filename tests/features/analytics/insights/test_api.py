@@ -10,9 +10,10 @@ from urllib.request import Request, urlopen
 import jsonschema
 import pytest
 
+from node.api.openapi.type_schemas import SchemaBuilder
+from node.api.responses.json_types import render
 from node.features.analytics.insights.anomalies import Anomaly, AnomalyReport
 from node.features.analytics.insights.outlier_detection import OutlierHour, SuspectedRelease
-from node.features.analytics.insights.responses import SCHEMAS, anomalies_object
 from tests.support.nodes.node_process import node
 from tests.transcripts import transcribed
 from tests.waiting import eventually
@@ -127,8 +128,8 @@ def test_an_anomaly_names_its_numbers_and_its_release():
     slow = Anomaly(
         "order", "pay", "time", 1.8e9, 1.8e9 + 3600, worst, [("x", 9.0)], SuspectedRelease(4, 3, 1.8e9)
     )
-    found = anomalies_object(AnomalyReport([slow], 1, 168, 0))["anomalies"]
-    jsonschema.validate(found, SCHEMAS["AnalyticsAnomalies"]["properties"]["anomalies"])
+    found = render(AnomalyReport([slow], 1, 168, 0))["anomalies"]
+    jsonschema.validate(found, SchemaBuilder().schema(AnomalyReport)["properties"]["anomalies"])
     assert found[0]["text"] == transcribed("1,200", "2.5 s", "0.5 s", "0.02 s", 3, 4)
 
 
