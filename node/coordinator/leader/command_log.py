@@ -1,4 +1,4 @@
-"""Proposes the commands of requests, and makes reads wait for the commands that were acknowledged."""
+"""Proposes commands to the Raft log for request handlers, and provides the read barrier."""
 
 from __future__ import annotations
 

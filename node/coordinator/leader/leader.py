@@ -268,8 +268,9 @@ class Leader:
         return self._loop.time()
 
     def ran_s(self, ready: ReadyAttempt) -> float:
-        """Return an upper bound of the run time. If a previous leader dispatched it, count from when it
-        became ready.
+        """Return an upper bound of the attempt's run time, in seconds.
+
+        If a previous leader dispatched the attempt, the time counts from when it became ready.
         """
         attempt = ready.attempt
         key = (ready.execution.id, attempt.segment, ready.scope.path, attempt.number)

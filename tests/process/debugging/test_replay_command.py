@@ -220,6 +220,19 @@ def test_the_network_is_gone_before_a_module_is_imported(
     assert count_connections(listener) == 0
 
 
+def test_features_are_imported_before_user_code_and_the_first_timeout(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "probe.py").write_text("import sys\nassert 'node.features.kv.state' in sys.modules\n")
+    monkeypatch.chdir(tmp_path)
+
+    async def start_and_close() -> None:
+        runner = await ReplayRunner.start(ReplayRunnerSetup(modules=("probe", STEPS)))
+        await runner.close()
+
+    asyncio.run(start_and_close())
+
+
 @soak
 def test_a_step_that_retries_forever_is_reported_for_its_side_effect(
     place: ReplayRig, listener: socket.socket

@@ -25,6 +25,7 @@ from node.coordinator.interface.definitions import check_payload
 from node.coordinator.interface.state import decode_execution
 from node.coordinator.interface.views import DRAFT_SUFFIX, INLINE_SUFFIX
 from node.errors import NotRecorded, ThaiyyalError
+from node.features import schema
 from node.features.debugging.bundles.format.file import unpack_bundle
 from node.features.debugging.bundles.format.reader import BundleRecordingReader
 from node.features.debugging.replay.change import ReplayChange
@@ -217,6 +218,7 @@ def _read_request() -> bytes:
 
 
 if __name__ == "__main__":
+    schema()  # Imports the features before any user code, and outside the first replay's timeout.
     gc.freeze()
     gc.enable()
     main()
