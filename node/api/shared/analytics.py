@@ -1,17 +1,14 @@
-"""Lets the routes of any feature query the analytics tables (node/analytics_query.py) and report their freshness."""
+"""Lets the routes of any feature query the analytics tables (node/analytics_query.py)."""
 
 from __future__ import annotations
 
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 from node.analytics_query import (
     AnalyticsQuery,
     AnalyticsResult,
-    Freshness,
     TenantScope,
 )
-from node.api.openapi.schema import TEXT, TIME, Json, ref
-from node.api.responses.json_types import render
 from node.api.server import Call
 from node.cluster.background import BackgroundService
 from node.errors import Forbidden
@@ -20,15 +17,6 @@ A = TypeVar("A")
 
 ANALYTICS_PROBLEMS: Final = (400, 413, 429, 503, 507)
 """The error statuses of a route that queries the tables."""
-FRESHNESS_PROPERTIES: Final[dict[str, Json]] = {
-    "complete_until": {
-        **TIME,
-        "description": "All that ended up to then is in the answer, but for the gaps.",
-    },
-    "gaps": {"type": "array", "items": ref("AnalyticsGap")},
-    "node": {**TEXT, "description": "The voter that has answered."},
-}
-"""The schema properties that every analytics response has."""
 
 
 class AnalyticsQueryService(BackgroundService):
@@ -57,8 +45,3 @@ async def query_analytics(
     return await call.node.service(AnalyticsQueryService).run_query(
         query, tenant_scope_of(call, all_tenants=all_tenants)
     )
-
-
-def freshness_object(freshness: Freshness) -> dict[str, Any]:
-    """Render the fields in `FRESHNESS_PROPERTIES`."""
-    return dict(render(freshness))

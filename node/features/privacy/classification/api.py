@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
-import msgspec
 from msgspec import Meta, Struct
 
-from node.api.openapi.schema import COUNT, CREATE_PROBLEMS, TEXT, TEXT_OR_NULL, Json, object_of, ref
+from node.api.openapi.schema import CREATE_PROBLEMS
 from node.api.requests.bodies import ShortText
 from node.api.requests.workflow_names import VERSION_QUERY, workflow_reference_of
 from node.api.responses.problems import ApiError, invalid_value
-from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
@@ -27,10 +26,13 @@ from node.features.privacy.classification.queries import (
     GetDataFlow,
     PutClassificationMutation,
 )
-from node.features.privacy.classification.reencryption import ReencryptionRun
+from node.features.privacy.classification.reencryption import ReencryptionReport, ReencryptionRun
+from node.features.privacy.classification.views import DataFlowView
+from node.json_fields import from_fields, schema_name
 from node.language.classification.propagation import validate_classification
 from node.language.definition import LoadError
 from node.language.messages import WorkflowClassification
+from node.values.classified_format import DataClasses
 
 TAG: Final = "marks"
 TAG_ABOUT: Final = "Which values of a workflow are about people, and where they go"
@@ -62,30 +64,39 @@ class ResealBody(Struct, frozen=True, forbid_unknown_fields=True):
     dry_run: bool = False
 
 
-@Route("GET /v1/data/marks/{workflow}", "getMarks", Permission.DATA, {200: "Marks"}, problems=(400, 404, 503))
-async def get_classification(call: Call) -> AnyReply:
+@schema_name("Marks")
+class StoredClassification(Struct, frozen=True):
+    """The stored data classification of a workflow, with warnings about it."""
+
+    workflow: str
+    subjects: tuple[str, ...]
+    inputs: dict[str, DataClasses]
+    steps: dict[str, DataClasses]
+    warnings: list[str]
+
+
+@Route("GET /v1/data/marks/{workflow}", "getMarks", Permission.DATA, problems=(400, 404, 503))
+async def get_classification(call: Call) -> StoredClassification:
     """Get the stored data classification of a workflow."""
     call.query()
-    return _reply(call, await call.call_leader(GetClassification(call.caller.tenant, _workflow(call))))
+    return _response(call, await call.call_leader(GetClassification(call.caller.tenant, _workflow(call))))
 
 
 async def _classification_before(call: Call) -> object:
-    return _classification_json(
-        (await call.call_leader(GetClassification(call.caller.tenant, _workflow(call)))).marks
-    )
+    view = await call.call_leader(GetClassification(call.caller.tenant, _workflow(call)))
+    return {name: getattr(view.marks, name) for name in MarksBody.__struct_fields__}
 
 
 @Route(
     "PUT /v1/data/marks/{workflow}",
     "putMarks",
     Permission.DATA,
-    {200: "Marks"},
     body=MarksBody,
     problems=CREATE_PROBLEMS,
     row="marks workflow",
     before=_classification_before,
 )
-async def put_classification(call: Call) -> AnyReply:
+async def put_classification(call: Call) -> StoredClassification:
     """Set or replace the stored data classification of a workflow. It applies to new executions."""
     workflow, fields = _workflow(call), await call.read(MarksBody)
     if (size := len(encode(fields))) > marks_bytes_max:
@@ -102,7 +113,7 @@ async def put_classification(call: Call) -> AnyReply:
             "subjects", "nothing is marked: give `subjects`, `inputs` or `steps`, or remove the marks"
         )
     await _class_key(call)
-    return _reply(
+    return _response(
         call, await call.call_leader(PutClassificationMutation(call.caller.tenant, workflow, marks))
     )
 
@@ -111,22 +122,20 @@ async def put_classification(call: Call) -> AnyReply:
     "DELETE /v1/data/marks/{workflow}",
     "deleteMarks",
     Permission.DATA,
-    {204: None},
     problems=(400, 404, 409, 429, 503, 507),
     row="marks workflow",
     before=_classification_before,
 )
-async def delete_classification(call: Call) -> AnyReply:
+async def delete_classification(call: Call) -> None:
     """Delete the stored data classification of a workflow. Encrypted data stays encrypted."""
     await call.call_leader(DeleteClassificationMutation(call.caller.tenant, _workflow(call)))
-    return Reply(b"", status=204, content_type="")
 
 
 @Route(
     "GET /v1/workflows/{id}/data",
     "getWorkflowData",
     Permission.WORKFLOWS,
-    {200: "Way"},
+    {200: DataFlowView},
     parameters=(VERSION_QUERY,),
     problems=(400, 404, 409, 503),
     resource=CHECKED_ON_LOOKUP,
@@ -143,23 +152,21 @@ async def get_data_flow(call: Call) -> AnyReply:
     "POST /v1/data/marks/{workflow}/reseal",
     "resealExecutions",
     Permission.DATA,
-    {200: "Resealed"},
     body=ResealBody,
     body_optional=True,
     problems=(*CREATE_PROBLEMS, 404),
     row="marks workflow",
     is_audited=True,
 )
-async def reencrypt_executions(call: Call) -> AnyReply:
+async def reencrypt_executions(call: Call) -> ReencryptionReport:
     """Re-encrypt ended executions with the current classification. Repeat while the response has a `cursor`.
 
     Each request works for a few seconds.
     """
     workflow, fields = _workflow(call), await call.read(ResealBody)
-    tally = await ReencryptionRun(call, workflow, await _class_key(call), is_dry=fields.dry_run).run(
+    return await ReencryptionRun(call, workflow, await _class_key(call), is_dry=fields.dry_run).run(
         fields.cursor
     )
-    return Reply(as_json(msgspec.to_builtins(tally)))
 
 
 async def _class_key(call: Call) -> bytes:
@@ -179,83 +186,5 @@ def _workflow(call: Call) -> str:
     return workflow
 
 
-def _classification_json(marks: WorkflowClassification) -> dict[str, Any]:
-    return {"subjects": marks.subjects, "inputs": marks.inputs, "steps": marks.steps}
-
-
-def _reply(call: Call, view: ClassificationView) -> Reply:
-    return Reply(
-        as_json({"workflow": _workflow(call), **_classification_json(view.marks), "warnings": view.warnings})
-    )
-
-
-_TEXTS: Final[Json] = {"type": "array", "items": TEXT}
-_BY_NAME: Final[Json] = {"type": "object", "additionalProperties": _TEXTS}
-
-SCHEMAS: Final[dict[str, Json]] = {
-    "Marks": object_of(
-        {"workflow": TEXT, "subjects": _TEXTS, "inputs": _BY_NAME, "steps": _BY_NAME, "warnings": _TEXTS}
-    ),
-    "Resealed": object_of(
-        {
-            "sealed": COUNT,
-            "unchanged": {**COUNT, "description": "They had today's marks."},
-            "past_time": {
-                **COUNT,
-                "description": "Of the sealed ones: a class has had its time, or is erased.",
-            },
-            "without_subject": {
-                **COUNT,
-                "description": "Of the sealed ones: a subject could not be computed.",
-            },
-            "without_subject_ids": _TEXTS,
-            "later": {**COUNT, "description": "They, or those that started them, have not ended."},
-            "later_ids": _TEXTS,
-            "failed": COUNT,
-            "failures": {"type": "object", "additionalProperties": TEXT, "description": "Why, by execution."},
-            "payloads_staying": {**COUNT, "description": "Old big values that others need."},
-            "cursor": TEXT_OR_NULL,
-        }
-    ),
-    "WayStep": object_of(
-        {
-            "id": TEXT,
-            "type": TEXT,
-            "classes": {**_TEXTS, "description": "Of its result."},
-            "seen": {**_TEXTS, "description": "Of all that it gets to see."},
-            "brings": {**_TEXTS, "description": "Its own, and those that its sub-workflow gives back."},
-            "lets_go": {"type": "boolean"},
-            "subjects": {**_TEXTS, "description": "Of the items of a loop."},
-        }
-    ),
-    "WayExit": object_of(
-        {
-            "step": TEXT,
-            "kind": {"enum": ["http", "client", "python", "sub_workflow", "cache"]},
-            "to": {**TEXT, "description": "A host, named client, Python step or workflow; or `computed`."},
-            "classes": _TEXTS,
-        }
-    ),
-    "Way": object_of(
-        {
-            "workflow": TEXT,
-            "version": {"type": "integer", "minimum": 1},
-            "classes": {**_TEXTS, "description": "With those of its sub-workflows."},
-            "subjects": _TEXTS,
-            "inputs": {**_BY_NAME, "description": "Classes by input; `*`: of every input."},
-            "steps": {"type": "array", "items": ref("WayStep")},
-            "state": {**_TEXTS, "description": "Classes of the shared state."},
-            "exits": {"type": "array", "items": ref("WayExit")},
-            "hosts": {
-                **_BY_NAME,
-                "description": "Classes by host that is written out, in sub-workflows too.",
-            },
-            "sub_workflows": {
-                "type": "object",
-                "additionalProperties": {"anyOf": [ref("Way"), {"type": "null"}]},
-                "description": "By step. Null: computed, not registered, hidden from the caller, or recursive.",
-            },
-            "warnings": _TEXTS,
-        }
-    ),
-}
+def _response(call: Call, view: ClassificationView) -> StoredClassification:
+    return from_fields(StoredClassification, view.marks, workflow=_workflow(call), warnings=view.warnings)

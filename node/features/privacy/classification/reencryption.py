@@ -10,7 +10,7 @@ import asyncio
 from collections import defaultdict
 from dataclasses import dataclass
 from hashlib import sha256
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 from msgspec import Struct
@@ -40,6 +40,7 @@ from node.features.privacy.classification.records import RecordReencryptor
 from node.features.privacy.classification.subjects import RecomputedSubjects
 from node.features.privacy.classification.values import PayloadRewriter, ValueReencryptor
 from node.features.privacy.protection.key_lifecycle import sent_hosts_max
+from node.json_fields import Count, Doc, schema_name
 from node.language.codec import CodecError
 from node.values.class_keys import ClassKeys, new_seed
 from node.values.classified_format import DataClasses, encode_classes, merge_classes
@@ -53,19 +54,20 @@ _REQUEST_S: Final = 5.0  # after this time, a request returns its partial result
 _decode_rows: Final = msgspec.msgpack.Decoder(dict[bytes, KeyRow]).decode
 
 
+@schema_name("Resealed")
 class ReencryptionReport(Struct):
     """The result of one request, which is also its JSON response. The lists hold only the first few ids."""
 
-    sealed: int = 0
-    unchanged: int = 0
-    past_time: int = 0
-    without_subject: int = 0
+    sealed: Count = 0
+    unchanged: Annotated[Count, Doc("They had today's marks.")] = 0
+    past_time: Annotated[Count, Doc("Of the sealed ones: a class has had its time, or is erased.")] = 0
+    without_subject: Annotated[Count, Doc("Of the sealed ones: a subject could not be computed.")] = 0
     without_subject_ids: list[str] = []
-    later: int = 0
+    later: Annotated[Count, Doc("They, or those that started them, have not ended.")] = 0
     later_ids: list[str] = []
-    failed: int = 0
-    failures: dict[str, str] = {}
-    payloads_staying: int = 0
+    failed: Count = 0
+    failures: Annotated[dict[str, str], Doc("Why, by execution.")] = {}
+    payloads_staying: Annotated[Count, Doc("Old big values that others need.")] = 0
     cursor: str | None = None
 
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import Annotated, Final
 
 from msgspec import Struct
 
 from node.features.privacy.classification.data_flow import DataFlowAnalysis, analyzed_workflows_max
+from node.json_fields import Doc, Schema, schema_name
 from node.language.classification.propagation import COMPUTED
 from node.values.classified_format import DataClasses, merge_classes
 
@@ -24,6 +25,7 @@ _LITERAL_STEP_TYPES: Final = frozenset(
 )
 
 
+@schema_name("WayStep")
 class DataFlowStepView(Struct, frozen=True):
     """The data classes of one step.
 
@@ -33,35 +35,42 @@ class DataFlowStepView(Struct, frozen=True):
 
     id: str
     type: str
-    classes: DataClasses
-    seen: DataClasses
-    brings: DataClasses
+    classes: Annotated[DataClasses, Doc("Of its result.")]
+    seen: Annotated[DataClasses, Doc("Of all that it gets to see.")]
+    brings: Annotated[DataClasses, Doc("Its own, and those that its sub-workflow gives back.")]
     lets_go: bool
-    subjects: tuple[str, ...]
+    subjects: Annotated[tuple[str, ...], Doc("Of the items of a loop.")]
 
 
+@schema_name("WayExit")
 class DataFlowExitView(Struct, frozen=True):
     """A place where classified data leaves the workflow. See node/language/classification/propagation.py."""
 
     step: str
-    kind: str
-    to: str
+    kind: Annotated[str, Schema(enum=["http", "client", "python", "sub_workflow", "cache"])]
+    to: Annotated[str, Doc("A host, named client, Python step or workflow; or `computed`.")]
     classes: DataClasses
 
 
+@schema_name("Way")
 class DataFlowView(Struct, frozen=True):
     """The data flow of one workflow. `classes` and `hosts` include its sub-workflows."""
 
     workflow: str
-    version: int
-    classes: DataClasses
+    version: Annotated[int, Schema(minimum=1)]
+    classes: Annotated[DataClasses, Doc("With those of its sub-workflows.")]
     subjects: tuple[str, ...]
-    inputs: dict[str, DataClasses]
+    inputs: Annotated[dict[str, DataClasses], Doc("Classes by input; `*`: of every input.")]
     steps: list[DataFlowStepView]
-    state: DataClasses
+    state: Annotated[DataClasses, Doc("Classes of the shared state.")]
     exits: list[DataFlowExitView]
-    hosts: dict[str, DataClasses]
-    sub_workflows: dict[str, DataFlowView | None]  # by step; None if not analyzed
+    hosts: Annotated[
+        dict[str, DataClasses], Doc("Classes by host that is written out, in sub-workflows too.")
+    ]
+    sub_workflows: Annotated[
+        dict[str, DataFlowView | None],
+        Doc("By step. Null: computed, not registered, hidden from the caller, or recursive."),
+    ]
     warnings: list[str]
 
 

@@ -11,13 +11,11 @@ from msgspec.structs import replace
 
 from node.api.openapi.schema import (
     CREATE_PROBLEMS,
-    CURSOR_QUERY,
-    LIMIT_QUERY,
     VALIDATED_UPDATE_PROBLEMS,
-    query,
 )
 from node.api.requests.bodies import ReasonText, ShortText
 from node.api.requests.idempotency import idempotency_key_of
+from node.api.requests.query_parameters import BooleanFlag, Cursor, Limit, Parse, parse_integer
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.render import page_json
 from node.api.responses.replies import AnyReply, Reply, as_json
@@ -37,6 +35,7 @@ from node.features.privacy.erasure.subject_digests import (
     subject_fingerprint,
 )
 from node.features.privacy.protection.data_classes import DataClass
+from node.json_fields import Doc
 from node.language.classification.declarations import CLASS_NAME, NONE
 
 TAG: Final = "erasure"
@@ -125,16 +124,14 @@ async def _count_expiring(call: Call, name: str, keep_s: float | None) -> dict[s
     "DELETE /v1/data/classes/{name}",
     "deleteClass",
     Permission.DATA,
-    {204: None},
     problems=_DELETIONS,
     row="data_classes name",
     before=_class_before,
 )
-async def delete_class(call: Call) -> AnyReply:
+async def delete_class(call: Call) -> None:
     """Delete a data class that no registered workflow uses."""
     call.query()
     await call.call_leader(q.DeleteDataClassMutation(call.caller.tenant, call.parameters["name"][:200]))
-    return Reply(b"", status=204, content_type="")
 
 
 # ---- legal holds -------------------------------------------------------------------------------------------
@@ -157,16 +154,12 @@ class HoldBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=Tr
     "listHolds",
     Permission.DATA,
     {200: "HoldPage"},
-    parameters=(LIMIT_QUERY, CURSOR_QUERY),
     problems=(400, 503),
     is_dry_run=True,
 )
-async def list_holds(call: Call) -> AnyReply:
+async def list_holds(call: Call, *, limit: Limit = 100, cursor: Cursor = None) -> AnyReply:
     """List the tenant's legal holds, sorted by name."""
-    parameters = call.query()
-    page = await call.call_leader(
-        q.ListLegalHolds(call.caller.tenant, parameters.integer("limit", 100), parameters.get("cursor", ""))
-    )
+    page = await call.call_leader(q.ListLegalHolds(call.caller.tenant, limit, cursor or ""))
     return Reply(page_json("items", page.items, page.cursor))
 
 
@@ -204,18 +197,12 @@ async def put_hold(call: Call) -> AnyReply:
 
 
 @Route(
-    "DELETE /v1/data/holds/{name}",
-    "releaseHold",
-    Permission.DATA,
-    {204: None},
-    problems=_DELETIONS,
-    row="data_holds name",
+    "DELETE /v1/data/holds/{name}", "releaseHold", Permission.DATA, problems=_DELETIONS, row="data_holds name"
 )
-async def release_hold(call: Call) -> AnyReply:
+async def release_hold(call: Call) -> None:
     """Release a legal hold. Data that was retained only because of it is erased permanently."""
     call.query()
     await call.call_leader(q.ReleaseLegalHoldMutation(call.caller.tenant, call.parameters["name"][:200]))
-    return Reply(b"", status=204, content_type="")
 
 
 # ---- erasures -------------------------------------------------------------------------------------------------
@@ -286,19 +273,18 @@ def _deduplication_key(call: Call, fields: ErasureBody, subject: bytes) -> str:
     "listErasures",
     Permission.DATA_ERASE,
     {200: "ErasurePage"},
-    parameters=(
-        query("open", {"type": "boolean"}, "Only those that have not ended."),
-        LIMIT_QUERY,
-        CURSOR_QUERY,
-    ),
     problems=(400, 503),
     is_dry_run=True,
 )
-async def list_erasures(call: Call) -> AnyReply:
+async def list_erasures(
+    call: Call,
+    *,
+    open: Annotated[BooleanFlag, Doc("Only those that have not ended.")] = False,
+    limit: Limit = 100,
+    cursor: Annotated[int, Parse(parse_integer), Doc("From the page before.")] = 0,
+) -> AnyReply:
     """List the tenant's erasures, newest first, with what each is waiting for."""
-    parameters = call.query()
-    limit, below = parameters.integer("limit", 100), parameters.integer("cursor", 0)
-    page = await call.call_leader(q.ListErasures(call.caller.tenant, limit, below, parameters.flag("open")))
+    page = await call.call_leader(q.ListErasures(call.caller.tenant, limit, cursor, open))
     return Reply(page_json("items", page.items, page.cursor))
 
 

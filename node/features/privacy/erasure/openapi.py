@@ -1,4 +1,7 @@
-"""OpenAPI schemas for the responses of the routes in `api.py`."""
+"""OpenAPI schemas for the responses of the routes in `api.py`.
+
+They are written by hand, because the leader sends these responses as dicts, which other nodes pass on unchanged.
+"""
 
 from __future__ import annotations
 

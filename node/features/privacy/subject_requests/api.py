@@ -109,31 +109,30 @@ class CheckDataBody(Struct, frozen=True, forbid_unknown_fields=True):
     sample: Annotated[int, Meta(ge=1, le=500)] = 50
 
 
-def _lookup_route(path: str, name: str, response: str, body: type[Struct]) -> Route:
+def _lookup_route(path: str, name: str, response: str) -> Route:
     """Declare a route that returns no values, and therefore never needs four-eyes approval."""
     return Route(
         f"POST /v1/data/{path}",
         name,
         Permission.DATA,
         {200: response},
-        body=body,
         problems=_PROBLEMS,
         is_dry_run=True,
         is_audited=True,
     )
 
 
-@_lookup_route("find", "findPerson", "PersonFound", FindPersonBody)
-async def find(call: Call) -> AnyReply:
+@_lookup_route("find", "findPerson", "PersonFound")
+async def find(call: Call, body: FindPersonBody) -> AnyReply:
     """List the executions and key-value entries that have classified data about a person, oldest first.
 
     The first page includes the totals. An execution whose sub-workflows span several pages may appear on each of them.
     """
-    fields, reader = await call.read(FindPersonBody), await _create_reader(call)
-    digest = reader.digest(fields.subject)
-    page = await reader.page(digest, bytes.fromhex(fields.cursor or ""), fields.limit)
+    reader = await _create_reader(call)
+    digest = reader.digest(body.subject)
+    page = await reader.page(digest, bytes.fromhex(body.cursor or ""), body.limit)
     response: dict[str, Any] = {}
-    if fields.cursor is None:
+    if body.cursor is None:
         totals = DataLocationTotals()
         async for locations in reader.locations(digest, page):
             totals.add(locations)
@@ -142,11 +141,11 @@ async def find(call: Call) -> AnyReply:
     return Reply(as_json(response | {"items": items, "cursor": page.after and page.after.hex()}))
 
 
-@_lookup_route("reads", "listPersonReads", "PersonReads", PersonReadsBody)
-async def reads(call: Call) -> AnyReply:
+@_lookup_route("reads", "listPersonReads", "PersonReads")
+async def reads(call: Call, body: PersonReadsBody) -> AnyReply:
     """List who has read a person's data. A page can be empty, so continue while there is a cursor."""
-    fields, reader = await call.read(PersonReadsBody), await _create_reader(call)
-    page = await reader.page(reader.digest(fields.subject), bytes.fromhex(fields.cursor or ""), _READ_ROWS)
+    reader = await _create_reader(call)
+    page = await reader.page(reader.digest(body.subject), bytes.fromhex(body.cursor or ""), _READ_ROWS)
     locations = [each for each in page.items if not each.is_hidden]
     found: list[list[ClassifiedDataRead]] = []
     while len(found) < len(locations):
@@ -161,35 +160,31 @@ async def reads(call: Call) -> AnyReply:
     return Reply(as_json({"reads": items, **counts, "cursor": page.after and page.after.hex()}))
 
 
-@_lookup_route("search", "searchPerson", "PersonSearched", SearchPersonBody)
-async def search(call: Call) -> AnyReply:
+@_lookup_route("search", "searchPerson", "PersonSearched")
+async def search(call: Call, body: SearchPersonBody) -> AnyReply:
     """Search unclassified values for a person. Each page covers a part of them, so continue while there is
     a cursor.
     """
-    fields = await call.read(SearchPersonBody)
     try:
-        contains_subject = subject_matcher(fields.subject)
+        contains_subject = subject_matcher(body.subject)
     except SubjectInvalid as error:
         raise invalid_value("subject", str(error)) from None
     with call.server.singleton(_ScanLimiter).slot():
         return Reply(
             as_json(
                 await unclassified.search_for_subject(
-                    await _create_reader(call), contains_subject, fields.cursor
+                    await _create_reader(call), contains_subject, body.cursor
                 )
             )
         )
 
 
-@_lookup_route("check", "checkData", "DataChecked", CheckDataBody)
-async def check(call: Call) -> AnyReply:
+@_lookup_route("check", "checkData", "DataChecked")
+async def check(call: Call, body: CheckDataBody) -> AnyReply:
     """Find recent unclassified values that look like email addresses, bank accounts, card numbers or national ids."""
-    fields = await call.read(CheckDataBody)
     with call.server.singleton(_ScanLimiter).slot():
         return Reply(
-            as_json(
-                await unclassified.detect_pii(await _create_reader(call), fields.workflow_id, fields.sample)
-            )
+            as_json(await unclassified.detect_pii(await _create_reader(call), body.workflow_id, body.sample))
         )
 
 
@@ -208,7 +203,6 @@ async def _body_for_approval(call: Call, body: bytes) -> bytes:
     "exportPerson",
     Permission.DATA,
     {200: ""},
-    body=ExportPersonBody,
     problems=_PROBLEMS,
     content="application/zip",
     is_secret=True,
@@ -216,13 +210,13 @@ async def _body_for_approval(call: Call, body: bytes) -> bytes:
     redact_body=_body_for_approval,
     is_audited=True,
 )
-async def export(call: Call) -> AnyReply:
+async def export(call: Call, body: ExportPersonBody) -> AnyReply:
     """Export a person's data as a ZIP file with index.html, data.json, schema.json, files and large values.
 
     If the export fails midway, the download is aborted and the ZIP has no central directory.
     """
-    fields, reader = await call.read(ExportPersonBody), await _create_reader(call)
-    head, write = await _prepare_export(call, reader, fields)
+    reader = await _create_reader(call)
+    head, write = await _prepare_export(call, reader, body)
     parts = _stream(call, {"made_at": time_text(time.time())} | head, write)
     await anext(parts)
     headers = b'Content-Disposition: attachment; filename="export.zip"\r\n'
