@@ -176,7 +176,7 @@ FAMILIES: Final[dict[str, Family]] = {
             operations.QueueViewInRegions,
             operations.QueueDemandInRegions,
             operations.BreakerView,
-            views.ExecutionPage,
+            Page[views.ExecutionSummary],
             views.WorkflowView,
         ),
     ),

@@ -197,13 +197,6 @@ class ExecutionSummary(Struct, frozen=True, kw_only=True, array_like=True):
     number: int = 0  # Its position for pagination, or 0 if the leader does not send it.
 
 
-class ExecutionPage(Struct, frozen=True, kw_only=True, array_like=True):
-    """A page of executions, newest first. `cursor` continues after the last item, and is None on the last page."""
-
-    items: list[ExecutionSummary]
-    cursor: str | None
-
-
 class ExecutionEvent(Struct, frozen=True, kw_only=True, array_like=True):
     """One event in an execution's history. `seq` counts from 1 without gaps.
 

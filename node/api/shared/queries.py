@@ -11,7 +11,7 @@ from node.caller import current_caller
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
 from node.coordinator.engine import (
     ExecutionEvent,
-    ExecutionPage,
+    ExecutionSummary,
     ExecutionView,
     RegistrationOptions,
     WorkflowView,
@@ -20,6 +20,7 @@ from node.coordinator.leader.operations.approvals import ApprovalRequestView, re
 from node.coordinator.leader.operations.signals import StepLocation
 from node.errors import Conflict, NotFound, OutcomeUnknown
 from node.feature_levels import IDEMPOTENCY_KEYS_LEVEL
+from node.pages import Page
 from node.values.fields import BigValue, Plain
 from thaiyyal.api.workflows.names import VersionPin
 
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 
-class ListExecutions(Query[ExecutionPage], frozen=True, kw_only=True):
+class ListExecutions(Query[Page[ExecutionSummary]], frozen=True, kw_only=True):
     """Lists executions, newest first.
 
     `text` matches part of the id, workflow, tags or error, ignoring case. `since` and `until` bound the creation time.
@@ -46,7 +47,7 @@ class ListExecutions(Query[ExecutionPage], frozen=True, kw_only=True):
     since: float | None = None
     until: float | None = None
 
-    async def execute(self, leader: Coordinator) -> ExecutionPage:
+    async def execute(self, leader: Coordinator) -> Page[ExecutionSummary]:
         return await leader.executions.page(
             status=self.status,
             workflow=self.workflow,

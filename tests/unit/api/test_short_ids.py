@@ -7,13 +7,14 @@ from msgspec.structs import replace
 
 from node.api.shared import execution_ids
 from node.api.shared.queries import ListExecutions
-from node.coordinator.engine import ExecutionPage
+from node.coordinator.engine import ExecutionSummary
 from node.features.dead_letters.queries import (
     ChangeDeadLetterChunk,
     GroupDeadLetters,
     ListDeadLetters,
     PreviewDeadLetters,
 )
+from node.pages import Page
 from tests.features.executions.control.test_signals import started as start_one
 from tests.features.executions.lifecycle.test_api import get, post
 from tests.support.nodes.api_server import HOLD, Served
@@ -69,8 +70,10 @@ async def test_a_truncated_search_resolves_only_long_suffixes(
     newest = max(await started(served, 3))  # IDs are unordered within a millisecond
     monkeypatch.setattr(execution_ids, "pages_max", 1)
 
-    async def one_at_a_time(asked: ListExecutions) -> ExecutionPage:
-        page: ExecutionPage = await served.engine.real.call_leader(replace(asked, text=None, limit=1))
+    async def one_at_a_time(asked: ListExecutions) -> Page[ExecutionSummary]:
+        page: Page[ExecutionSummary] = await served.engine.real.call_leader(
+            replace(asked, text=None, limit=1)
+        )
         assert page.cursor is not None
         return page
 

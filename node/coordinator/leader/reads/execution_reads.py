@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from node.authorization.permissions import Permission
 from node.caller import RECOVERY, acting_as, current_caller
 from node.coordinator.clock import ClusterClock
-from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionPage, ExecutionSummary, ExecutionView
+from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionSummary, ExecutionView
 from node.coordinator.leader.command_log import CommandLog
 from node.coordinator.leader.leadership import Leadership
 from node.coordinator.leader.pending_call import PendingCall
@@ -43,6 +43,7 @@ from node.coordinator.state.store.history_copy import decode_record
 from node.coordinator.state.store.stores import Stores
 from node.errors import NotFound, OutcomeUnknown, RequestInvalid, ThaiyyalError
 from node.language.messages import ControlPlan
+from node.pages import Page
 from node.tenants import visible_tenant
 
 _NO_NUMBER: Final = 1 << 62
@@ -252,7 +253,7 @@ class ExecutionReader:
         until: float | None = None,
         limit: int = 50,
         cursor: str | None = None,
-    ) -> ExecutionPage:
+    ) -> Page[ExecutionSummary]:
         """Return a page of executions, newest first.
 
         The cursor is an acceptance number, and the next page starts below it. While this node's history is incomplete,
@@ -308,7 +309,7 @@ class ExecutionReader:
         more = len(numbers) > limit or full
         numbers = numbers[:limit]
         next_below = numbers[-1] if more and numbers else scanned_down_to
-        return ExecutionPage(
+        return Page(
             items=[found[number] for number in numbers], cursor=str(next_below) if next_below else None
         )
 
