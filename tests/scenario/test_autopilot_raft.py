@@ -129,14 +129,14 @@ async def test_a_learner_without_all_of_history_gets_no_vote(rig: Rig) -> None:
     leader = await rig.leader()
     fourth = await rig.join("n4")
     assert fourth is not None
-    fourth.coordinator.history_is_complete = False
+    fourth.coordinator.stores.has_simulated_gap = True
     drained = next(node for node in rig.nodes.values() if not node.leads and node is not fourth)
     await leader.control.drain(drained.name, on=True)
     await until(
         lambda: outlook(learner("n4", history_complete=False)) in leader.control.membership.last_decision.next
     )
     assert "n4" not in rig.voters()
-    fourth.coordinator.history_is_complete = True
+    fourth.coordinator.stores.has_simulated_gap = False
     await until(lambda: "n4" in rig.voters() and drained.name not in rig.voters())
 
 

@@ -11,6 +11,7 @@ import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 from node.cluster.control import ClusterControl
 from node.cluster.control_settings import ControlSettings
@@ -24,6 +25,7 @@ from node.coordinator.definition_cache import CompileFunction
 from node.coordinator.settings import Settings as CoordinatorSettings
 from node.coordinator.state.cluster.members import ClusterMember
 from node.coordinator.state.feature_levels import LEVEL
+from node.coordinator.state.store.stores import Stores
 from node.errors import Unavailable
 from node.features import schema
 from node.features.regions.autopilot.planner import RegionPlanner
@@ -164,19 +166,23 @@ class RigClock:
         return SystemClock.wall() + self.ahead_s
 
 
-class RigCoordinator(Coordinator):
-    """A coordinator on which a test can simulate an incomplete history or a full disk."""
+class RigStores(Stores):
+    """Stores on which a test can simulate an incomplete history or a full disk."""
 
-    history_is_complete = True
-    has_no_room: str | None = None
-
-    @property
-    def storage_problem(self) -> str | None:
-        return self.has_no_room or super().storage_problem
+    has_simulated_gap = False
+    simulated_problem: str | None = None
 
     @property
-    def history_complete(self) -> bool:
-        return self.history_is_complete
+    def problem(self) -> str | None:
+        return self.simulated_problem or self._real_problem
+
+    @problem.setter
+    def problem(self, problem: str | None) -> None:
+        self._real_problem = problem
+
+    @property
+    def is_complete(self) -> bool:
+        return not self.has_simulated_gap
 
 
 class Node:
@@ -192,13 +198,14 @@ class Node:
 
     async def start(self, *, founder: bool) -> None:
         rig, name = self.rig, self.name
-        self.coordinator = RigCoordinator(
-            rig.directory / name,
-            compile_payload=rig.compile_payload,
-            schema=schema(),
-            clock=self.clock,
-            settings=CoordinatorSettings(feature_level=rig.feature_level),
-        )
+        with mock.patch("node.coordinator.coordinator.Stores", RigStores):
+            self.coordinator = Coordinator(
+                rig.directory / name,
+                compile_payload=rig.compile_payload,
+                schema=schema(),
+                clock=self.clock,
+                settings=CoordinatorSettings(feature_level=rig.feature_level),
+            )
         site = rig.sites.get(name, NO_SITE)
         self.coordinator.may_lead = not site.is_witness
         view = View(rig.links, name)

@@ -31,21 +31,21 @@ async def test_step_down_transfers_leadership_and_does_nothing_on_a_follower(thr
 async def test_a_leader_with_a_full_disk_hands_over_to_a_voter_with_free_space(three: Rig) -> None:
     leader = await three.leader()
     full, successor = (node for name, node in three.nodes.items() if name != leader.name)
-    full.coordinator.has_no_room = "disk is full"
+    full.coordinator.stores.simulated_problem = "disk is full"
 
     async def is_known() -> bool:
         members = await leader.control.members()
         return any(member.id == full.name and "disk is full" in member.detail for member in members)
 
     await until(is_known, every_s=0.02)
-    leader.coordinator.has_no_room = "disk is full"
+    leader.coordinator.stores.simulated_problem = "disk is full"
     await until(lambda: successor.raft.is_leader)
 
 
 async def test_a_start_at_a_full_leader_is_retryable_if_a_voter_with_free_space_can_lead(three: Rig) -> None:
     full = await three.leader()
     await until(lambda: full.control.membership.relief_s() is not None)
-    full.coordinator.has_no_room = "disk is full"
+    full.coordinator.stores.simulated_problem = "disk is full"
     (refusal,) = await full.coordinator.starts.start([START])
     assert isinstance(refusal, Overloaded)
     assert refusal.limit == "leader_disk"
@@ -63,7 +63,7 @@ async def test_a_start_at_a_full_leader_is_retryable_if_a_voter_with_free_space_
 
 async def test_a_full_disk_is_reported_at_once_if_no_other_voter_has_space(rig: Rig) -> None:
     alone = await rig.found()
-    alone.coordinator.has_no_room = "disk is full"
+    alone.coordinator.stores.simulated_problem = "disk is full"
     (refusal,) = await alone.coordinator.starts.start([START])
     assert isinstance(refusal, StorageFull)
 
@@ -96,7 +96,7 @@ async def test_an_idle_leader_checks_less_often_and_still_notices_a_lost_voter(
         return decide(*seen)
 
     monkeypatch.setattr("node.cluster.membership.controller.until_beat", counted_beat)
-    monkeypatch.setattr("node.cluster.membership.controller.decide", counted_look)
+    monkeypatch.setattr("node.cluster.membership.autopilot.decide", counted_look)
     await until(lambda: sum(beats) >= 3 * 20)
     assert len(looks) >= 2
     assert sum(looks) <= 10
@@ -113,5 +113,5 @@ async def test_an_idle_leader_with_a_full_disk_hands_over_before_its_next_check(
     leader = await three.leader()
     await until(lambda: leader.raft.rests and not leader.control.membership.last_decision.next)
     await asyncio.sleep(3 * AUTOPILOT.interval_s)
-    leader.coordinator.has_no_room = "disk is full"
+    leader.coordinator.stores.simulated_problem = "disk is full"
     await until(lambda: not leader.raft.is_leader)

@@ -1,4 +1,4 @@
 """Cluster membership: members, voters, drains and join tokens.
 
-Start with `api.py`. `openapi.py` has the response schemas.
+Start with `api.py`. `responses.py` has the response types.
 """

@@ -240,7 +240,7 @@ def check(waits):
         most = waits.quotas.limits.get(ready.execution.tenant)
         if most is not None and (ready.program.resources[0] or most.millicpu < float("inf")):
             assert key in waits.quotas.claims
-    assert set(waits.charged) <= set(out)
+    assert set(waits.assignments.charged) <= set(out)
 
 
 @pytest.mark.parametrize("seed", [*range(100 if os.environ.get("THAIYYAL_SOAK") else 2), 236, 251, 256])

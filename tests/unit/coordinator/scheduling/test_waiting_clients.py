@@ -27,6 +27,7 @@ class Cluster:
     """Fake workers with capacity for 8 tasks. `waits_since` is when the oldest task was queued."""
 
     def __init__(self) -> None:
+        self.inspector = self
         self.running = 0
         self.commands_pending = 0
         self.waits_since: float | None = None
