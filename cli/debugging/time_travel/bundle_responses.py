@@ -10,7 +10,9 @@ from node.api.responses.problems import problem_object
 from node.api.responses.render import event_object, execution_json
 from node.api.responses.replies import as_json
 from node.coordinator.leader.reads.views import nobody_runs, view_of
+from node.coordinator.state.executions.path_meter import PathMeter
 from node.errors import ExpressionInvalid, ThaiyyalError, TooLarge
+from node.features import schema
 from node.features.debugging.bundles.format.errors import BundleInvalid
 from node.features.debugging.bundles.format.reader import BundleRecordingReader, inconsistency_message
 from node.features.debugging.recordings.evaluation import EvaluateJob, FindFirstEventJob
@@ -91,6 +93,7 @@ def _render_response(reader: BundleRecordingReader, request: BundleRequest) -> b
             return lineage_json(ValueLineageResponse(request.execute(reader), sorted(reader.masked), []))
     timeline = reader.timeline(request.id)
     if isinstance(request, BundleExecutionRequest):
-        return execution_json(view_of(timeline.record, timeline.definition.plan, nobody_runs))
+        meters = schema().extensions[PathMeter]
+        return execution_json(view_of(timeline.record, timeline.definition.plan, nobody_runs, meters=meters))
     page = timeline.events[request.after : request.after + EVENTS_PER_PAGE]
     return as_json({"events": [event_object(event) for event in page]})

@@ -14,14 +14,19 @@ import msgpack
 import pytest
 from msgspec.structs import replace
 
+from cli.debugging.time_travel.bundle_responses import BundleExecutionRequest, handle_request
+from node.coordinator.interface.usage import encode_usage
 from node.coordinator.state.executions.execution import decode_execution, encode_execution
+from node.coordinator.state.executions.journal import EntryKind
 from node.errors import Conflict, NotFound
 from node.features.debugging.bundles.format import json_text, reader, value_json
 from node.features.debugging.bundles.format.file import pack_bundle, unpack_bundle, with_logs
 from node.features.debugging.bundles.format.reader import BundleRecordingReader
 from node.features.debugging.recordings.evaluation import EvaluateJob
 from node.features.debugging.recordings.state_at_event import StateAtEventJob
+from node.features.regions.scheduling.region_latency import with_region_wait
 from node.language import codec
+from node.language.messages import Usage
 from node.language.packages.pins import pins_in
 from node.language.values import (
     Bytes,
@@ -254,3 +259,13 @@ def test_compiled_definitions_are_cached_per_language_settings(bundle, monkeypat
         language = replace(bundle.language, settings={"max_variables": most})
         assert BundleRecordingReader(replace(bundle, language=language)).plan(payload) is not first
     assert BundleRecordingReader(bundle).plan(payload) is not first
+
+
+async def test_the_execution_in_a_bundle_shows_how_long_it_waited_for_other_regions():
+    of_file = BundleRecordingReader(bundle_of((await order()).witness))
+    journal = of_file.timeline("x").record.journal
+    last = max(at for at, entry in enumerate(journal) if entry.kind == EntryKind.DONE)
+    journal[last] = replace(journal[last], usage=encode_usage(with_region_wait(Usage(), 80_000)))
+    is_success, response = handle_request(of_file, BundleExecutionRequest("x"))
+    assert is_success
+    assert json.loads(response)["waited_for_regions_s"] == 0.08
