@@ -170,7 +170,7 @@ class DrillRows(_CountedRows[int, Drill]):
 
 
 class _HomeTable(Table[HomeRows]):
-    """Writes its row in every flush, like the core's `SingleRowTable`, which needs an attribute of `State`."""
+    """The table of the home region. Like a `SingleRowTable`, it writes its row in every flush."""
 
     def take(self, state: TableOwner) -> tuple[list[Columns], list[Columns]]:
         rows = self.of(state)

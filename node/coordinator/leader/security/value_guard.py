@@ -60,7 +60,7 @@ class ValueGuard(Extension):
         self.check_definition(state, own_tenant(), workflow_id, compiled)
 
     def concerns_start(self, state: State, request: StartRequest, plan: ControlPlan, is_drawn: bool) -> bool:
-        """Return whether a start needs `prepare_start`. `is_drawn` means that a draw has chosen its version."""
+        """Return whether a start needs `prepare_start`. `is_drawn` means that its version was chosen at random."""
         return plan.marks is not None or request.marks is not None or request.extra_classification is not None
 
     async def prepare_start(
@@ -82,7 +82,7 @@ class ValueGuard(Extension):
         workflow_id: str,
         plan: ControlPlan,
     ) -> None:
-        """Check a start without a key of its own, whose idempotency key is already known."""
+        """Check a start that repeats a known idempotency key, and that brings no encryption key."""
         if plan.marks is not None:
             raise Conflict(UNSUPPORTED)
 
