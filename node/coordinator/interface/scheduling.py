@@ -3,11 +3,13 @@
 from node.coordinator.leader.scheduling.lanes import (
     NON_PREEMPTIBLE_LABEL,
     PACKAGE_LABEL,
+    PLACER_LABEL,
     SANDBOX_LABEL,
     Labels,
     LaneClaim,
     LaneKey,
     labels_of,
+    node_labels,
 )
 from node.coordinator.leader.scheduling.prefetch import PrefetchWindow
 from node.coordinator.leader.scheduling.queue_demand import (

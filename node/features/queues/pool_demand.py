@@ -18,10 +18,10 @@ from node.coordinator.interface.members import ClusterMember
 from node.coordinator.interface.scheduling import (
     BACKLOG_CLEAR_S,
     NON_PREEMPTIBLE_LABEL,
-    PACKAGE_LABEL,
     SANDBOX_LABEL,
     Labels,
     Worker,
+    node_labels,
     runners_for_backlog,
     slots_busy,
 )
@@ -154,7 +154,7 @@ class PoolDemandTracker:
         required, _ = self._dispatcher.labels_for(ready)
         return _Requirements(
             ready.program.queues[ready.attempt.segment],
-            tuple(sorted(each for each in required if each[0] and each[0] != PACKAGE_LABEL)),
+            tuple(sorted(node_labels(required).items())),
             size_of(ready.program, ready.attempt),
             NON_PREEMPTIBLE_LABEL in required,
             SANDBOX_LABEL in required,

@@ -165,3 +165,14 @@ def test_far_workers_do_as_much_as_near_ones_under_a_backlog(task_s: float) -> N
 
 def test_what_home_can_do_in_time_stays_at_home() -> None:
     assert worked(World(), 0.002, 1.0, waiting=30).keys() == {"home"}
+
+
+@pytest.mark.parametrize("name", ["", "=placer"])
+def test_a_step_label_that_resembles_a_pseudo_label_matches_no_worker(name: str) -> None:
+    assert World().given(1, {"labels": {name: "gpu"}}) == {}
+
+
+def test_a_label_without_a_name_is_listed_as_a_reason_for_waiting() -> None:
+    world = World()
+    world.push(1, {"labels": {"": "gpu"}})
+    assert [each.labels for each in world.scheduler.inspector.waiting_reasons()] == [{"": "gpu"}]

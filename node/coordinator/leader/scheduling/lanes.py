@@ -43,6 +43,8 @@ PACKAGE_LABEL: Final = "="
 """The name of a pseudo-label that requires the worker to have a package. Its value is the package's pin."""
 NON_PREEMPTIBLE_LABEL: Final = ("", "a node that is not pre-emptible")
 """A pseudo-label that keeps a write off preemptible nodes, unless its step requests one."""
+PLACER_LABEL: Final = "=placer"
+"""The name of the pseudo-labels that a `TaskPlacer` gives to workers. The value describes such a worker."""
 
 
 class LaneClaim(NamedTuple):
@@ -62,6 +64,15 @@ Rank = tuple[int, int, int, float, float, int]
 The items are: -priority, the queue's turn, 0 if at the front or else 1, the flow's virtual time, its virtual time
 within its tenant, and the sequence number.
 """
+
+
+def node_labels(required: Labels) -> dict[str, str]:
+    """Return the real node labels, without the scheduler's pseudo-labels."""
+    return dict(
+        each
+        for each in required
+        if each[0] not in (PACKAGE_LABEL, PLACER_LABEL) and each not in (SANDBOX_LABEL, NON_PREEMPTIBLE_LABEL)
+    )
 
 
 def with_sandbox_label(required: Labels, needs_sandbox: bool) -> Labels:

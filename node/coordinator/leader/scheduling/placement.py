@@ -39,14 +39,14 @@ class PlacementContext(NamedTuple):
 class TaskPlacer:
     """Steers one leader's scheduler. This default treats all workers alike.
 
-    A subclass sets `Scheduler.selector`, and the `way_s`, `is_drained` and `denied_labels` of each `Worker`.
+    A subclass sets `Scheduler.selector`, and the `way_s`, `is_drained` and `placer_labels` of each `Worker`.
     """
 
     def __init__(self) -> None:
         self.write_labels: Labels = ()
-        """The pseudo-labels that every write requires now. Their name is "", and their value describes the worker."""
+        """The pseudo-labels that every write requires now. Their name is `PLACER_LABEL`."""
         self.observes_tasks = False
-        """Whether the leader calls the methods for each dispatch and report, which are on its hot path."""
+        """Whether the leader calls `before_dispatch`, `after_dispatch` and `metered`, which are on its hot path."""
 
     def lead(self) -> None:
         """Apply the replicated state, before a new leader queues any attempt."""

@@ -11,12 +11,14 @@ from msgspec.structs import asdict
 from node.coordinator.leader.scheduling.lanes import (
     NON_PREEMPTIBLE_LABEL,
     PACKAGE_LABEL,
+    PLACER_LABEL,
     SANDBOX_LABEL,
     Labels,
     Lane,
     LaneEntry,
     LaneKey,
     ReadyQueue,
+    node_labels,
     with_sandbox_label,
 )
 from node.coordinator.leader.scheduling.resource_allocator import ResourceAllocator, can_contain, could_take
@@ -74,11 +76,6 @@ class AttemptQueuePosition(Struct, frozen=True, kw_only=True):
     package: str = ""  # The required package.
     without_package: dict[str, str] = {}  # Otherwise suitable workers, and why each lacks the package.
     lack: UnschedulableReason | None = None  # Any obstacle other than the attempts before it.
-
-
-def _node_labels(required: Labels) -> dict[str, str]:
-    """Return the real node labels, without the scheduler's pseudo-labels."""
-    return dict(each for each in required if each[0] not in ("", PACKAGE_LABEL))
 
 
 class QueueInspector:
@@ -149,7 +146,7 @@ class QueueInspector:
             oldest = lane.oldest()
             reason = WaitingReason(
                 queue=name,
-                labels=_node_labels(required),
+                labels=node_labels(required),
                 package=dict(required).get(PACKAGE_LABEL, ""),
                 waiting=lane.count,
                 workers_fitting=sum([count for count, _ in fitting]),
@@ -204,7 +201,7 @@ class QueueInspector:
         assert own is not None, "it was pushed"
         return AttemptQueuePosition(
             queue=name,
-            labels=_node_labels(required),
+            labels=node_labels(required),
             package=dict(required).get(PACKAGE_LABEL, ""),
             priority=entry.priority,
             flow=(entry.inner or entry.account).key,
@@ -229,7 +226,7 @@ class QueueInspector:
 
     def _without_package(self, queue: str, required: Labels) -> dict[str, str]:
         """Return the workers that match the queue and labels but lack the package, each with the reason."""
-        pin, labels = dict(required).get(PACKAGE_LABEL, ""), tuple(_node_labels(required).items())
+        pin, labels = dict(required).get(PACKAGE_LABEL, ""), tuple(node_labels(required).items())
         return {
             worker.id: worker.why_lacks_package(pin)
             for worker in (self._workers.values() if pin else ())
@@ -254,7 +251,8 @@ class QueueInspector:
         requirements = f"queue {queue!r}"
         if others := [each for each in required if each[0] not in FIELD_LABELS]:
             requirements += " with " + ", ".join(
-                value if name in ("", PACKAGE_LABEL) else f"{name}={value}" for name, value in others
+                value if name in ("", PACKAGE_LABEL, PLACER_LABEL) else f"{name}={value}"
+                for name, value in others
             )
         requirements += describe_placement({name: value for name, value in required if name in FIELD_LABELS})
         fitting = [worker for worker in self._workers.values() if worker.accepts(queue, required)]

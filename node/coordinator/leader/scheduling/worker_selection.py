@@ -80,7 +80,6 @@ class Worker:
         "capabilities",
         "capacity",
         "credits",
-        "denied_labels",
         "dispatched",
         "finishing",
         "holding",
@@ -91,6 +90,7 @@ class Worker:
         "left",
         "offer",
         "packages",
+        "placer_labels",
         "queues",
         "reserved",
         "running",
@@ -122,7 +122,7 @@ class Worker:
         self.labels = dict(labels or {})
         self.way_s = 0.0  # Round-trip time from the leader, or 0 if it is nearby.
         self.is_drained = False  # Whether the `TaskPlacer` withholds all tasks from it.
-        self.denied_labels: Labels = ()  # The `TaskPlacer.write_labels` that it does not have.
+        self.placer_labels: Labels = ()  # The pseudo-labels that the `TaskPlacer` has given it.
         self.capabilities: WorkerCapabilities | None = None
         self.offer: ResourceOffer | None = None
         self.packages: Mapping[str, str] = {}
@@ -211,7 +211,7 @@ class Worker:
             return not self.is_preemptible
         if label == SANDBOX_LABEL:
             return self.has_sandbox
-        return self.labels.get(label[0]) == label[1] if label[0] else label not in self.denied_labels
+        return self.labels.get(label[0]) == label[1] or label in self.placer_labels
 
     def why_lacks_package(self, pin: str) -> str:
         """Return why the worker does not have the package, or "" if it does."""

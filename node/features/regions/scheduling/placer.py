@@ -11,7 +11,7 @@ from typing import Final, Protocol
 from msgspec.structs import replace
 
 from node.coordinator.interface.leader_extensions import PlacementContext, TaskPlacer
-from node.coordinator.interface.scheduling import DispatchRate, Worker
+from node.coordinator.interface.scheduling import PLACER_LABEL, DispatchRate, Worker
 from node.coordinator.interface.state import AttemptKey, Effects, FinishedExecution, ReadyAttempt
 from node.feature_levels import REGIONS_LEVEL
 from node.features.regions.rows import RegionTables, members_in
@@ -21,7 +21,7 @@ from node.features.regions.scheduling.selection import MultiRegionContext, regio
 from node.language.messages import SegmentResult
 from node.language.policies.regions import REGION
 
-NO_DRILL_LABEL: Final = ("", "a node that no drill keeps from writes")
+NO_DRILL_LABEL: Final = (PLACER_LABEL, "a node that no drill keeps from writes")
 """A pseudo-label that every write has during a drill. It excludes the nodes on which the drill blocks writes."""
 UNMEASURED_S: Final = 0.1
 """The round-trip time that worker selection assumes for a region until it is measured."""
@@ -123,7 +123,7 @@ class RegionPlacer(TaskPlacer):
     def _apply_restrictions(self, worker: Worker) -> None:
         regions, region = self._regions, region_of(worker)
         worker.is_drained = not regions.takes_tasks(region)
-        worker.denied_labels = () if worker.is_drained or regions.takes_writes(region) else (NO_DRILL_LABEL,)
+        worker.placer_labels = (NO_DRILL_LABEL,) if worker.is_drained or regions.takes_writes(region) else ()
         worker.capacity = 0 if worker.is_drained else worker.credits
 
     def blocks_writes(self) -> bool:
