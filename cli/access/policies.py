@@ -23,7 +23,7 @@ from cli.common.options import (
     node_option,
     yes_option,
 )
-from cli.ui.output import age_text, note, one_line, print_json, print_table
+from cli.ui.output import age_text, count_text, note, one_line, print_json, print_table
 from node.authorization.messages import SANDBOX_NOTE, format_policy_names
 from node.authorization.permissions import ROLES as ROLE_NAMES
 from node.authorization.permissions import Permission
@@ -72,7 +72,7 @@ def plan_command(file: str, days: float, addresses: list[str], as_json: bool) ->
     if as_json:
         print_json({**found, "steps": steps})
         return
-    calls = _pluralize(found["calls"], "call")
+    calls = count_text(found["calls"], "call")
     covers = f"{calls} since {local_time_text(found['since'])}; reads that were allowed are not known"
     if found["changes"]:
         print_table(
@@ -105,10 +105,6 @@ def plan_command(file: str, days: float, addresses: list[str], as_json: bool) ->
 
 
 _DECISION_LABELS = {"yes": "allowed", "no": "refused", "held": "with agreement"}
-
-
-def _pluralize(count: int, noun: str) -> str:
-    return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
 @rules.command("put")
@@ -155,7 +151,7 @@ def put_command(
             else "there are no rules for all tenants"
         )
         return
-    note(f"{_pluralize(len(made['rules']), 'rule')} for {where}:")
+    note(f"{count_text(len(made['rules']), 'rule')} for {where}:")
     columns = ("RULE", "EFFECT", "UNLESS AGREED BY", "OF STEPS")
     rows = [
         (rule["id"], rule["effect"], rule["agree"] or "", ", ".join(rule.get("of_steps", ())))

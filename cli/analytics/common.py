@@ -11,10 +11,18 @@ from typing import Any, Final, TypeVar
 import click
 from rich.text import Text
 
-from cli.analytics.formatting import count_text, period_text
+from cli.analytics.formatting import period_text
 from cli.common.node_calls import call_node
-from cli.common.options import Command
-from cli.ui.output import abbreviate_list, age_text, err_console, note, one_line, strip_control_chars
+from cli.common.options import Command, option_group
+from cli.ui.output import (
+    abbreviate_list,
+    age_text,
+    count_text,
+    err_console,
+    note,
+    one_line,
+    strip_control_chars,
+)
 from thaiyyal.api.analytics.queries import Analytics, JsonObject, Period
 from thaiyyal.client import ApiError, ClientError
 
@@ -46,9 +54,7 @@ def period_options(command: Command) -> Command:
         click.option("--until", metavar="TIME", help="And before then. Times are UTC unless they say."),
         click.option("--version", type=click.IntRange(1, 2**31 - 1), metavar="N", help="Only this version."),
     )
-    for option in reversed(options):
-        command = option(command)
-    return command
+    return option_group(*options)(command)
 
 
 def call_analytics(addresses: list[str], request: Callable[[Analytics], Coroutine[Any, Any, T]]) -> T:

@@ -11,7 +11,6 @@ import click
 from cli.analytics.common import call_analytics, period_options, print_freshness, report_if_unknown
 from cli.analytics.formatting import (
     NO_VALUE,
-    count_text,
     number_text,
     period_text,
     print_columns,
@@ -21,7 +20,7 @@ from cli.analytics.formatting import (
 )
 from cli.analytics.insights import kind_text
 from cli.common.options import json_option, node_option
-from cli.ui.output import abbreviate_list, note, print_json
+from cli.ui.output import abbreviate_list, count_text, note, print_json
 from thaiyyal.api.analytics.queries import JsonObject, Period
 
 Format = Callable[[float | None], str]

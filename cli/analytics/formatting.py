@@ -45,11 +45,6 @@ def share_text(share: float | None) -> str:
     return f"{round(share * 100, digits) + 0.0:,.{digits}f}".removesuffix(".0") + " %"
 
 
-def count_text(count: int, noun: str) -> str:
-    """Format a count with its noun, such as `1 execution` or `1,200 executions`."""
-    return f"{count:,} {noun}{'' if count == 1 else 's'}"
-
-
 def minute_text(timestamp: str | None) -> str:
     """Format an RFC 3339 time to the minute. It is shown in UTC, like all periods."""
     return (

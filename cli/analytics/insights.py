@@ -17,7 +17,6 @@ from cli.analytics.common import (
 )
 from cli.analytics.formatting import (
     NO_VALUE,
-    count_text,
     period_text,
     print_columns,
     print_line,
@@ -27,7 +26,7 @@ from cli.analytics.formatting import (
 )
 from cli.common.options import json_option, node_option
 from cli.ui.hints import repeat_command_with
-from cli.ui.output import note, one_line, print_json
+from cli.ui.output import count_text, note, one_line, print_json
 from thaiyyal.api.analytics.queries import JsonObject, Period
 
 KINDS: Final = {

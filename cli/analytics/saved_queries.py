@@ -17,7 +17,7 @@ from cli.analytics.common import (
     reword_api_error,
     warn_of_withheld,
 )
-from cli.analytics.formatting import count_text, print_columns, print_line
+from cli.analytics.formatting import print_columns, print_line
 from cli.analytics.sql import (
     SqlArgumentCommand,
     cell_text,
@@ -35,6 +35,7 @@ from cli.common.files import print_source_warnings, read_object
 from cli.common.options import CommandGroup, InputPairs, complete_file_path, json_option, node_option
 from cli.ui.output import (
     age_text,
+    count_text,
     note,
     one_line,
     print_json,

@@ -11,7 +11,6 @@ import click
 from cli.analytics.common import all_tenants_option, call_analytics, print_freshness
 from cli.analytics.formatting import (
     NO_VALUE,
-    count_text,
     minute_text,
     number_text,
     print_columns,
@@ -21,7 +20,7 @@ from cli.analytics.formatting import (
 )
 from cli.common.approval_options import change_request_options
 from cli.common.options import CommandGroup, json_option, node_option
-from cli.ui.output import age_text, note, one_line, print_json
+from cli.ui.output import age_text, count_text, note, one_line, print_json
 from node.language.durations import DurationInvalid, parse_duration_or_days
 from node.request_times import duration_s
 from thaiyyal.api.analytics.queries import JsonObject

@@ -6,6 +6,5 @@ approval_options.py   `--wait` and `--urgent`, for calls that need approval
 read_options.py       `--why` and `--strong`
 node_labels.py        `--on`, which restricts a workflow to labelled nodes
 files.py              reads JSON, YAML and text files
-addresses.py          parses and formats host:port
 exits.py              exit statuses, and the `Stop` exception
 """

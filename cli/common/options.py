@@ -26,6 +26,17 @@ if TYPE_CHECKING:
 Command = TypeVar("Command", bound=Callable[..., Any])
 
 
+def option_group(*options: Callable[[Any], Any]) -> Callable[[Command], Command]:
+    """Return a decorator that adds several options to a command. `--help` shows them in the given order."""
+
+    def add_options(command: Command) -> Command:
+        for option in reversed(options):
+            command = option(command)
+        return command
+
+    return add_options
+
+
 def node_option(command: Command) -> Command:
     """Add `--node`, the node to call. Several addresses are tried in order."""
     return click.option(
@@ -247,6 +258,7 @@ class DurationParam(click.ParamType):  # type: ignore[type-arg]  # not generic i
         return seconds
 
 
+cursor_option = click.option("--cursor", help="Continue a list; the page before printed it.")
 yes_option = click.option("--yes", "-y", is_flag=True, help="Do not ask.")
 
 

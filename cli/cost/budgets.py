@@ -10,12 +10,12 @@ from typing import Any, Final
 
 import click
 
-from cli.analytics.formatting import NO_VALUE, count_text, minute_text, print_line, print_list, share_text
+from cli.analytics.formatting import NO_VALUE, minute_text, print_line, print_list, share_text
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import FAIL_FAST, call_node
 from cli.common.options import json_option, node_option
 from cli.cost.report import TENANT_VARIABLE
-from cli.ui.output import age_text, note, one_line, print_json, range_text
+from cli.ui.output import age_text, count_text, note, one_line, print_json, range_text
 from thaiyyal.api import cost
 from thaiyyal.client import Client, ClientError
 

@@ -13,7 +13,7 @@ from click.core import ParameterSource
 
 from cli.analytics.common import warn_of_gaps
 from cli.common.node_calls import call_node
-from cli.common.options import Command, CommandGroup, json_option, node_option
+from cli.common.options import Command, CommandGroup, json_option, node_option, option_group
 from cli.ui.output import abbreviate_list, note, one_line, print_json, print_table
 from thaiyyal.api import cost
 from thaiyyal.client import ApiError, Client
@@ -52,9 +52,7 @@ def scope_options(command: Command) -> Command:
         ),
         click.option("--workflow", metavar="ID", help="Only this one."),
     )
-    for option in reversed(options):
-        command = option(command)
-    return command
+    return option_group(*options)(command)
 
 
 def call_cost_api(addresses: list[str], request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:

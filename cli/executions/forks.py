@@ -12,7 +12,7 @@ import click
 from cli.common.approval_options import change_request_options
 from cli.common.files import json_value, print_source_warnings, read_workflow_file
 from cli.common.node_calls import call_node
-from cli.common.options import Command, complete_file_path, parse_pairs, yes_option
+from cli.common.options import Command, complete_file_path, option_group, parse_pairs, yes_option
 from cli.debugging.time_travel.command_parser import StepTarget, parse_round_path, parse_step_target
 from cli.debugging.time_travel.formatting import escape_unprintable
 from cli.executions.batch_changes import by_option, reason_option, show_changed
@@ -94,9 +94,7 @@ def fork_options(command: Command) -> Command:
         by_option,
         change_request_options,
     ]
-    for option in reversed(options):
-        command = option(command)
-    return command
+    return option_group(*options)(command)
 
 
 def fork(addresses: list[str], execution_id: str, arguments: ForkArguments, *, as_json: bool) -> None:

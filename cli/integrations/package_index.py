@@ -6,7 +6,6 @@ The index URL and password stay on this machine, and never appear in uv's argume
 from __future__ import annotations
 
 import base64
-import hashlib
 import http.client
 import netrc
 import os
@@ -28,6 +27,7 @@ from packaging.utils import parse_wheel_filename
 from cli.common import exits
 from cli.ui.output import strip_control_chars
 from cli.ui.wait_notices import waiting_for
+from node.disk import sha256_of
 from node.features.integrations.packages.machines import MachineKind
 from node.features.integrations.packages.state import wheel_bytes_max
 from node.features.integrations.packages.wheel_selection import PROVIDED_BY_HOST
@@ -73,12 +73,6 @@ def read_lock(text: str, folder: Path) -> list[LockedWheel]:
     except (KeyError, TypeError, AttributeError) as error:
         raise ValueError(f"it is not laid out as PEP 751 says ({error})") from None
     return found
-
-
-def sha256_of(path: Path) -> str:
-    """Return a file's SHA-256 in hex. Raises `OSError`."""
-    with path.open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()
 
 
 @dataclass(frozen=True, slots=True)

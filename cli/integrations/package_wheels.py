@@ -15,16 +15,11 @@ from packaging.version import Version
 
 from cli.common import exits
 from cli.common.files import read_text
-from cli.integrations.package_index import (
-    LockedWheel,
-    PackageIndex,
-    WheelResolutionError,
-    read_lock,
-    sha256_of,
-)
+from cli.integrations.package_index import LockedWheel, PackageIndex, WheelResolutionError, read_lock
 from cli.templates.bundled_wheels import build_bundled_wheel
 from cli.ui.output import note, strip_control_chars
 from node.coordinator.state.resources.packages import Wheel
+from node.disk import sha256_of
 from node.features.integrations.packages.machines import MachineKind
 from node.features.integrations.packages.wheel_files import InspectedWheel, find_package_wheel, read_wheel
 from node.features.integrations.packages.wheel_selection import NoCompatibleBuild, select_wheels

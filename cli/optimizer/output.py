@@ -9,8 +9,8 @@ from typing import Final
 
 from rich.cells import cell_len
 
-from cli.analytics.formatting import count_text, print_line
-from cli.ui.output import age_text, one_line, out_console
+from cli.analytics.formatting import print_line
+from cli.ui.output import age_text, count_text, one_line, out_console
 from thaiyyal.api.analytics.queries import JsonObject
 
 _HEADINGS: Final = ("#", "CHANGE", "PROMISES (90 %)", "EVIDENCE")

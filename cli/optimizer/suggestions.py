@@ -9,7 +9,7 @@ from typing import Final
 
 import click
 
-from cli.analytics.formatting import count_text, print_columns, print_line
+from cli.analytics.formatting import print_columns, print_line
 from cli.analytics.sql import cell_text, is_number
 from cli.common import exits
 from cli.common.approval_options import change_request_options
@@ -18,7 +18,7 @@ from cli.optimizer import output
 from cli.optimizer.common import NUMBER, call_optimizer, command_line, workflow_argument
 from cli.optimizer.patch_files import patch_for, print_patch
 from cli.ui.hints import with_node
-from cli.ui.output import age_text, note, one_line, print_json, report_result, strip_control_chars
+from cli.ui.output import age_text, count_text, note, one_line, print_json, report_result, strip_control_chars
 from cli.workflows.definition_files import payload_tree
 from cli.workflows.diff_and_merge import change_lines, print_lines
 from node.language.versions.difference import diff_definitions

@@ -9,7 +9,6 @@ import click
 
 from cli.analytics.common import print_freshness
 from cli.analytics.formatting import (
-    count_text,
     number_text,
     period_text,
     print_columns,
@@ -21,7 +20,7 @@ from cli.common.files import print_source_warnings, read_workflow_file
 from cli.common.options import DurationParam, complete_file_path, json_option, node_option
 from cli.optimizer.common import NUMBER, call_optimizer, workflow_argument
 from cli.optimizer.output import print_labeled
-from cli.ui.output import print_json
+from cli.ui.output import count_text, print_json
 from cli.workflows.definition_files import check_workflow
 from thaiyyal.api.analytics.queries import JsonObject
 

@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from cli.common.addresses import format_address, is_loopback, loopback_towards, parse_address
 from cli.queues.autoscaler import log_action
 from cli.server.processes import START_NODE, log_tail, node_environment, parent_death_hook
+from node.addresses import format_address, is_loopback, loopback_towards, parse_address
 from node.language.policies.resources import KIND_LABEL
 from thaiyyal._backoff import Backoff
 from thaiyyal.api.cluster import Member

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import click
+
+from cli.common.options import option_group
 
 if TYPE_CHECKING:
     from node.api.auth.settings import AccessSettings
 
-Command = TypeVar("Command", bound=Callable[..., Any])
 _FILE: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
 
-_OPTIONS: Final = (
+api_options: Final = option_group(
     click.option(
         "--api-open", is_flag=True, help="No login on the API: all users of this machine may do everything."
     ),
@@ -64,13 +64,6 @@ _OPTIONS: Final = (
         help="Its secret, where the issuer has no public clients.",
     ),
 )
-
-
-def api_options(command: Command) -> Command:
-    """Add the API options to a command, in the order that `--help` shows them."""
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
 
 
 def access_settings(host: str, others: dict[str, Any]) -> AccessSettings:

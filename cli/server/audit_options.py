@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Final
 
 import click
 
-Command = TypeVar("Command", bound=Callable[..., Any])
+from cli.common.options import option_group
 
 _SIZE: Final = re.compile(r"([0-9]{1,15}(?:\.[0-9]+)?) *(?:([kmgt])(i?))?b?", re.IGNORECASE)
 _DISK_BYTES_MIN: Final = 10**6
@@ -49,7 +48,7 @@ def _size(context: click.Context, parameter: click.Parameter, value: str) -> int
     return size
 
 
-_OPTIONS: Final = (
+audit_options: Final = option_group(
     click.option(
         "--audit-archive",
         metavar="DIR|URL",
@@ -72,10 +71,3 @@ _OPTIONS: Final = (
         help="Room for segments of the audit log on a voter. What the archive has goes first, then the oldest.",
     ),
 )
-
-
-def audit_options(command: Command) -> Command:
-    """Add the audit options to a command, in the order that `--help` shows them."""
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command

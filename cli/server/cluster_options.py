@@ -11,12 +11,13 @@ import socket
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, Literal, TypeVar, cast
+from typing import Any, Final, Literal, cast
 
 import click
 
 from cli.common import exits
-from cli.common.addresses import format_address, is_loopback, is_wildcard, loopback_towards, parse_address
+from cli.common.options import option_group
+from node.addresses import format_address, is_loopback, is_wildcard, loopback_towards, parse_address
 from node.request_times import duration_s
 from node.sites import Site, site_of
 
@@ -24,7 +25,6 @@ CLUSTER_PORT: Final = 7411
 # The longest name that gossip can carry; see gossip/meta.py.
 name_chars_max: Final = 64
 token_file_bytes_max: Final = 4096
-Command = TypeVar("Command", bound=Callable[..., Any])
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -112,7 +112,7 @@ def _home_after(text: str) -> float:
     return seconds
 
 
-_OPTIONS: Final = (
+cluster_options: Final = option_group(
     click.option(
         "--cluster",
         metavar="HOST:PORT",
@@ -210,13 +210,6 @@ _OPTIONS: Final = (
     ),
     click.option("--insecure", is_flag=True, help="No TLS between nodes; on loopback only, for experiments."),
 )
-
-
-def cluster_options(command: Command) -> Command:
-    """Add the cluster options to a command, in the order that `--help` shows them."""
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
 
 
 def membership(

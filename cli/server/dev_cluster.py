@@ -29,13 +29,13 @@ from cli.cluster.member_output import (
     with_regions,
 )
 from cli.common import exits
-from cli.common.addresses import port_is_free
 from cli.common.node_calls import FAIL_FAST
 from cli.server.cluster_options import has_identity
 from cli.server.processes import START_NODE, log_line, log_tail, node_environment, parent_death_hook
 from cli.ui.hints import with_node
 from cli.ui.output import err_console, note, out_console, plain_table
 from cli.ui.wait_notices import waiting_for
+from node.addresses import port_is_free
 from node.site_file import load_site
 from node.sites import NO_SITE, Site
 from thaiyyal.api.cluster import Cluster, Member

@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cli.common.options import DurationParam
+from cli.common.options import DurationParam, option_group
 
 if TYPE_CHECKING:
     from node.cluster.workload_identity_settings import NameSettings
 
-Command = TypeVar("Command", bound=Callable[..., Any])
 
-_OPTIONS: Final = (
+identity_options: Final = option_group(
     click.option(
         "--identity-issuer",
         metavar="URL",
@@ -44,13 +42,6 @@ _OPTIONS: Final = (
     ),
 )
 _KEY_LIFE_S_MAX: Final = 3650 * 86_400
-
-
-def identity_options(command: Command) -> Command:
-    """Add the workload identity options to a command, in the order that `--help` shows them."""
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
 
 
 def workload_identity_settings(others: dict[str, Any]) -> NameSettings:

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 
 from cli.common import exits
+from cli.common.options import option_group
 from cli.server.settings import precedence
 from node.sites import Site
-
-Command = TypeVar("Command", bound=Callable[..., Any])
 
 _WORKER_OPTIONS: Final = (
     *("slots", "slots_min", "slots_max", "resources", "queues", "labels"),
@@ -37,7 +36,7 @@ def read_region(context: click.Context, parameter: click.Parameter, name: str | 
         raise click.BadParameter(str(error), context, parameter) from None
 
 
-_OPTIONS: Final = (
+site_options: Final = option_group(
     click.option(
         "--region",
         metavar="NAME",
@@ -52,13 +51,6 @@ _OPTIONS: Final = (
         help="The leader stands there when it can. Give all voters the same.  [default: the region with most work]",
     ),
 )
-
-
-def site_options(command: Command) -> Command:
-    """Add `--region` and `--home` to a command."""
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
 
 
 def site_settings(data_dir: Path, options: dict[str, Any]) -> Site:

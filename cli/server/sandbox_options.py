@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from cli.common.options import option_group
 from cli.server.settings import default_config_paths
 
 if TYPE_CHECKING:
@@ -67,9 +68,7 @@ def sandbox_options(command: _F) -> _F:
             help="Runners behind walls at once, each for one set of rights.  [default: 4 for each slot, 16 at least]",
         ),
     ]
-    for option in reversed(options):
-        command = option(command)
-    return command
+    return option_group(*options)(command)
 
 
 def with_sandbox_settings(worker: WorkerSettings, options: Mapping[str, Any]) -> WorkerSettings:

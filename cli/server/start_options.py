@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 import click
 
 from cli.common import exits
-from cli.common.addresses import parse_address
 from cli.common.options import proxies_of
 from cli.server.api_options import access_settings, api_options
 from cli.server.audit_options import audit_options
@@ -22,6 +21,7 @@ from cli.server.region_options import site_options, site_settings
 from cli.server.sandbox_options import sandbox_options
 from cli.server.settings import ConfiguredCommand, config_option, precedence
 from cli.ui.hints import program_name
+from node.addresses import parse_address
 from node.interpreter import single_file
 from node.request_times import duration_s
 

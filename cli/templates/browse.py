@@ -9,7 +9,7 @@ import click
 
 from cli.common import exits
 from cli.common.node_calls import call_node
-from cli.common.options import json_option, node_option
+from cli.common.options import cursor_option, json_option, node_option
 from cli.ui.hints import repeat_command_with
 from cli.ui.output import json_text, note, one_line, print_json, print_table, strip_control_chars, value_text
 from thaiyyal.api.templates.calls import JsonObject
@@ -24,7 +24,7 @@ template_argument = click.argument("name", metavar="[CATALOGUE/]TEMPLATE")
 @click.option("--tag", help="Only those with this tag.")
 @click.option("--catalogue", help="Only those of this catalogue.")
 @click.option("--limit", type=click.IntRange(1, 100), default=50, show_default=True)
-@click.option("--cursor", help="Continue a list; the page before printed it.")
+@cursor_option
 @node_option
 @json_option
 def search_command(

@@ -13,7 +13,7 @@ from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.files import read_object, read_workflow_file
 from cli.common.node_calls import call_node
-from cli.common.options import json_option, node_option
+from cli.common.options import json_option, node_option, yes_option
 from cli.templates.answers import (
     can_prompt,
     parameter_option,
@@ -64,7 +64,7 @@ Side = Literal["mine", "template"]
 @click.option("--despite-samples", is_flag=True, help="Also if it does not pass the samples.")
 @click.option("--hold", is_flag=True, help="Leave live where it is: nothing starts with this version yet.")
 @click.option("--force", is_flag=True, help="Also if it breaks workflows or schedules that start it.")
-@click.option("--yes", "-y", is_flag=True, help="Do not ask.")
+@yes_option
 @change_request_options
 @node_option
 @json_option

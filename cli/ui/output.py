@@ -197,6 +197,11 @@ def _seconds_text(seconds: float) -> str:
     return f"{hours} h {minutes} min" if hours else f"{minutes} min {rest} s"
 
 
+def count_text(count: int, noun: str) -> str:
+    """Format a count with its noun, such as `1 execution` or `1,200 executions`."""
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
 def value_text(value: Any, *, width: int = 100) -> str:
     """Format a value as one line of JSON, truncated to `width`."""
     text = json_text(value, file=_file_preview)

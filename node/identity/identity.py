@@ -38,6 +38,7 @@ import msgspec
 from cryptography import x509
 from msgspec import Struct
 
+from node.disk import sync_path
 from node.errors import ThaiyyalError
 from node.identity.authority import (
     CERTIFICATE_DAYS,
@@ -238,7 +239,7 @@ def store_ca_key(data_dir: Path, pem: bytes) -> None:
     temporary.unlink(missing_ok=True)
     write_new(temporary, held + pem)
     os.rename(temporary, directory / "ca.key")
-    sync_directory(directory)
+    sync_path(directory)
 
 
 def load_ca_key(data_dir: Path, ca_cert: bytes | None = None) -> bytes | None:
@@ -291,7 +292,7 @@ def pending_key(data_dir: Path, node_id: str) -> tuple[bytes, bytes]:
     temporary.unlink(missing_ok=True)
     write_new(temporary, pem)
     os.rename(temporary, path)
-    sync_directory(directory)
+    sync_path(directory)
     return pem, csr
 
 
@@ -321,11 +322,11 @@ def _store(data_dir: Path, identity: NodeIdentity, *, ca_key: bytes | None) -> N
             contents[other.name] = _read(other)
     for name, content in contents.items():
         write_new(fresh / name, content)
-    sync_directory(fresh)
+    sync_path(fresh)
     if final.exists():
         os.rename(final, old)
     os.rename(fresh, final)
-    sync_directory(data_dir)
+    sync_path(data_dir)
     if old.exists():
         shutil.rmtree(old)
 
@@ -339,7 +340,7 @@ def _finish_replacement(data_dir: Path) -> None:
         shutil.rmtree(old)
     else:
         os.rename(old, final)
-        sync_directory(data_dir)
+        sync_path(data_dir)
 
 
 def _certificate_of(pem: bytes, name: str) -> x509.Certificate:
@@ -414,13 +415,4 @@ def write_new(path: Path, content: bytes) -> None:
 def make_directory(path: Path) -> None:
     """Durably create a directory that only its owner can access."""
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
-    sync_directory(path.parent)
-
-
-def sync_directory(path: Path) -> None:
-    """Make the directory's entries durable."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+    sync_path(path.parent)

@@ -28,6 +28,7 @@ import msgspec
 
 from gossip.errors import SettingsInvalid
 from gossip.seeds import parse_seed, retry_delay_s
+from node.addresses import format_address
 from node.errors import ThaiyyalError
 from node.identity.authority import PEM_BYTES_MAX, fingerprint
 from node.identity.identity import (
@@ -406,7 +407,7 @@ def _targets(addresses: Sequence[str], default_port: int, *, insecure: bool) -> 
                 "network",
                 reason="tls_required",
             )
-        targets.append(f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
+        targets.append(format_address(host, port))
     return list(dict.fromkeys(targets))
 
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 import logging
 from typing import Final
 
+from node.addresses import format_address, is_wildcard
 from node.api.auth.local_access import LocalCredential
 from node.api.tls import ApiTls
 from node.identity.identity import NodeIdentity
 from node.identity.manager import IdentityManager
-from node.process.settings import NodeSettings, is_wildcard
+from node.process.settings import NodeSettings
 
 log = logging.getLogger(__name__)
 
@@ -44,7 +45,7 @@ class ApiEndpoint:
     @property
     def url(self) -> str:
         """The URL with the host and port that the server is bound to."""
-        return self._url(host_and_port(*self.address))
+        return self._url(format_address(*self.address))
 
     def node_option(self) -> str:
         """Return the `--node` value for commands on this machine, or "" if they need none."""
@@ -54,7 +55,7 @@ class ApiEndpoint:
     def external_address(self, cluster_address: str) -> str:
         """Return the `host:port` for other machines, using the cluster host in place of a wildcard."""
         host, port = self.address
-        return host_and_port(
+        return format_address(
             cluster_address.rpartition(":")[0].strip("[]") if is_wildcard(host) else host, port
         )
 
@@ -86,7 +87,7 @@ class ApiEndpoint:
 
     def _local_address(self) -> str:
         host, port = self.address
-        return host_and_port("127.0.0.1" if is_wildcard(host) else host, port)
+        return format_address("127.0.0.1" if is_wildcard(host) else host, port)
 
     def _identity_changed(self, before: NodeIdentity, now: NodeIdentity) -> None:
         """Republish the local credential if the CA changed, because local commands verify the API with it."""
@@ -99,8 +100,3 @@ class ApiEndpoint:
                 "the credential of this user's own commands names the CA from before: they need THAIYYAL_CA",
                 extra={"event": "api.local_credential_unwritten", "reason": str(error)},
             )
-
-
-def host_and_port(host: str, port: int) -> str:
-    """Return `host:port`, with an IPv6 address in brackets."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -32,6 +32,7 @@ from typing import Final, NamedTuple
 
 from gossip import Address
 from node import clocks
+from node.addresses import format_address
 from node.api.auth.authentication import Authenticator
 from node.api.auth.jwt_tokens import JwtVerifier
 from node.api.auth.oidc_client import OidcClient
@@ -41,7 +42,6 @@ from node.coordinator.payload_validation import check_payload
 from node.errors import ThaiyyalError
 from node.features.api import Api
 from node.language.steps.base import StepType
-from node.process.api_endpoint import host_and_port
 from node.process.assembly import NodeAssembly
 from node.process.bootstrap import (
     check_ports,
@@ -180,7 +180,7 @@ class Peer:
         _log_data_dir(settings)
         port = cluster.port or free_port(cluster.host)
         host = "127.0.0.1" if cluster.host == "localhost" else cluster.host
-        self.cluster_address = host_and_port(cluster.advertise or host, port)
+        self.cluster_address = format_address(cluster.advertise or host, port)
         self._reason = f"starting: {'joining' if cluster.join else 'founding'} the cluster"
         identity = await establish_identity(settings, address=self.cluster_address)
         self._reason = "starting: starting"

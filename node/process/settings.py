@@ -12,12 +12,12 @@
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, Literal
 
+from node.addresses import is_wildcard
 from node.api.auth.settings import AccessSettings, is_loopback
 from node.api.settings import ApiSettings
 from node.cluster.workload_identity_settings import NameSettings
@@ -97,14 +97,6 @@ class ClusterSettings:
     def advertised_labels(self) -> dict[str, str]:
         """Return the labels to publish: the user's labels, and those for the node's site."""
         return {**self.labels, **self.site.labels()}
-
-
-def is_wildcard(host: str) -> bool:
-    """Return whether listening on `host` means listening on every address of this machine."""
-    try:
-        return ipaddress.ip_address(host).is_unspecified
-    except ValueError:
-        return False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -23,7 +23,7 @@ from cli.audit.time_options import datetime_from_ms, since_option, until_option
 from cli.audit.verification import verify_command, verify_export_file
 from cli.common import exits
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, json_option, node_option
+from cli.common.options import CommandGroup, cursor_option, json_option, node_option
 from cli.ui.hints import repeat_command_with
 from cli.ui.output import note, print_json, print_table
 from cli.ui.wait_notices import explained_waits
@@ -47,7 +47,7 @@ command = CommandGroup()
 @since_option
 @until_option
 @click.option("--limit", type=click.IntRange(1, 500), default=50, show_default=True)
-@click.option("--cursor", help="Continue a list; the page before printed it.")
+@cursor_option
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool, **wanted: Any) -> None:

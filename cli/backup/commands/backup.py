@@ -30,6 +30,7 @@ from cli.common import exits
 from cli.common.options import json_option, node_option
 from cli.ui.output import live_console, note
 from cli.ui.wait_notices import explained_waits
+from node.disk import sync_path
 from thaiyyal.client import Client
 
 SECTION = "Keep copies"
@@ -66,9 +67,9 @@ def command(
             keys_summary = run_or_exit(lambda: verify_keys(keys_part))
             # Keys first: newer keys decrypt an older backup, but not the reverse.
             os.replace(keys_part, keys)
-            _sync_directory(file.parent)
+            sync_path(file.parent)
         os.replace(part, file)
-        _sync_directory(file.parent)
+        sync_path(file.parent)
     except OSError as error:
         raise exits.Stop(f"{error.filename or part}: {error.strerror or error}", exits.NOT_OK) from None
     finally:
@@ -111,11 +112,3 @@ def _create_private(path: Path) -> BinaryIO:
     """Create a file that only this user can read, replacing any left by an earlier attempt."""
     path.unlink(missing_ok=True)
     return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600), "wb")
-
-
-def _sync_directory(directory: Path) -> None:
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

@@ -99,15 +99,18 @@ def expiry_text(moment: str | None) -> str:
     return f"{at:%Y-%m-%d %H:%M} UTC, in {far}"
 
 
+_rotation_timeout_option = click.option(
+    "--timeout", "timeout_s", type=click.FloatRange(min=0), default=30.0, show_default=True,
+    help="Wait so long, in seconds, for the end; the replacement goes on after it.",
+)  # fmt: skip
+
+
 @command.command("rotate-ca")
 @click.option(
     "--finish", is_flag=True,
     help="Go on without nodes that are away: they have to join anew with an empty data directory.",
 )  # fmt: skip
-@click.option(
-    "--timeout", "timeout_s", type=click.FloatRange(min=0), default=30.0, show_default=True,
-    help="Wait so long, in seconds, for the end; the replacement goes on after it.",
-)  # fmt: skip
+@_rotation_timeout_option
 @change_request_options
 @node_option
 @json_option
@@ -120,10 +123,7 @@ def rotate_ca_command(finish: bool, timeout_s: float, addresses: list[str], as_j
 
 
 @command.command("rotate-gossip-keys")
-@click.option(
-    "--timeout", "timeout_s", type=click.FloatRange(min=0), default=30.0, show_default=True,
-    help="Wait so long, in seconds, for the end; the replacement goes on after it.",
-)  # fmt: skip
+@_rotation_timeout_option
 @change_request_options
 @node_option
 @json_option

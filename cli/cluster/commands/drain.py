@@ -19,11 +19,11 @@ import click
 from cli.cluster.member_output import vote_text
 from cli.cluster.removal_warnings import is_regional_voter
 from cli.common import exits
-from cli.common.addresses import is_loopback, parse_address
 from cli.common.approval_options import change_request_options_with, current_approval_settings
 from cli.common.node_calls import call_node
 from cli.common.options import DurationParam, json_option, node_option
 from cli.ui.output import note, one_line, print_json, range_text
+from node.addresses import is_loopback, parse_address
 from thaiyyal.api.cluster import Member
 from thaiyyal.client import Client
 

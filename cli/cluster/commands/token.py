@@ -9,12 +9,12 @@ from typing import Any, Final
 
 import click
 
-from cli.common.addresses import is_loopback, parse_address, port_is_free
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import CommandGroup, DurationParam, json_option, node_option
 from cli.server.region_options import read_region
 from cli.ui.output import age_text, note, print_json, print_table
+from node.addresses import is_loopback, parse_address, port_is_free
 from node.sites import NO_SITE, Site
 from thaiyyal.api.cluster import JoinToken, Member
 from thaiyyal.client import Client

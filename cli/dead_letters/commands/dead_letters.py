@@ -7,14 +7,23 @@ whole execution waits too.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 
 from cli.common.approval_options import change_request_options
 from cli.common.files import json_value
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, DurationParam, confirm, json_option, node_option, yes_option
+from cli.common.options import (
+    Command,
+    CommandGroup,
+    DurationParam,
+    confirm,
+    cursor_option,
+    json_option,
+    node_option,
+    yes_option,
+)
 from cli.common.read_options import why_option
 from cli.executions.batch_changes import change_each, report_unchanged
 from cli.executions.write_advice import redrive_warning, warn_first, write_lines
@@ -36,7 +45,6 @@ from thaiyyal.client import Client, Execution
 SECTION = "Decide about failures"
 ORDER = 10
 
-Command = TypeVar("Command", bound=Callable[..., Any])
 
 _FILTERS: Final = (
     ("queue", "queue", "NAME", "Only those of this queue."),
@@ -76,7 +84,7 @@ command = CommandGroup()
 @command.command("list")
 @filter_options
 @click.option("--limit", type=click.IntRange(1, 500), default=20, show_default=True)
-@click.option("--cursor", help="Continue a list; the page before printed it.")
+@cursor_option
 @why_option
 @node_option
 @json_option

@@ -9,7 +9,7 @@ from rich.cells import cell_len
 
 from cli.debugging.replay.tally import ReplayOutcomeGroup, ReplayTally
 from cli.debugging.time_travel.formatting import escape_unprintable
-from cli.ui.output import abbreviate_list, value_text
+from cli.ui.output import abbreviate_list, count_text, value_text
 from node.features.debugging.replay.runners.messages import Isolation
 from node.features.debugging.replay.verdicts import (
     FieldDifference,
@@ -68,7 +68,7 @@ def summary_lines(tally: ReplayTally, against: Sequence[str], isolation: Isolati
 def _heading(tally: ReplayTally, against: Sequence[str]) -> str:
     ids = sorted({id for id, _ in tally.workflows})
     versions = sorted({version for _, version in tally.workflows if version})
-    text = f"{tally.total:,} execution{'' if tally.total == 1 else 's'}"
+    text = count_text(tally.total, "execution")
     if ids:
         text += f" of {abbreviate_list(ids)}"
     if len(ids) == 1 and versions:

@@ -8,7 +8,7 @@ from typing import get_args
 import click
 
 from cli.common.node_calls import call_node
-from cli.common.options import json_option, node_option
+from cli.common.options import cursor_option, json_option, node_option
 from cli.common.read_options import strong_option, why_option
 from cli.ui.hints import repeat_command_with
 from cli.ui.output import age_text, execution_duration_text, note, print_json, print_table, status_text
@@ -28,7 +28,7 @@ ORDER = 20
 @click.option("--workflow", metavar="ID", help="Only executions of this workflow.")
 @click.option("--tag", metavar="NAME=VALUE", help="Only executions with this tag.")
 @click.option("--limit", type=click.IntRange(1, 500), default=20, show_default=True)
-@click.option("--cursor", help="Continue a list; the page before printed it.")
+@cursor_option
 @strong_option
 @why_option
 @node_option

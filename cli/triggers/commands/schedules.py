@@ -25,6 +25,7 @@ from cli.common.options import (
     InputPairs,
     apply_registered_types,
     complete_file_path,
+    cursor_option,
     json_option,
     missing_inputs,
     node_option,
@@ -235,7 +236,7 @@ def _webhook_url(url: str, addresses: list[str]) -> str:
 
 @command.command("list")
 @click.option("--limit", type=click.IntRange(1, 500), default=100, show_default=True)
-@click.option("--cursor", help="Continue a list; the page before printed it.")
+@cursor_option
 @node_option
 @json_option
 def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: bool) -> None:
@@ -362,7 +363,7 @@ def next_command(
 @command.command("log")
 @name_argument
 @click.option("--limit", type=click.IntRange(1, 500), default=50, show_default=True)
-@click.option("--cursor", help="Continue a list; the page before printed it.")
+@cursor_option
 @node_option
 @json_option
 def log_command(name: str, limit: int, cursor: str | None, addresses: list[str], as_json: bool) -> None:

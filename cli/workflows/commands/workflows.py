@@ -22,6 +22,7 @@ from cli.common.options import (
     CommandGroup,
     complete_file_path,
     confirm,
+    cursor_option,
     json_option,
     node_option,
     parse_workflow_ref,
@@ -222,7 +223,7 @@ def _name_of(file: str) -> str:
 
 @command.command("list")
 @click.option("--limit", type=click.IntRange(1, 500), default=100, show_default=True)
-@click.option("--cursor", help="Continue a list; the page before printed it.")
+@cursor_option
 @strong_option
 @node_option
 @json_option

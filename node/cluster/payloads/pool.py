@@ -27,6 +27,7 @@ from node.values.references import (
     find_references,
 )
 from node.values.runner_payloads import task_payload_hashes
+from node.worker.agent import key_of_outcome
 from node.worker.messages import AttemptLoss, LostCode, TaskFrame, TaskKey, TaskOutcome
 from node.worker.scheduling.handover import NODE_LEAVING_REASON
 
@@ -259,7 +260,7 @@ class PayloadPool:
         """Report outcomes. Every submitted task ends here."""
         if self._tenants:
             for outcome in outcomes:
-                self._tenants.pop(_key_of(outcome), None)
+                self._tenants.pop(key_of_outcome(outcome), None)
         self._report(outcomes)
 
     # ---- after a task has run ------------------------------------------------------------------------------
@@ -268,7 +269,7 @@ class PayloadPool:
         """Receive the inner pool's outcomes, and report each once its payloads are stored."""
         if self._in_use:
             for outcome in outcomes:
-                self._release(_key_of(outcome))
+                self._release(key_of_outcome(outcome))
         ready = [
             each
             for each in outcomes
@@ -282,12 +283,12 @@ class PayloadPool:
                     work = asyncio.get_running_loop().create_task(
                         self._store(outcome), name="payloads.result"
                     )
-                    self._storing[_key_of(outcome)] = work
+                    self._storing[key_of_outcome(outcome)] = work
         if ready:
             self._on_results(ready)
 
     async def _store(self, outcome: TaskOutcome) -> None:
-        key = _key_of(outcome)
+        key = key_of_outcome(outcome)
         assert outcome.result is not None
         tenant = self._tenants.get(key, DEFAULT_TENANT)
         try:
@@ -343,7 +344,3 @@ class PayloadPool:
 def _key(frame: TaskFrame) -> TaskKey:
     task = frame.task
     return task.execution_id, task.segment, task.path, task.attempt
-
-
-def _key_of(outcome: TaskOutcome) -> TaskKey:
-    return outcome.execution_id, outcome.segment, outcome.path, outcome.attempt

@@ -22,6 +22,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from node.disk import sync_path
 from node.errors import StorageFull
 from node.values.references import HASH_BYTES, object_path
 
@@ -168,9 +169,9 @@ class ObjectStore:
             _share(path.parent, self._readers, 0o710)
         os.replace(temporary, path)
         if self._sync:
-            _sync_directory(path.parent)
+            sync_path(path.parent)
             if fresh:
-                _sync_directory(self._objects)
+                sync_path(self._objects)
 
     def get(self, digest: bytes, *, touch: bool = False) -> bytes | None:
         """Return the object, or None if it is missing. A corrupt object raises `ObjectDamaged` and is deleted."""
@@ -239,11 +240,3 @@ def _hash_of(name: str) -> bytes | None:
 def _share(place: Path | int, group: int, mode: int) -> None:
     os.chown(place, -1, group)
     os.chmod(place, mode)
-
-
-def _sync_directory(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

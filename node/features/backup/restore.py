@@ -31,6 +31,7 @@ from node.coordinator.interface.stores import (
     install_live,
     live_chunks,
 )
+from node.disk import sync_path
 from node.errors import ThaiyyalError
 from node.features import background_services, schema
 from node.features.backup.audit_origin import origin_audit_command
@@ -232,17 +233,9 @@ def _check_empty(data_dir: Path) -> None:
 def _sync_all(data_dir: Path) -> None:
     for folder, _, names in os.walk(data_dir):
         for name in names:
-            _sync(Path(folder) / name)
-        _sync(Path(folder))
-    _sync(data_dir.resolve().parent)
-
-
-def _sync(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+            sync_path(Path(folder) / name)
+        sync_path(Path(folder))
+    sync_path(data_dir.resolve().parent)
 
 
 __all__ = ["CheckedBackup", "RestoreRefused", "check_backup", "restore_backup", "verify_backup"]

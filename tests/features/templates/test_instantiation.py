@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from hatchling.builders.wheel import WheelBuilder
 
-from cli.integrations.package_index import sha256_of
+from node.disk import sha256_of
 from node.features.templates.background import TemplateService
 from tests.features.templates.example_templates import chain, greeting, put, set_step, values_of, written
 from tests.support.nodes import fork_server

@@ -18,7 +18,7 @@ from urllib.error import HTTPError
 import msgspec
 import pytest
 
-from cli.integrations.package_index import sha256_of
+from node.disk import sha256_of
 from node.identity.master_keys import VARIABLE, new_key_text
 from tests.support.nodes import fork_server
 from tests.support.nodes.cluster_process import Cluster, running_cluster

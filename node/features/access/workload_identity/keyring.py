@@ -8,10 +8,11 @@ import os
 from pathlib import Path
 from typing import Final
 
+from node.disk import sync_path
 from node.errors import Unavailable
 from node.features.access.workload_identity.private_keys import WorkloadPrivateKeys
 from node.identity.authority import PEM_BYTES_MAX
-from node.identity.identity import make_directory, sync_directory, write_new
+from node.identity.identity import make_directory, write_new
 
 log = logging.getLogger(__name__)
 
@@ -84,4 +85,4 @@ class WorkloadKeyring:
         temporary.unlink(missing_ok=True)
         write_new(temporary, keys.pem())
         os.replace(temporary, self._path(keys.id))
-        sync_directory(self._folder)
+        sync_path(self._folder)

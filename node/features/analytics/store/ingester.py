@@ -16,6 +16,7 @@ from msgspec.structs import astuple
 
 from node.analytics_query import DataGap
 from node.coordinator.interface.sqlite import StoreDamaged
+from node.disk import sha256_of
 from node.features.analytics.process.engine import connect, spill_into
 from node.features.analytics.schema import TABLES, day_of
 from node.features.analytics.store import jobs
@@ -38,7 +39,6 @@ from node.features.analytics.store.parts import (
     TABLES_FOLDER,
     PartFile,
     TablePart,
-    sha256_of,
 )
 
 _RECOVERY_FOLDER = Path("found")

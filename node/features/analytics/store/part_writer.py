@@ -5,7 +5,6 @@ These functions run in a process with DuckDB, and can raise OSError or duckdb.Er
 
 from __future__ import annotations
 
-import os
 import secrets
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -13,10 +12,11 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from node.disk import sha256_of, sync_path
 from node.features.analytics.process.engine import Connection, column_list, select_from_parts, sql_literal
 from node.features.analytics.schema import EXECUTIONS, TABLES, RowBatch, TableSchema, day_of
 from node.features.analytics.store.number_set import ExecutionNumberSet
-from node.features.analytics.store.parts import PartFile, TablePart, sha256_of
+from node.features.analytics.store.parts import PartFile, TablePart
 
 _PARQUET: Final = "FORMAT parquet, COMPRESSION zstd, PARQUET_VERSION v2, ROW_GROUP_SIZE 122880"
 _LINE_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -134,15 +134,7 @@ def move_into_place(written: StagedPart) -> None:
     is_new = not destination.exists()
     destination.mkdir(mode=0o700, parents=True, exist_ok=True)
     for file in part.files:
-        _sync(written.folder / part.file_name(file.table))
+        sync_path(written.folder / part.file_name(file.table))
         (written.folder / part.file_name(file.table)).rename(part.path(file.table))
     for folder in [destination, *destination.parents] if is_new else [destination]:
-        _sync(folder)
-
-
-def _sync(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+        sync_path(folder)

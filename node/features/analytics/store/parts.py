@@ -18,6 +18,8 @@ from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct
 
+from node.disk import sha256_of
+
 FOLDER: Final = "analytics"
 CATALOG_FILE: Final = Path("catalog.db")
 TABLES_FOLDER: Final = Path("tables")
@@ -86,12 +88,6 @@ def tenant_folder(tenant: str) -> Path:
 def day_text(day: int) -> str:
     """Format a day number as an ISO date, such as 2026-12-30."""
     return date.fromordinal(_EPOCH_ORDINAL + day).isoformat()
-
-
-def sha256_of(path: Path) -> str:
-    """Return a file's SHA-256 hash. Raises OSError."""
-    with path.open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()
 
 
 def is_file_intact(path: Path, file: PartFile) -> bool:

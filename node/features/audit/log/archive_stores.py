@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final, Protocol
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
+from node.disk import sync_path
 from node.features.audit.storage.files import read_piece
-from node.identity.identity import sync_directory
 
 _S3: Final = "s3://"
 _CONNECTIONS: Final = 16
@@ -91,7 +91,7 @@ class DirectoryArchiveStore:
             return False
         for folder in reversed([each for each in path.parents if not each.exists()]):
             folder.mkdir(mode=0o750, exist_ok=True)
-            sync_directory(folder.parent)
+            sync_path(folder.parent)
         for leftover in path.parent.glob(f".{path.name}.*.part"):  # Left by a writer that was killed.
             leftover.unlink(missing_ok=True)
         temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}.part")
@@ -103,7 +103,7 @@ class DirectoryArchiveStore:
             is_new = _publish_if_absent(temporary, path)
         finally:
             temporary.unlink(missing_ok=True)
-        sync_directory(path.parent)
+        sync_path(path.parent)
         return is_new
 
     def read(self, name: str, start: int, size: int) -> bytes | None:

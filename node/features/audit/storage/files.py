@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from node.disk import sync_path
 from node.features.audit.storage.index import INDEX, RECORDS, STAMP, SUFFIXES
 from node.features.audit.storage.segments import AuditSegment
-from node.identity.identity import sync_directory
 
 FOLDER: Final = "audit"
 FILE_NAME: Final = re.compile(rf"([0-9]{{10}}-[0-9a-f]{{16}})({'|'.join(map(re.escape, SUFFIXES))})")
@@ -103,8 +103,8 @@ class SegmentFiles:
                 draft.flush()
                 os.fsync(draft.fileno())
                 os.replace(draft.name, self.folder / file)
-            sync_directory(self.folder)
-            sync_directory(self.folder.parent)
+            sync_path(self.folder)
+            sync_path(self.folder.parent)
             return {file: os.fstat(draft.fileno()).st_size for file, draft in drafts.items()}
 
         for file, size in (await asyncio.to_thread(work)).items():

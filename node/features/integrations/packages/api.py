@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import re
-from pathlib import Path
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
@@ -23,6 +21,7 @@ from node.authorization.permissions import Permission
 from node.cluster.package_cache import package_not_found
 from node.cluster.payloads.sources import FileSource
 from node.coordinator.interface.audit import CLUSTER
+from node.disk import sha256_of
 from node.errors import Conflict, TooLarge
 from node.features.integrations.packages.background import PackageService
 from node.features.integrations.packages.queries import (
@@ -191,7 +190,7 @@ async def put_wheel(call: Call) -> UploadedWheel:
         size = await receive_to_file(call, path, wheel_bytes_max, too_large)
         if not size:
             raise invalid_value("file", "the body is empty; send the wheel itself: with curl, -T FILE")
-        sha256 = await asyncio.to_thread(_sha256, path)
+        sha256 = await asyncio.to_thread(sha256_of, path)
         reference = await payloads.keep(
             FileSource(path), tenant=CLUSTER, keep_s=UPLOAD_RETENTION_S, repair=True
         )
@@ -230,8 +229,3 @@ def _canonical_version(version: str) -> str:
     from packaging.utils import canonicalize_version
 
     return canonicalize_version(version[:200])
-
-
-def _sha256(path: Path) -> str:
-    with path.open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hashlib import blake2b
-from typing import Final, Literal
+from typing import Literal
 from zoneinfo import ZoneInfo
 
 from msgspec import Struct
@@ -15,7 +15,6 @@ from node.features.triggers.recurrence.watermarks import Watermark, watermark_ti
 from node.language.v2.expressions.time_zones import zone_of
 
 OnClosed = Literal["skip", "next_open", "previous_open"]
-ON_CLOSED: Final[tuple[OnClosed, ...]] = ("skip", "next_open", "previous_open")
 
 
 class ScheduledTime(Struct, frozen=True):

@@ -16,9 +16,10 @@ from msgspec.structs import replace
 from packaging.pylock import Pylock
 
 from cli.common.exits import Stop
-from cli.integrations.package_index import PackageIndex, sha256_of, uv_platform
+from cli.integrations.package_index import PackageIndex, uv_platform
 from cli.integrations.package_wheels import WheelCollector
 from node.coordinator.state.resources.packages import Wheel
+from node.disk import sha256_of
 from node.errors import Conflict, RequestInvalid, StorageFull
 from node.features.integrations.packages.folders import PackageFolders
 from node.features.integrations.packages.installation import wheels_for_machines

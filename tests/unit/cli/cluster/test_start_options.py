@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 import node.process.main
-from cli.common.addresses import format_address, parse_address
 from cli.server.start_options import start_settings
+from node.addresses import format_address, parse_address
 from node.identity.join_tokens import JoinToken
 from node.process.settings import NodeSettings
 from node.request_times import duration_s

@@ -7,7 +7,6 @@ from typing import Final, NamedTuple
 
 BOOLEAN: Final = 0x01
 INTEGER: Final = 0x02
-BITS: Final = 0x03
 OCTETS: Final = 0x04
 NULL: Final = 0x05
 OID: Final = 0x06

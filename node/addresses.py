@@ -38,7 +38,7 @@ def format_address(host: str, port: int) -> str:
 def is_loopback(host: str) -> bool:
     """Return whether the host is a loopback name or address.
 
-    This repeats the check in `node.settings` to avoid importing the engine.
+    This repeats the check in `node.api.auth.settings` to avoid importing the engine.
     """
     try:
         return host == "localhost" or ipaddress.ip_address(host).is_loopback
