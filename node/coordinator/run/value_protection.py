@@ -33,13 +33,6 @@ class ValueProtection(Extension):
         """Store the key of a new execution. `origin` is the id of the key that a fork inherits from."""
         raise NotImplementedError(UNSUPPORTED)
 
-    def create_value_keys(self, state: State, tenant: str, name: str, key: NewDataKey, *, until: int) -> None:
-        """Store the key of a value that belongs to no execution, and that is needed up to the time `until`."""
-        raise NotImplementedError(UNSUPPORTED)
-
-    def forget_value_keys(self, state: State, id: bytes) -> None:
-        """Delete a key that `create_value_keys` has stored."""
-
     def count_users(self, t: Transition, x: Execution, change: int) -> None:
         """Handle an execution with keys that becomes live again (1) or ends (-1)."""
 

@@ -7,6 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.caller import Caller
+from node.cluster.classified_data import classified_data
 from node.coordinator.interface.access import (
     AGREED,
     DONE,
@@ -18,13 +19,13 @@ from node.coordinator.interface.access import (
     RequiredApproval,
 )
 from node.coordinator.interface.commands import add_urgent_grant, revoke_urgent_grant
-from node.coordinator.interface.extensions import ValueProtection
 from node.coordinator.interface.rules import Transition
 from node.coordinator.interface.state import CommandResponse
 from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
 from node.feature_levels import CHANGE_REQUESTS_LEVEL, DATA_SUBJECTS_LEVEL
 from node.language.messages import NewDataKey
-from node.values.classified_format import key_scope_of
+from node.values.classified_format import encode_classes, key_scope_of
+from node.values.key_row_format import KeyRow
 
 
 class StoreChangeRequest(Command, frozen=True, tag=150):
@@ -39,9 +40,10 @@ class StoreChangeRequest(Command, frozen=True, tag=150):
         request, key = replace(self.request, at=t.now), self.key
         number = t.state.requests.add(self.tenant, request, t.state.limits.requests)
         if key is not None and t.state.requests[self.tenant, number] is request:
-            until = int(request.until + DUE_S)  # the key must not expire while the request can be executed
-            t.state.extensions.only(ValueProtection).create_value_keys(
-                t.state, self.tenant, f"rq-{number}", key, until=until
+            ended = int(request.until + DUE_S)  # no data class expires while it can be executed
+            row = KeyRow(self.tenant, encode_classes(key.classes), key.seed, key.subjects, ended=ended)
+            classified_data(t.state).add_key_row(
+                t.state, key.id, replace(row, kept=f"rq-{number}", follows=key.follows)
             )
         return number
 
@@ -63,7 +65,7 @@ class EraseChangeRequestKeys(InternalCommand, frozen=True, tag=222):
                 and request.is_over(t.now)
                 and (lock := key_scope_of(request.encrypted_body))
             ):
-                t.state.extensions.only(ValueProtection).forget_value_keys(t.state, lock.row)
+                classified_data(t.state).forget_key_row(t.state, lock.row)
                 status = EXPIRED if request.is_open else request.status
                 ended_at = request.ended_at or request.until
                 t.state.requests[key] = replace(

@@ -59,13 +59,6 @@ class KeyRowLifecycle(ValueProtection):
     def create_keys(self, t: Transition, x: Execution, key: NewDataKey, *, origin: bytes = b"") -> None:
         create_key_row(t, x, key, enclosing_row=origin)
 
-    def create_value_keys(self, state: State, tenant: str, name: str, key: NewDataKey, *, until: int) -> None:
-        row = KeyRow(tenant, encode_classes(key.classes), key.seed, key.subjects, ended=until)
-        key_rows_of(state).add(key.id, replace(row, kept=name, follows=key.follows))
-
-    def forget_value_keys(self, state: State, id: bytes) -> None:
-        key_rows_of(state).forget(id)
-
     def count_users(self, t: Transition, x: Execution, change: int) -> None:
         """Update the use counts of an execution's key rows when it becomes live again (1) or ends (-1)."""
         rows = key_rows_of(t.state)
