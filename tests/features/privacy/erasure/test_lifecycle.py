@@ -204,7 +204,7 @@ async def test_a_failed_scrub_is_reported_and_retried_with_backoff(office, monke
 
     await office.erase(ANN, now=True)
     eraser = eraser_of(office)
-    monkeypatch.setattr(office.leader, "scrub", refuse)
+    monkeypatch.setattr(eraser._scrubber, "scrub", refuse)
     for pause_s in 3, 6, 12:
         with pytest.raises(StorageFull):
             await eraser._due_jobs()["scrub"]()
@@ -232,6 +232,7 @@ def eraser_of(office):
     node = SimpleNamespace(
         node_id="n1",
         coordinator=office.leader,
+        background={},
         calls=SimpleNamespace(serve=lambda *_: None, call=lambda *_, **__: asyncio.sleep(0, b"no")),
         payloads=SimpleNamespace(scrub=lambda: asyncio.sleep(0)),
         call_leader=lambda question: question.execute(office.leader),
