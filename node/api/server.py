@@ -45,7 +45,6 @@ from node.api.dependencies import ApiDependencies
 from node.api.requests.bodies import Body, check_depth, reader_of
 from node.api.requests.body_receiver import BodyReceiver
 from node.api.requests.consistency import STRONG_ONLY
-from node.api.requests.query_parameters import EXACT_INTEGER_MAX, parse_flag, parse_integer, parse_number
 from node.api.requests.request import ApiRequest
 from node.api.responses.problems import ApiError, invalid_query
 from node.api.responses.replies import AnyReply, DisconnectedReply, Reply, StreamReply, add_headers
@@ -144,9 +143,9 @@ class Call:
         await self.check(Permission.WRITE, INLINE_WORKFLOW)
         await self.check(Permission.START, INLINE_WORKFLOW)
 
-    def query(self) -> QueryParameters:
+    def query(self) -> dict[str, str]:
         """Return the query parameters. Unknown and repeated ones are rejected, so that typos are noticed."""
-        values = QueryParameters(self.route)
+        values: dict[str, str] = {}
         text = self.request.rel_url.raw_query_string
         if not text:
             return values
@@ -161,36 +160,6 @@ class Call:
                 STRONG_ONLY.parse(value)
             values[name] = value
         return values
-
-
-class QueryParameters(dict[str, str]):
-    """The query parameters of a request. The typed getters check the route's bounds, and raise `ApiError`."""
-
-    def __init__(self, route: Route) -> None:
-        super().__init__()
-        self._route = route
-
-    def integer(self, name: str, default: int) -> int:
-        """Return an integer parameter, or `default` if it is absent."""
-        return self._parse(name, parse_integer, *self._bounds(name)) if name in self else default
-
-    def number(self, name: str) -> float:
-        """Return a decimal parameter, such as a number of seconds, or 0 if it is absent."""
-        return self._parse(name, parse_number, *self._bounds(name)) if name in self else 0.0
-
-    def flag(self, name: str) -> bool:
-        """Return a boolean parameter, such as `?steps=1`."""
-        return name in self and self._parse(name, parse_flag)
-
-    def _parse(self, name: str, parse: Callable[..., T], *bounds: float) -> T:
-        try:
-            return parse(self[name], *bounds)
-        except ValueError as error:
-            raise invalid_query(name, str(error)) from None
-
-    def _bounds(self, name: str) -> tuple[float, float]:
-        [schema] = [each["schema"] for each in self._route.parameters if each["name"] == name]
-        return schema.get("minimum", 0), schema.get("maximum", EXACT_INTEGER_MAX)
 
 
 # `curl -d` labels JSON as a form by default. A real browser form is rejected by the origin check.
@@ -246,7 +215,7 @@ class ApiServer:
         document: Callable[[], bytes],
         change_requests: ChangeRequestHandler | None = None,
     ) -> None:
-        """Create the server. `document` returns the OpenAPI document, and takes about 0.1 s the first time."""
+        """Create the server. `document` returns the OpenAPI document, and takes about 0.3 s the first time."""
         self.node = node
         self.router = Router(routes)
         self.document = document

@@ -35,9 +35,6 @@ def query(name: str, schema: Json, description: str) -> Json:
     return {"name": name, "in": "query", "required": False, "schema": schema, "description": description}
 
 
-LIMIT_QUERY: Final = query("limit", {"type": "integer", "minimum": 1, "maximum": 500}, "Items of a page.")
-CURSOR_QUERY: Final = query("cursor", TEXT, "From the page before.")
-
 CREATE_PROBLEMS: Final = (400, 408, 409, 413, 415, 422, 429, 503, 507)
 """The error statuses of a route that creates a resource."""
 UPDATE_PROBLEMS: Final = (400, 404, 408, 409, 413, 415, 429, 503, 507)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Final
 
 from msgspec import json as msgspec_json
@@ -226,8 +225,3 @@ def event_object(event: ExecutionEvent) -> dict[str, Any]:
     if event.detail:
         data["detail"] = to_json_data(event.detail)
     return data
-
-
-def page_json(name: str, items: Sequence[Mapping[str, Any]], cursor: str | None) -> bytes:
-    """Render a page of a list with its cursor."""
-    return _encode({name: items, "cursor": cursor}) + b"\n"

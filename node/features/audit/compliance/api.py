@@ -6,7 +6,7 @@ import asyncio
 import re
 import unicodedata
 import zlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Annotated, Final
@@ -22,7 +22,7 @@ from node.api.openapi.schema import (
 from node.api.responses.problems import ApiError, invalid_query
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
-from node.api.server import Call, QueryParameters
+from node.api.server import Call
 from node.authorization.permissions import Permission, permits
 from node.coordinator.interface.audit import DONE, ReportedCall
 from node.errors import Conflict
@@ -154,7 +154,7 @@ async def _report_reply(call: Call, name: str, *, as_files: bool) -> Reply:
     )
 
 
-def _parse_day(parameters: QueryParameters, name: str) -> int:
+def _parse_day(parameters: Mapping[str, str], name: str) -> int:
     text = parameters.get(name, "")
     if re.fullmatch("2[0-9]{3}-[0-9]{2}-[0-9]{2}", text):
         with suppress(ValueError):
@@ -162,7 +162,7 @@ def _parse_day(parameters: QueryParameters, name: str) -> int:
     raise invalid_query(name, f"must be a day from the year 2000 on, such as 2026-03-31, got {text[:50]!r}")
 
 
-def _organization(parameters: QueryParameters) -> str:
+def _organization(parameters: Mapping[str, str]) -> str:
     name = " ".join(parameters.get("organization", "").split())
     if len(name) > organization_chars_max or any(unicodedata.category(char) == "Cc" for char in name):
         text = f"must have at most {organization_chars_max} characters, and no control characters"
@@ -170,7 +170,7 @@ def _organization(parameters: QueryParameters) -> str:
     return name
 
 
-def _visible_tenant(call: Call, parameters: QueryParameters) -> str | None:
+def _visible_tenant(call: Call, parameters: Mapping[str, str]) -> str | None:
     requested, caller = parameters.get("tenant"), call.caller
     if requested is not None and not TENANT_NAME.fullmatch(requested):
         raise invalid_query("tenant", "a tenant's name has letters, digits, '.', '_' and '-', at most 63")

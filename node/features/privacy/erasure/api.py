@@ -17,7 +17,6 @@ from node.api.requests.bodies import ReasonText, ShortText
 from node.api.requests.idempotency import idempotency_key_of
 from node.api.requests.query_parameters import BooleanFlag, Cursor, Limit, Parse, parse_integer
 from node.api.responses.problems import ApiError, invalid_value
-from node.api.responses.render import page_json
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
@@ -160,7 +159,7 @@ class HoldBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=Tr
 async def list_holds(call: Call, *, limit: Limit = 100, cursor: Cursor = None) -> AnyReply:
     """List the tenant's legal holds, sorted by name."""
     page = await call.call_leader(q.ListLegalHolds(call.caller.tenant, limit, cursor or ""))
-    return Reply(page_json("items", page.items, page.cursor))
+    return Reply(as_json({"items": page.items, "cursor": page.cursor}))
 
 
 @Route(
@@ -285,7 +284,7 @@ async def list_erasures(
 ) -> AnyReply:
     """List the tenant's erasures, newest first, with what each is waiting for."""
     page = await call.call_leader(q.ListErasures(call.caller.tenant, limit, cursor, open))
-    return Reply(page_json("items", page.items, page.cursor))
+    return Reply(as_json({"items": page.items, "cursor": page.cursor}))
 
 
 @Route(

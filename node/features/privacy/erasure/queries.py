@@ -33,6 +33,7 @@ from node.features.privacy.protection.data_classes import CLASSES, DataClass
 from node.features.privacy.protection.key_rows import key_rows_of
 from node.features.privacy.protection.legal_holds import HOLDS, LegalHold
 from node.language.messages import BUILT_IN_CLASSES
+from node.pages import Page
 from node.tenants import key_of
 from node.values.classified_format import ROW_BYTES
 from node.values.fields import Plain
@@ -43,13 +44,6 @@ if TYPE_CHECKING:
 _METHOD: Final = "engine.erasure"
 _SLICES_PER_QUERY: Final = 100
 _TRIES_MAX: Final = 20
-
-
-class ErasureViewPage(Struct, frozen=True, array_like=True):
-    """A page of legal holds or erasures. `cursor` continues after the last item, and is None at the end."""
-
-    items: list[ViewObject]
-    cursor: str | None
 
 
 class ExpiringCounts(Struct, frozen=True, array_like=True):
@@ -156,7 +150,7 @@ def _class_object(leader: Coordinator, tenant: str, name: str) -> ViewObject:
 # ---- legal holds -------------------------------------------------------------------------------------------
 
 
-class ListLegalHolds(Query[ErasureViewPage], frozen=True, tag=3):
+class ListLegalHolds(Query[Page[ViewObject]], frozen=True, tag=3):
     """Lists the legal holds, sorted by name."""
 
     method = _METHOD
@@ -165,11 +159,11 @@ class ListLegalHolds(Query[ErasureViewPage], frozen=True, tag=3):
     limit: int
     after: str
 
-    async def execute(self, leader: Coordinator) -> ErasureViewPage:
+    async def execute(self, leader: Coordinator) -> Page[ViewObject]:
         holds = HOLDS.of(leader.state)
         names = sorted(name for tenant, name in holds if tenant == self.tenant and name > self.after)
         items = [hold_object(name, holds[self.tenant, name]) for name in names[: self.limit]]
-        return ErasureViewPage(items, names[self.limit - 1] if len(names) > self.limit else None)
+        return Page(items, names[self.limit - 1] if len(names) > self.limit else None)
 
 
 class PutLegalHoldMutation(Mutation[ViewObject], frozen=True, tag=183):
@@ -234,7 +228,7 @@ class PreviewErasure(Query[ViewObject], frozen=True, tag=4):
         return preview_object(await survey_subject(leader, self.subject, takes_shared=True))
 
 
-class ListErasures(Query[ErasureViewPage], frozen=True, tag=5):
+class ListErasures(Query[Page[ViewObject]], frozen=True, tag=5):
     """Lists erasures without their receipts, newest first. A nonzero `below` selects only lower numbers."""
 
     method = _METHOD
@@ -244,7 +238,7 @@ class ListErasures(Query[ErasureViewPage], frozen=True, tag=5):
     below: int
     only_open: bool
 
-    async def execute(self, leader: Coordinator) -> ErasureViewPage:
+    async def execute(self, leader: Coordinator) -> Page[ViewObject]:
         erasures = ERASURES.of(leader.state)
         numbers = [
             number
@@ -253,7 +247,7 @@ class ListErasures(Query[ErasureViewPage], frozen=True, tag=5):
             and not (self.only_open and erasures[self.tenant, number].ended_at)
         ]
         items = [_erasure(leader, self.tenant, number, whole=False) for number in numbers[: self.limit]]
-        return ErasureViewPage(items, str(numbers[self.limit - 1]) if len(numbers) > self.limit else None)
+        return Page(items, str(numbers[self.limit - 1]) if len(numbers) > self.limit else None)
 
 
 class GetErasure(Query[ViewObject], frozen=True, tag=6):
