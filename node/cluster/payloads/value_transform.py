@@ -55,15 +55,11 @@ class InputTransform:
         )
 
     async def check_large_fork(self, fork: ForkOperation, tenant: str) -> None:
-        """Check a fork's new definition, before its large values are stored.
-
-        Only the leader knows the workflow of a `version`, so that is refused if the tenant has any classified data.
-        """
-        if fork.workflow is None:
-            if fork.version is not None and self._crypto.may_have_marks(tenant):
-                raise Conflict(UNSUPPORTED)
-        elif self._crypto.may_have_marks(tenant, or_unheard=True) and await self._call_leader(
-            GetInputClassification(tenant, fork.workflow, "", None)
+        """Check a fork's inline definition, before its large values are stored."""
+        if (
+            fork.workflow is not None
+            and self._crypto.may_have_marks(tenant, or_unheard=True)
+            and await self._call_leader(GetInputClassification(tenant, fork.workflow, "", None))
         ):
             raise Conflict(UNSUPPORTED)
 

@@ -29,6 +29,10 @@ class ValueProtection(Extension):
 
     is_exclusive = True
 
+    def version_registered(self) -> None:
+        """Handle the registration of a version with `has_marks`, which any step could then start as a child."""
+        raise NotImplementedError(UNSUPPORTED)
+
     def create_keys(self, t: Transition, x: Execution, key: NewDataKey, *, origin: bytes = b"") -> None:
         """Store the key of a new execution. `origin` is the id of the key that a fork inherits from."""
         raise NotImplementedError(UNSUPPORTED)
@@ -42,7 +46,9 @@ class ValueProtection(Extension):
 
     def apply_report(self, t: Transition, x: Execution, scope: Scope, result: SegmentResult) -> str:
         """Apply `result.marked`, before the rest of a task's result. Return why it is invalid, or ""."""
-        return UNSUPPORTED
+        if x.key_rows is not None:
+            raise NotImplementedError(UNSUPPORTED)
+        return ""
 
     def attempt_lost(self, t: Transition, x: Execution, program: Program, segment: int) -> None:
         """Handle an attempt of an execution with keys that may have run, and will send no report."""

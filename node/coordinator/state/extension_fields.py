@@ -20,7 +20,10 @@ _IS_IN_USE: Final[Mapping[str, Callable[[State], bool]]] = {
         bool(state.workflows.releasing) or any(x.release for x in state.executions.values())
     ),
     "budgets": lambda state: any(x.gate == Gate.BUDGET for x in state.executions.values()),
-    "key_rows": lambda state: any(x.key_rows for x in state.executions.values()),
+    "key_rows": lambda state: (
+        any(x.key_rows is not None for x in state.executions.values())
+        or any(each.plan.marks is not None for each in state.definitions.values())
+    ),
     "home_region": lambda state: any(has_site(each.labels) for each in state.membership.members.values()),
 }
 """Whether a feature's fields are in use, by the name of its table."""

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from node.coordinator.run.extension_points import VersionRouter
 from node.coordinator.run.transition import Transition
+from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.executions.program import Program
@@ -196,6 +197,7 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
             )
             version = replace(version, plan=self.plan, earlier_plans=earlier_plans[-equivalent_plans_max:])
         if state.level >= CLASSIFICATION_LEVEL and definition.plan.marks is not None:
+            state.extensions.only(ValueProtection).version_registered()
             version = replace(version, has_marks=True)
         if more := [name for name in self.signers if name not in version.signers]:
             version = replace(

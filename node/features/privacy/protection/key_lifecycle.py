@@ -56,6 +56,9 @@ _HOST_CHARS_MAX: Final = 253
 class KeyRowLifecycle(ValueProtection):
     """Stores the keys of executions in key rows."""
 
+    def version_registered(self) -> None:
+        """Accept the version. Its keys are created when it starts."""
+
     def create_keys(self, t: Transition, x: Execution, key: NewDataKey, *, origin: bytes = b"") -> None:
         create_key_row(t, x, key, enclosing_row=origin)
 

@@ -8,10 +8,11 @@ from node.coordinator.compiler import language_compiler
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
 from node.coordinator.run.value_protection import UNSUPPORTED
+from node.coordinator.state.store.sqlite import StoreDamaged
 from node.language.messages import NewDataKey
 from node.values.encryption import DecryptionFailed
 from node.worker.data_protection.task_transform import TaskTransform
-from tests.features.test_extensions import without
+from tests.features.test_extensions import load, without
 from tests.property.language import classified_runs
 from tests.support.nodes.embedded_node import embedded_node
 from tests.support.rigs.classified_data import Person, Refused, flow, node_options, step
@@ -60,31 +61,25 @@ def test_requests_with_classified_data_are_refused_before_anything_is_stored(has
     assert files_with(ANN, tmp_path) == []
 
 
-def test_a_classified_workflow_that_was_registered_earlier_does_not_start(tmp_path):
-    options = node_options(tmp_path)
-    with embedded_node(tmp_path / "data", *options) as node:
-        admin = Person(node)
-        admin.register("w", PLAIN)
-        fork = f"/v1/executions/{admin.run('w', {'email': 'x'})['id']}/fork"
-        admin.register("w", CLASSIFIED)
-    with without("privacy"), embedded_node(tmp_path / "data", *options) as node:
-        admin = Person(node)
-        for email in (ANN, ANN * 5000):
-            assert_refused(admin.start, "w", {"email": email})
-            assert_refused(admin.post, fork, version=2, inputs={"email": email}, from_step="a")
-        parent = admin.run(flow(step("call", "sub_workflow", workflow_id="w", inputs={"email": "x"})), {})
-        assert UNSUPPORTED in parent["error"]["message"]
-    assert files_with(ANN, tmp_path) == []
+def test_data_with_a_classified_workflow_is_not_opened(tmp_path):
+    with embedded_node(tmp_path / "data", *node_options(tmp_path)) as node:
+        Person(node).register("w", CLASSIFIED)
+    [path] = tmp_path.rglob("live.db")
+    with without("privacy"), pytest.raises(StoreDamaged, match="'key_rows'"):
+        load(path)
 
 
-def test_a_replica_stops_instead_of_dropping_a_key():
+def test_a_replica_stops_at_a_key_or_a_classified_version():
     compiled = language_compiler()(json.dumps(CLASSIFIED).encode(), {})
     put = c.PutDefinition(compiled.plan, compiled.payload, compiled.control_bytes)
     start = c.Start(
         "x", compiled.plan, "w", None, None, 5, {}, "t", 0.0, row=NewDataKey(bytes(13), bytes(16))
     )
-    with pytest.raises(NotImplementedError, match=UNSUPPORTED):
-        apply(c.CORE.state(), c.Batch(1.0, 0.5, 0, [put, start]))
+    for command in (start, c.RegisterWorkflow("w", compiled.plan, "w", "")):
+        state = c.CORE.state()
+        state.level = c.CORE.level
+        with pytest.raises(NotImplementedError, match=UNSUPPORTED):
+            apply(state, c.Batch(1.0, 0.5, 0, [put, command]))
 
 
 def test_a_runner_runs_no_step_of_a_classified_task(monkeypatch):
