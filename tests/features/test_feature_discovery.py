@@ -110,7 +110,7 @@ def test_a_folder_is_a_feature(tmp_path: Path):
         assert record["target"] == "door"
         first.request("POST", "/v1/workflows", {"id": "child", "workflow": CHILD})
         assert (
-            second.request("POST", "/v1/executions?wait_s=25", {"workflow_id": "child"})["status"]
+            second.request("POST", "/v1/executions", {"workflow_id": "child", "wait_s": 25})["status"]
             == "completed"
         )
         first.request("PUT", "/v1/notes/freeze-child", {"text": "stocktaking"})
