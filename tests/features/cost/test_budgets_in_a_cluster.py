@@ -126,7 +126,7 @@ async def test_a_leader_lost_between_starting_an_alert_and_recording_it_leaves_o
         first = c.cluster.coordinator
 
         async def start_and_fall(requests, *, wait_s=0.0):
-            answers = await first.start(requests)
+            answers = await first.starts.start(requests)
             c.cluster.elect("v2")
             return answers
 
