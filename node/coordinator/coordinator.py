@@ -298,7 +298,7 @@ class Coordinator:
             self._leading.set()
 
     def _stop_leading(self) -> None:
-        if self.leader.is_leading and not self._leader_ready:
+        if self.leader.leadership.is_leading and not self._leader_ready:
             self._leading.clear()
             self.leader.follow()
 
@@ -339,7 +339,7 @@ class Coordinator:
     @property
     def is_leading(self) -> bool:
         """Whether this node is the active leader."""
-        return self.leader.is_leading
+        return self.leader.leadership.is_leading
 
     @property
     def state(self) -> State:
@@ -355,7 +355,7 @@ class Coordinator:
 
     def _on_applied(self, batch: c.Batch[Any], fx: Effects) -> None:
         self.leader.on_applied(batch, fx)
-        if fx.ended_children and self.leader.is_leading:
+        if fx.ended_children and self.leader.leadership.is_leading:
             self._child_continuation.add(fx.ended_children)
         if self.replica.state.payloads.revision != self._payloads_seen:
             self._payloads_seen = self.replica.state.payloads.revision
@@ -366,7 +366,7 @@ class Coordinator:
         if self.replica.state.membership.revision != self._membership_seen:
             self._membership_seen = self.replica.state.membership.revision
             self._loop.call_soon(self._notify_members)
-        if self.leader.is_leading:  # So that replaying the log counts nothing twice.
+        if self.leader.leadership.is_leading:  # So that replaying the log counts nothing twice.
             counts = self._ended_counts
             for finished in fx.finished:
                 x = finished.execution

@@ -15,7 +15,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Final, NamedTuple, Protocol, runtime_checkable
+from typing import Any, Final, Protocol, runtime_checkable
 
 from msgspec import Struct
 
@@ -81,7 +81,7 @@ class NoRoleAssigned(Forbidden):
         self.identity = identity
 
 
-class RequestCredentials(NamedTuple):
+class RequestCredentials(Struct, frozen=True):
     """The credentials that a request presents, with its tenant header and its source."""
 
     authorization: str | None = None

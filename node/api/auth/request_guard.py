@@ -109,7 +109,7 @@ class RequestGuard:
         if identity.requests_per_s_max:
             self._rate_limiter.take(identity.subject, identity.requests_per_s_max, limit="requests_per_s_max")
         if route.is_tenantless and credentials.tenant is None and ALL_TENANTS not in identity.roles:
-            credentials = credentials._replace(tenant=min(identity.roles, default=None))
+            credentials = replace(credentials, tenant=min(identity.roles, default=None))
         try:
             caller = caller_of(identity, credentials)
         except Forbidden:  # set the caller, so that the audit log names who was denied

@@ -35,7 +35,7 @@ _cached_values_max: Final = 8192
 
 _encode = msgspec_json.encode
 _small_value_cache: dict[bytes, bytes] = {}
-_second: tuple[int, str] = (-1, "")
+_second: tuple[int, bytes] = (-1, b"")
 
 
 def value_json(encoded: bytes) -> bytes:
@@ -75,12 +75,7 @@ def to_json_data(value: Any) -> Any:
 
 def time_text(timestamp: float) -> str:
     """Format Unix seconds as RFC 3339 in UTC, with milliseconds."""
-    global _second
-    milliseconds = math.floor(timestamp * 1000 + 0.5)
-    second, rest = divmod(milliseconds, 1000)
-    if _second[0] != second:
-        _second = (second, time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(second)).zfill(19))
-    return f"{_second[1]}.{rest:03d}Z"
+    return _time_json(timestamp)[1:-1].decode()
 
 
 def time_or_null(timestamp: float | None) -> str | None:
@@ -94,7 +89,14 @@ def range_object(times: tuple[float, float] | None) -> Annotated[dict[str, str],
 
 
 def _time_json(timestamp: float | None) -> bytes:
-    return b"null" if timestamp is None else b'"%b"' % time_text(timestamp).encode()
+    global _second
+    if timestamp is None:
+        return b"null"
+    milliseconds = math.floor(timestamp * 1000 + 0.5)
+    second, known = milliseconds // 1000, _second
+    if known[0] != second:
+        known = _second = second, time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(second)).zfill(19).encode()
+    return b'"%b.%03dZ"' % (known[1], milliseconds % 1000)
 
 
 def _duration_or_null(execution: ExecutionView) -> float | None:

@@ -50,8 +50,7 @@ class SegmentProfile:
         self.cost_us = cost_us
 
 
-@dataclass(slots=True, eq=False)
-class Dispatch:
+class Dispatch(msgspec.Struct, eq=False):
     """One task in a pool, from submit to outcome. Owned by the pool."""
 
     frame: TaskFrame

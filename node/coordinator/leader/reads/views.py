@@ -71,7 +71,8 @@ def view_of(
     names = plan.step_ids
     outputs = x.outputs
     if len(outputs) == 1:
-        results = {names[step]: value for step, value in outputs.items()}
+        [(step, value)] = outputs.items()
+        results = {names[step]: value}
     else:
         results = {names[step]: outputs[step] for step in sorted(outputs)}
     final = None

@@ -133,9 +133,6 @@ def _with_item(item: bytes | None, edited: bytes) -> bytes | None:
 def results_for(ready: ReadyAttempt, needs: Iterable[int]) -> dict[int, bytes]:
     """Return the results of these steps, from the attempt's scope or an enclosing one."""
     x, scope = ready.execution, ready.scope
-    if scope.body == 0:
-        outputs = x.outputs
-        return {step: outputs[step] for step in needs if step in outputs}
     found: dict[int, bytes] = {}
     enclosing: Scope | None = scope
     while enclosing is not None:

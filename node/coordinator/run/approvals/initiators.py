@@ -33,7 +33,9 @@ def record_initiator(t: Transition, x: Execution) -> None:
         by, x.by_admin = x.starter.by, True
     else:
         return
-    if t.state.level >= LEVEL_0_23:  # The latest goes last, because sub-workflows start on their behalf.
+    if not x.started_by:
+        x.started_by = (intern(by),)
+    elif t.state.level >= LEVEL_0_23:  # The latest goes last, because sub-workflows start on their behalf.
         x.started_by = (*(each for each in x.started_by if each != by), intern(by))
     elif by not in x.started_by:
         x.started_by = (*x.started_by, intern(by))

@@ -69,7 +69,7 @@ def apply_result(
         write_succeeded(x, program.last_steps[attempt.segment], scope.path)
     if not x.started_at:
         x.started_at = max(x.created_at, t.now - duration_s(result))
-    if x.ending or is_doomed(x, program, scope):
+    if x.ending or (scope.body and is_doomed(x, program, scope)):
         if result.error is not None:
             note_error(t, x, program, scope, attempt, result.error)
             note_doubt(t, x, program, scope, attempt, result.error)

@@ -55,7 +55,7 @@ def total_region_wait_us(x: Execution, plan: ControlPlan) -> int | None:
     if len(journal) > _LONG_JOURNAL:
         return _incremental_wait_us(x, plan)
     for entry in journal:
-        if entry.usage is not None and _METER_BYTES in entry.usage:
+        if entry.usage is not None and entry.usage.find(_METER_BYTES) >= 0:  # faster than `in`
             return _CriticalPath().advance(journal, x, plan)
     return None
 
