@@ -10,16 +10,18 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Literal
 
-from msgspec import Struct
+from msgspec import Struct, convert
 
 from node.json_fields import (
     After,
     ClaimedName,
+    Convert,
     Count,
     Doc,
     JsonName,
     NullIfEmpty,
     OmitIfEmpty,
+    Schema,
     Timestamp,
     schema_name,
 )
@@ -133,7 +135,7 @@ class ReusedResult(Struct, frozen=True, array_like=True):
     """
 
     step: str
-    path: tuple[int, ...]
+    path: tuple[Count, ...]
     stale: list[str]
     given: bool
 
@@ -146,7 +148,7 @@ class UpcomingStep(Struct, frozen=True, array_like=True):
     """
 
     step: str
-    path: tuple[int, ...]
+    path: tuple[Count, ...]
     certain: bool
     expected: bool
 
@@ -155,21 +157,48 @@ class RepeatedWrite(Struct, frozen=True, array_like=True):
     """A write or child start that a fork would repeat. `event` is its event in the original's history, if known."""
 
     step: str
-    path: tuple[int, ...]
-    event: int | None
+    path: tuple[Count, ...]
+    event: Annotated[int | None, Schema(minimum=1)]
     in_doubt: bool = False  # the write, or a write of the child, is in doubt in the origin
+
+
+class ForkCounts(Struct, frozen=True, kw_only=True):
+    """The full counts of a preview, whose lists may be truncated."""
+
+    kept: Count
+    stale: Count
+    runs: Count
+    writes_again: Count
+
+
+def _fork_counts(counts: dict[str, int]) -> ForkCounts:
+    return convert(counts, ForkCounts)
 
 
 class ForkPreview(Struct, frozen=True, array_like=True):
     """A preview of a fork. If `at` is None, the fork starts at a step and reuses everything not downstream of it."""
 
     origin: str
-    at: int | None
-    kept: list[ReusedResult]
-    runs: list[UpcomingStep]
-    writes_again: list[RepeatedWrite]
-    counts: dict[str, int]
-    lines: list[str]
+    at: Annotated[int | None, Schema(minimum=1), Doc("Null: from a step, with all that does not follow it.")]
+    kept: Annotated[
+        list[ReusedResult],
+        Doc("Results. `stale`: what one has read, and the fork has otherwise. At most 1,000."),
+    ]
+    runs: Annotated[
+        list[UpcomingStep],
+        Doc(
+            "`certain`: unless something fails. `expected`: that, or the origin has run it there. At most 1,000."
+        ),
+    ]
+    writes_again: Annotated[
+        list[RepeatedWrite],
+        Doc(
+            "Writes and children of `runs` that the origin had too. The fork sends them under new keys. "
+            "`in_doubt`: the write, or a write of the child, is in doubt in the origin. At most 1,000."
+        ),
+    ]
+    counts: Annotated[dict[str, int], Convert(_fork_counts)]
+    lines: Annotated[list[str], Doc("The same for people.")]
 
 
 class StepWaitReason(Struct, frozen=True, kw_only=True, array_like=True):

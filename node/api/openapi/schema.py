@@ -9,7 +9,6 @@ Json = dict[str, Any]
 
 ANY: Final[Json] = {}
 TEXT: Final[Json] = {"type": "string"}
-CLAIMED_BY: Final[Json] = {**TEXT, "description": "Who else they said to be; it proves nothing."}
 TEXT_OR_NULL: Final[Json] = {"type": ["string", "null"]}
 TIME: Final[Json] = {"type": "string", "format": "date-time"}
 TIME_OR_NULL: Final[Json] = {"type": ["string", "null"], "format": "date-time"}

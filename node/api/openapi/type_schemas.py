@@ -60,7 +60,7 @@ class SchemaBuilder:
         if kind in SCHEMA_NAMES:
             return self._named_class(kind, *SCHEMA_NAMES[kind])
         if has_fields(kind):
-            return self._object(kind)
+            return self.inline(kind)
         if kind in _SCALARS:
             return {"type": _SCALARS[kind]}
         if isinstance(kind, type) and issubclass(kind, Enum):
@@ -104,14 +104,15 @@ class SchemaBuilder:
         schema = choices[0] if len(choices) == 1 else {"anyOf": choices}
         return _nullable(schema) if NoneType in members else schema
 
-    def _object(self, kind: Any) -> Json:
+    def inline(self, kind: Any) -> Json:
+        """Return the object schema of a class itself, even if the class has a schema name."""
         properties: Json = {}
         required: list[str] = []
         for field in json_fields(kind):
             if Rule.UNDOCUMENTED in field.markers:
                 continue
             if Rule.FLATTENED in field.markers:
-                part = self._object(split_markers(field.kind)[0])
+                part = self.inline(split_markers(field.kind)[0])
             else:
                 part = object_of({field.name: self.schema(field.kind)})
             properties |= part["properties"]
@@ -120,7 +121,7 @@ class SchemaBuilder:
 
     def _named_class(self, kind: Any, name: str, keywords: Json) -> Json:
         if self._claim(name, kind):
-            self.named[name] = self._object(kind) | keywords
+            self.named[name] = self.inline(kind) | keywords
         return ref(name)
 
     def _envelope(self, kind: Any, envelope: Envelope) -> Json:

@@ -2,7 +2,15 @@
 
 from __future__ import annotations
 
+from typing import Annotated, Any, TypedDict
+
 from msgspec import Struct
+
+from node.features.importers.converters.engines import ENGINES
+from node.features.importers.converters.report import ImportedConstruct, ImportPrerequisite
+from node.json_fields import Doc, Schema
+
+EngineName = Annotated[str, Schema(enum=list(ENGINES))]
 
 
 class ImportJob(Struct, frozen=True):
@@ -16,3 +24,14 @@ class ImportResponse(Struct, frozen=True):
 
     json: bytes = b""
     refusal: str = ""
+
+
+class Imported(TypedDict):
+    """The HTTP response body of an import. The subprocess encodes it, because it can be large."""
+
+    engine: EngineName
+    whole: Annotated[bool, Doc("False while something is not carried over.")]
+    workflows: Annotated[dict[str, dict[str, Any]], Doc("By their ids; the first is the main one.")]
+    constructs: list[ImportedConstruct]
+    to_make: Annotated[list[ImportPrerequisite], Doc("What the workflows need beside.")]
+    files: Annotated[dict[str, str], Doc("Other texts, by their paths.")]

@@ -23,6 +23,7 @@ UPLOAD_FILE: Final = "upload"
 """The name of a client's uploaded file in a working folder."""
 _OUTPUT_FILE: Final = "out"
 
+TableName = Literal["executions", "steps", "waits"]
 Format = Literal["parquet", "csv", "xes", "ocel"]
 
 
@@ -41,7 +42,7 @@ class ExportExecutions(AnalyticsQuery[ExportSummary], frozen=True, tag="Export")
     workflow: str | None
     since: float
     until: float
-    table: Literal["executions", "steps", "waits"] = "executions"
+    table: TableName = "executions"
     tags: tuple[str, ...] = ()
     starts: bool = False
 

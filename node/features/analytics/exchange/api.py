@@ -53,6 +53,7 @@ from node.features.analytics.exchange.analytics_queries import (
     GetPartFile,
     ListParts,
     ReadXes,
+    TableName,
 )
 from node.features.analytics.exchange.case_converter import NOTES
 from node.features.analytics.exchange.log_replicator import is_majority
@@ -63,9 +64,9 @@ from node.features.analytics.exchange.queries import (
 )
 from node.features.analytics.exchange.state import ConvertedLog, ImportedLog
 from node.features.analytics.process.supervisor import work_folder
-from node.features.analytics.schema import LOG_PREFIX, TABLES
+from node.features.analytics.schema import LOG_PREFIX
 from node.features.analytics.store.parts import day_text
-from node.json_fields import Count, Doc, Envelope, Flattened, Schema, Timestamp, from_fields, schema_name
+from node.json_fields import Count, Doc, Envelope, Flattened, Timestamp, from_fields, schema_name
 from thaiyyal.api.analytics.files import EXPORT_HEADER
 
 __all__ = ["delete_log", "export", "get_file", "get_files", "get_logs", "put_log"]
@@ -80,7 +81,6 @@ _TYPES: Final = {
     "ocel": ("application/json", "ocel.json"),
 }
 _FORMATS_BY_PARAMETER: Final = {"table": ("parquet", "csv"), "tags": ("ocel",), "starts": ("xes",)}
-_TABLES: Final = [table.name for table in TABLES]
 _LOG_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}", re.ASCII)
 _FILE_NAME: Final = re.compile(r"([0-9a-f]{16})\.([a-z]{1,20})\.parquet", re.ASCII)
 _WITHHELD_IN_HEADER_MAX: Final = 3
@@ -144,12 +144,6 @@ async def _stream(
 # --- export ----------------------------------------------------------------------------------------------
 
 
-def _parse_table(text: str) -> str:
-    if text not in _TABLES:
-        raise ValueError(f"must be one of {', '.join(_TABLES)}, got {text[:50]!r}")
-    return text
-
-
 def _parse_tags(text: str) -> tuple[str, ...]:
     tags = tuple(dict.fromkeys(filter(None, map(str.strip, text.split(",")))))
     if len(tags) > limits.export_tags_max:
@@ -174,12 +168,7 @@ async def export(
         str | None, Doc("Its executions; without it those of all that the caller may read.")
     ] = None,
     format: Annotated[Format, Doc("Without it `parquet`. `ocel` is OCEL 2.0 in JSON.")] = "parquet",
-    table: Annotated[
-        str,
-        Parse(_parse_table),
-        Schema(enum=_TABLES),
-        Doc("Of `parquet` and `csv`; without it `executions`."),
-    ] = "executions",
+    table: Annotated[TableName, Doc("Of `parquet` and `csv`; without it `executions`.")] = "executions",
     tags: Annotated[
         tuple[str, ...],
         Parse(_parse_tags),

@@ -14,9 +14,9 @@ from typing import Final
 
 from node.api.auth.request_guard import FAILED_LOGINS_PER_S_MAX
 from node.api.connections import error_reply
-from node.api.openapi.schema import TEXT, Json, object_of, query
+from node.api.openapi.schema import TEXT, query
 from node.api.responses.problems import ApiError, invalid_value
-from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.responses.replies import AnyReply, Reply
 from node.api.router import Route
 from node.api.senders.deliveries import read_delivery
 from node.api.senders.parsing import TooManyFormFields, header_map
@@ -87,11 +87,10 @@ async def show_link(call: Call) -> AnyReply:
     f"POST {_PATH}",
     "sendByLink",
     Permission.OPEN,
-    {200: "LinkTaken"},
     any_body=True,
     problems=(400, 403, 404, 408, 410, 413, 415, 422, 429, 503),
 )
-async def send_by_link(call: Call) -> AnyReply:
+async def send_by_link(call: Call) -> approval_page.LinkTaken | AnyReply:
     """Send the signal of a signed link. The signal is durable once the response arrives.
 
     Its value is the body, read as for a webhook, or the query parameters if there is no body. Identical requests count
@@ -114,7 +113,7 @@ async def send_by_link(call: Call) -> AnyReply:
         return _error_reply(call, error)
     if pages.is_for_browser(call):
         return pages.message_page("Thank you", "This was received. You can close the page.")
-    return Reply(as_json({"received": True}))
+    return approval_page.LinkTaken()
 
 
 async def _verify_link(call: Call) -> LinkClaims:
@@ -277,6 +276,3 @@ _ERROR_PAGES: Final = {
     "invalid_value": ("This was not understood", "Nothing was changed."),
     "unavailable": ("Please try again", "This cannot be taken now. Try it again in a minute."),
 }
-
-
-SCHEMAS: Final[dict[str, Json]] = {"LinkTaken": object_of({"received": {"const": True}})}

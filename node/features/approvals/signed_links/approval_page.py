@@ -9,8 +9,9 @@ from __future__ import annotations
 import hmac
 from datetime import UTC, datetime
 from html import escape
-from typing import Final
+from typing import Final, Literal
 
+from msgspec import Struct
 from msgspec import json as msgspec_json
 from msgspec.structs import replace
 
@@ -50,6 +51,12 @@ from node.values.references import object_of
 text_chars_max: Final = 200_000
 """The maximum length of an approval's text on its page."""
 _UNTITLED: Final = "Your decision"
+
+
+class LinkTaken(Struct, frozen=True):
+    """The confirmation that a caller other than a browser receives."""
+
+    received: Literal[True] = True
 
 
 async def find_approval(call: Call, path: tuple[int, ...]) -> ApprovalRequestView | None:
@@ -191,7 +198,7 @@ async def _page(
 
 def _confirmation_reply(call: Call, view: ApprovalRequestView, response: dict[str, Value]) -> Reply:
     if not pages.is_for_browser(call):
-        return Reply(as_json({"received": True}))
+        return Reply(as_json(LinkTaken()))
     return pages.message_page(
         "Thank you", _title(view), f"You {_describe_outcome(response)}. You can close the page."
     )

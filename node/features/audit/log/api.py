@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from typing import Annotated, Final
 
 import msgspec
-from msgspec import Meta
+from msgspec import Meta, Raw, Struct
 
 from node.api.openapi.schema import (
     COUNT,
@@ -38,7 +38,7 @@ from node.features.audit.log.queries import (
     stream_export,
 )
 from node.features.audit.log.status import AuditStatus
-from node.json_fields import Doc, JsonName
+from node.json_fields import Doc, JsonName, Ref, schema_name
 
 TAG: Final = "audit"
 
@@ -47,11 +47,18 @@ _Since = Annotated[float, Meta(ge=0, le=99_999_999_999), Doc("Unix time; not ear
 _Until = Annotated[float, Meta(ge=0, le=99_999_999_999), Doc("Unix time; earlier.")]
 
 
+@schema_name("AuditPage")
+class AuditRecords(Struct, frozen=True, kw_only=True):
+    """A page of records in their canonical form."""
+
+    records: list[Annotated[Raw, Ref("AuditRecord")]]
+    cursor: Annotated[str | None, Doc("There may be one after a page with few records.")]
+
+
 @Route(
     "GET /v1/audit",
     "listAudit",
     Permission.AUDIT,
-    {200: "AuditPage"},
     problems=(400, 404, 503),
     is_counted=True,
 )
@@ -67,7 +74,7 @@ async def list_records(
     until: _Until = 0.0,
     limit: Limit = 50,
     below: Annotated[int, JsonName("cursor"), Parse(parse_integer), Doc("From the page before.")] = 0,
-) -> AnyReply:
+) -> AuditRecords:
     """List audit records, newest first.
 
     Each record shows who did what, from where, when, and with which outcome. Records are returned in their canonical
@@ -83,8 +90,8 @@ async def list_records(
         until=until,
     )
     page = await call.call_leader(ListAudit(audit_filter, below or NEWEST, limit))
-    cursor = b"null" if page.cursor is None else b'"%d"' % page.cursor
-    return Reply(b'{"records":[%b],"cursor":%b}\n' % (b",".join(page.records), cursor))
+    cursor = None if page.cursor is None else str(page.cursor)
+    return AuditRecords(records=[Raw(each) for each in page.records], cursor=cursor)
 
 
 @Route(
@@ -219,12 +226,6 @@ SCHEMAS: Final[dict[str, Json]] = {
             "seal": {"type": "object"},
             "stamp": TEXT_OR_NULL,
             "authorities": {"type": "array", "items": {"type": "object"}},
-        }
-    ),
-    "AuditPage": object_of(
-        {
-            "records": {"type": "array", "items": ref("AuditRecord")},
-            "cursor": {**TEXT_OR_NULL, "description": "There may be one after a page with few records."},
         }
     ),
     "AuditRecord": object_of(

@@ -5,14 +5,15 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from msgspec import Struct
 from msgspec import json as msgspec_json
 
 from node import features
-from node.api.openapi.schema import COUNT, TEXT, TEXT_OR_NULL, Json, object_of, query
+from node.api.openapi.schema import TEXT, query
 from node.api.requests.body_receiver import INLINE_DECODE_BYTES_MAX
+from node.api.responses.json_types import render
 from node.api.responses.negotiation import parse_accept_header
 from node.api.responses.render import time_text
 from node.api.responses.replies import AnyReply, Reply, as_json
@@ -21,6 +22,7 @@ from node.api.server import Call
 from node.api.signatures import Response
 from node.authorization.permissions import Permission
 from node.coordinator.interface.views import ForwardingEngine
+from node.features.cluster.status.responses import LeaderStatus, NodeStatus, StepTypeEntry, StepTypes
 from node.features.cluster.status.sbom import bill_of_materials
 from node.json_fields import OmitIfNone
 from node.language.catalogue.custom_steps import describe_package_step
@@ -87,7 +89,7 @@ def _not_ready(reason: str, status: str = "not_ready") -> Response[Health]:
     return Response(Health(status, reason), status=503, headers=b"Retry-After: 1\r\n")
 
 
-@Route("GET /v1/status", "getStatus", Permission.CLUSTER, {200: "Status"})
+@Route("GET /v1/status", "getStatus", Permission.CLUSTER, {200: NodeStatus})
 async def status(call: Call) -> AnyReply:
     """Get the current status of this node.
 
@@ -99,10 +101,10 @@ async def status(call: Call) -> AnyReply:
     if reason:
         document["reason"] = reason
     if leader is not None:
-        document["leader"] = {"id": leader.leader_id, "term": leader.term, "engine": leader.stats}
-        if leader.problem:
-            document["leader"]["problem"] = leader.problem
-    return Reply(msgspec_json.encode(document, enc_hook=str) + b"\n")
+        document["leader"] = LeaderStatus(
+            id=leader.leader_id, term=leader.term, engine=leader.stats, problem=leader.problem
+        )
+    return Reply(msgspec_json.encode(render(document, NodeStatus), enc_hook=str) + b"\n")
 
 
 @Route("GET /v1/sbom", "getSbom", Permission.CLUSTER, {200: ""}, problems=(429,), content=_CYCLONEDX)
@@ -141,18 +143,11 @@ async def _step_types(call: Call) -> list[Mapping[str, Any]]:
     return [types_by_name[name] for name in sorted(types_by_name)]
 
 
-@Route(
-    "GET /v1/step-types",
-    "listStepTypes",
-    Permission.LOOK,
-    {200: "StepTypes"},
-    parameters=(_PINS_QUERY,),
-    problems=(400,),
-)
-async def step_types(call: Call) -> AnyReply:
+@Route("GET /v1/step-types", "listStepTypes", Permission.LOOK, parameters=(_PINS_QUERY,), problems=(400,))
+async def step_types(call: Call) -> StepTypes:
     """List the step types of this node and of the cluster's packages, and the functions of expressions."""
-    offered = [function._asdict() for function in describe_functions()]
-    return Reply(as_json({"step_types": await _step_types(call), "functions": offered}))
+    entries = cast("list[StepTypeEntry]", await _step_types(call))
+    return StepTypes(step_types=entries, functions=describe_functions())
 
 
 @Route("GET /v1/openapi.json", "getOpenApi", Permission.LOOK, {200: ""})
@@ -218,95 +213,3 @@ def _negotiate_format(accept: str) -> tuple[Callable[[Collector], bytes], str]:
             except (ValueError, TypeError):  # The version parameter is invalid.
                 break
     return choose_encoder("")
-
-
-_STEP_TYPE_FIELDS: Final[dict[str, Json]] = {
-    "levels": {
-        "type": "array",
-        "items": {"type": "integer", "minimum": 1},
-        "description": "Those of the language that have it.",
-    },
-    "user": {"type": "boolean", "description": "It is a step in Python, and not built in."},
-    "group": TEXT,
-    "rank": {"type": "integer", "description": "The order to offer them in."},
-    "words": {"type": "array", "items": TEXT, "description": "What people look for it by."},
-    "does": {**TEXT, "description": "What it is for."},
-    "outside": {**TEXT, "description": "What it may do outside of its execution."},
-    "ports": {
-        "type": ["array", "null"],
-        "items": TEXT,
-        "description": "Beside the unnamed one and `error`; null when its data names them.",
-    },
-    "begins": {"type": "object", "description": "The `data` of a new step."},
-    "example": {"type": "object", "description": "The `data` of an example."},
-    "outcome": {
-        "type": "object",
-        "description": "With the inputs `given`, and `when` this happens, the example `gives` that; "
-        "`has_more`: among other fields.",
-    },
-    "level1": {"type": "object", "description": "Those of these fields that are different at level 1."},
-    "returns": {**TEXT, "description": "Of a step in Python: what its docstring says of the result."},
-    "schema": {"type": "object", "description": "Of a step in Python: the JSON Schema of its `data`."},
-    "result": {"type": "object", "description": "Of a step in Python: the JSON Schema of its result."},
-    "repeatable": {"type": "boolean", "description": "A write whose answer is lost is run again by itself."},
-    "package": {**TEXT, "description": "The name of the package that it is of."},
-    "version": {**TEXT, "description": "Of that package."},
-    "connection": {
-        **TEXT_OR_NULL,
-        "description": "Of a package's step: the type of connection that it takes.",
-    },
-}
-_STEP_TYPE: Final = object_of(
-    {"name": TEXT, "effect": TEXT, **_STEP_TYPE_FIELDS}, optional=tuple(_STEP_TYPE_FIELDS)
-)
-
-SCHEMAS: Final[dict[str, Json]] = {
-    "Status": object_of(
-        {
-            "version": TEXT,
-            "commit": {**TEXT_OR_NULL, "description": "Of the source; null when the build does not know."},
-            "ready": {"type": "boolean"},
-            "engine": {"type": "object"},
-            "python": object_of(
-                {
-                    "version": TEXT,
-                    "fast": {"type": "boolean", "description": "Was it compiled with optimisation?"},
-                    "single_file": {"type": "boolean", "description": "Has it come with the single file?"},
-                },
-                optional=("single_file",),
-            ),
-            "modules": {"type": "array", "items": TEXT, "description": "What --load names."},
-            "reason": {**TEXT, "description": "Why it is not ready."},
-            "node_id": TEXT,
-            "cluster_id": TEXT,
-            "role": TEXT,
-            "pid": COUNT,
-            "api": {**TEXT, "description": "The address of its API."},
-            "cluster": {**TEXT, "description": "Where other nodes reach it."},
-            "data_dir": TEXT,
-            "uptime_s": {"type": "number"},
-            "raft": {"type": "object", "description": "Of a voter's log."},
-            "payloads": {"type": "object"},
-            "runners": {"type": "object"},
-            "links": {"type": "array", "items": {"type": "object"}, "description": "To other nodes."},
-            "leader": object_of(
-                {"id": TEXT_OR_NULL, "term": COUNT, "engine": {"type": ["object", "null"]}, "problem": TEXT},
-                optional=("problem",),
-            ),
-        },
-        optional=(
-            *("commit", "python", "modules", "reason", "node_id", "cluster_id", "role", "pid", "api"),
-            *("cluster", "data_dir", "uptime_s", "raft", "payloads", "runners", "links", "leader"),
-        ),
-    ),
-    "StepTypes": object_of(
-        {
-            "step_types": {"type": "array", "items": _STEP_TYPE},
-            "functions": {
-                "type": "array",
-                "description": "Of level 2. In `arguments`, `?` follows one that may be left out.",
-                "items": object_of({"name": TEXT, "arguments": TEXT, "gives": TEXT}),
-            },
-        }
-    ),
-}

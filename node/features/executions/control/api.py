@@ -10,13 +10,12 @@ from msgspec.structs import replace
 from node.api.change_requests.body_classification import execution_field_classifier
 from node.api.ids import new_execution_id
 from node.api.openapi.schema import (
-    COUNT,
-    TEXT,
     UPDATE_PROBLEMS,
     VALIDATED_UPDATE_PROBLEMS,
     Json,
-    object_of,
+    ref,
 )
+from node.api.openapi.type_schemas import SchemaBuilder
 from node.api.requests.bodies import (
     AnyValue,
     ClaimedBy,
@@ -47,6 +46,7 @@ from node.caller import DRY_RUN, acting_as
 from node.coordinator.interface.views import (
     ExecutionExplanation,
     ForkOperation,
+    ForkPreview,
     Operation,
     PauseOperation,
     ResumeOperation,
@@ -351,36 +351,7 @@ async def _operate(call: Call, operation: Operation, key: str | None) -> AnyRepl
     return execution_reply(view)
 
 
-def _step_list_schema(description: str, more: dict[str, Json]) -> Json:
-    items = object_of({"step": TEXT, "path": {"type": "array", "items": COUNT}} | more)
-    return {"type": "array", "description": f"{description} At most 1,000.", "items": items}
-
-
-_EVENT: Final[Json] = {"type": ["integer", "null"], "minimum": 1}
-_FLAG: Final[Json] = {"type": "boolean"}
 SCHEMAS: Final[dict[str, Json]] = {
-    "ForkAnswer": {
-        "oneOf": [{"$ref": f"#/components/schemas/{name}"} for name in ("Execution", "ForkForecast")]
-    },
-    "ForkForecast": object_of(
-        {
-            "origin": TEXT,
-            "at": _EVENT | {"description": "Null: from a step, with all that does not follow it."},
-            "kept": _step_list_schema(
-                "Results. `stale`: what one has read, and the fork has otherwise.",
-                {"stale": {"type": "array", "items": TEXT}, "given": _FLAG},
-            ),
-            "runs": _step_list_schema(
-                "`certain`: unless something fails. `expected`: that, or the origin has run it there.",
-                {"certain": _FLAG, "expected": _FLAG},
-            ),
-            "writes_again": _step_list_schema(
-                "Writes and children of `runs` that the origin had too. The fork sends them under new keys. "
-                "`in_doubt`: the write, or a write of the child, is in doubt in the origin.",
-                {"event": _EVENT, "in_doubt": _FLAG},
-            ),
-            "counts": object_of(dict.fromkeys(("kept", "stale", "runs", "writes_again"), COUNT)),
-            "lines": {"type": "array", "items": TEXT, "description": "The same for people."},
-        }
-    ),
+    "ForkAnswer": {"oneOf": [ref("Execution"), ref("ForkForecast")]},
+    "ForkForecast": SchemaBuilder().schema(ForkPreview),
 }

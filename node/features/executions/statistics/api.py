@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from datetime import date
-from typing import Annotated, Any, Final
+from typing import Annotated, Final, NotRequired, TypedDict
 
 from msgspec import Meta, Raw, Struct
 
-from node.api.openapi.schema import COUNT, SECONDS, TEXT, Json, object_of
+from node.api.openapi.schema import Json
+from node.api.openapi.type_schemas import SchemaBuilder
 from node.api.requests.query_parameters import IfInvalid, Parse
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.problems import invalid_query
 from node.api.responses.render import value_json
-from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
@@ -20,7 +20,17 @@ from node.authorization.permissions import Permission
 from node.coordinator.interface.views import usage_object
 from node.features.executions.statistics.queries import GetExecutionDefinition, GetStatistics, GetUsage
 from node.features.executions.statistics.summary import ExecutionStatistics, GroupBy, UsageLine
-from node.json_fields import Doc, Schema
+from node.json_fields import (
+    Convert,
+    Count,
+    Doc,
+    Flattened,
+    OmitIfNone,
+    Schema,
+    Seconds,
+    from_fields,
+    schema_name,
+)
 
 TAG: Final = "executions"
 
@@ -88,11 +98,63 @@ Day = Annotated[
 ]
 
 
+def _date_text(day: int) -> Annotated[str, Schema(format="date")]:
+    return date.fromordinal(_EPOCH_ORDINAL + day).isoformat()
+
+
+_Date = Annotated[int, Convert(_date_text)]
+
+
+class UsageAmounts(TypedDict):
+    """The resources that attempts have used, as `usage_object` returns them."""
+
+    wall_s: Seconds
+    cpu_s: Seconds
+    memory_peak_bytes: Annotated[Count, Doc("Of the runner's process; 0: too short to be measured.")]
+    bytes_in: Count
+    bytes_out: Count
+    calls: Annotated[Count, Doc("Requests of http steps.")]
+
+
+class MeteredUsage(UsageAmounts):
+    """The usage of an execution or a step."""
+
+    meters: NotRequired[
+        Annotated[
+            dict[str, float],
+            Doc("What steps have told `ctx.meter`, summed by name; left out where there is none."),
+        ]
+    ]
+
+
+SCHEMAS: Final[dict[str, Json]] = {"Usage": SchemaBuilder().schema(MeteredUsage)}
+
+
+class UsageGroup(Struct, frozen=True):
+    """The usage of one day, tenant or workflow, or the total."""
+
+    day: OmitIfNone[_Date]
+    tenant: OmitIfNone[str]
+    workflow_id: OmitIfNone[str]
+    executions: Annotated[Count, Doc("That have begun to run.")]
+    attempts: Count
+    usage: Flattened[UsageAmounts]
+
+
+@schema_name("UsageReport")
+class UsageResponse(Struct, frozen=True, kw_only=True):
+    """The usage on the days from `since` to `until`, inclusive."""
+
+    since: _Date
+    until: _Date
+    usage: list[UsageGroup]
+    total: Annotated[UsageGroup, Doc("Of everything asked for, lines that were left out too.")]
+
+
 @Route(
     "GET /v1/usage",
     "getUsage",
     Permission.READ,
-    {200: "UsageReport"},
     problems=(400, 503),
     resource=CHECKED_ON_LOOKUP,
     is_region_local=True,
@@ -106,7 +168,7 @@ async def usage(
     tenant: Annotated[str | None, Doc("Only this one; who belongs to one tenant sees no other.")] = None,
     workflow: Annotated[str | None, Doc("Only this one.")] = None,
     limit: Annotated[int, Meta(ge=1, le=1000), Doc("Lines; 100 without.")] = 100,
-) -> AnyReply:
+) -> UsageResponse:
     """Get the time, memory, bytes and calls that attempts have used, by workflow, tenant or day.
 
     A caller who belongs to one tenant sees only that tenant's usage.
@@ -115,68 +177,9 @@ async def usage(
         raise invalid_query("since", "is after `until`")
     tenant = tenant if call.caller.everywhere else call.caller.tenant
     found = await call.call_leader(GetUsage(by, since, until, tenant, workflow, limit))
-    document = {
-        "since": _date_text(found.since),
-        "until": _date_text(found.until),
-        "usage": [_usage_line_object(line) for line in found.lines],
-        "total": _usage_line_object(found.total),
-    }
-    return Reply(as_json(document))
+    groups = [_usage_group(line) for line in found.lines]
+    return UsageResponse(since=found.since, until=found.until, usage=groups, total=_usage_group(found.total))
 
 
-def _usage_line_object(line: UsageLine) -> dict[str, Any]:
-    group: dict[str, Any] = {}
-    if line.day is not None:
-        group["day"] = _date_text(line.day)
-    if line.tenant is not None:
-        group["tenant"] = line.tenant
-    if line.workflow_id is not None:
-        group["workflow_id"] = line.workflow_id
-    return group | {"executions": line.executions, "attempts": line.attempts} | usage_object(line.usage)
-
-
-def _date_text(day: int) -> str:
-    return date.fromordinal(_EPOCH_ORDINAL + day).isoformat()
-
-
-_USAGE_FIELDS: Final[dict[str, Json]] = {
-    "wall_s": SECONDS,
-    "cpu_s": SECONDS,
-    "memory_peak_bytes": {**COUNT, "description": "Of the runner's process; 0: too short to be measured."},
-    "bytes_in": COUNT,
-    "bytes_out": COUNT,
-    "calls": {**COUNT, "description": "Requests of http steps."},
-}
-_USAGE_LINE = object_of(
-    {
-        "day": {"type": "string", "format": "date"},
-        "tenant": TEXT,
-        "workflow_id": TEXT,
-        "executions": {**COUNT, "description": "That have begun to run."},
-        "attempts": COUNT,
-        **_USAGE_FIELDS,
-    },
-    optional=("day", "tenant", "workflow_id"),
-)
-
-SCHEMAS: Final[dict[str, Json]] = {
-    "Usage": object_of(
-        {
-            **_USAGE_FIELDS,
-            "meters": {
-                "type": "object",
-                "additionalProperties": {"type": "number"},
-                "description": "What steps have told `ctx.meter`, summed by name; left out where there is none.",
-            },
-        },
-        optional=("meters",),
-    ),
-    "UsageReport": object_of(
-        {
-            "since": {"type": "string", "format": "date"},
-            "until": {"type": "string", "format": "date"},
-            "usage": {"type": "array", "items": _USAGE_LINE},
-            "total": {**_USAGE_LINE, "description": "Of everything asked for, lines that were left out too."},
-        }
-    ),
-}
+def _usage_group(line: UsageLine) -> UsageGroup:
+    return from_fields(UsageGroup, line, usage=usage_object(line.usage))

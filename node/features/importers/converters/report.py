@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
 from msgspec import Struct, field
 
+from node.json_fields import Doc
 from node.language.errors import WorkflowError
 
 Verdict = Literal["same", "different", "not_carried_over"]
@@ -28,11 +29,11 @@ class ImportedConstruct(Struct, frozen=True, omit_defaults=True):
     """
 
     name: str
-    kind: str
+    kind: Annotated[str, Doc("Its type, as its engine calls it.")]
     verdict: Verdict
-    how: str = ""
+    how: Annotated[str, Doc("What is different, or why it is not carried over.")] = ""
     workflow: str = ""
-    steps: tuple[str, ...] = ()
+    steps: Annotated[tuple[str, ...], Doc("What it has become in `workflow`.")] = ()
 
 
 class ImportPrerequisite(Struct, frozen=True, omit_defaults=True):
@@ -44,7 +45,7 @@ class ImportPrerequisite(Struct, frozen=True, omit_defaults=True):
     kind: Literal["connection", "secret", "package", "schedule", "trigger", "workflow"]
     name: str
     about: str
-    type: str = ""
+    type: Annotated[str, Doc("Of a connection.")] = ""
 
 
 class ImportResult(Struct):

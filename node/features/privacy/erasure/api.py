@@ -27,6 +27,17 @@ from node.caller import acting_as
 from node.errors import NotFound
 from node.features.privacy.erasure import openapi
 from node.features.privacy.erasure import queries as q
+from node.features.privacy.erasure.responses import (
+    DataClasses,
+    ErasurePage,
+    ErasurePreview,
+    ErasureView,
+    ExpiringTotals,
+    HoldPage,
+    HoldView,
+    RetentionPreview,
+    ScrubView,
+)
 from node.features.privacy.erasure.subject_digests import (
     authorize_assuming_approval,
     hash_request_subject,
@@ -66,7 +77,7 @@ class ClassBody(Struct, frozen=True, forbid_unknown_fields=True):
     "GET /v1/data/classes",
     "listClasses",
     Permission.READ,
-    {200: "DataClasses"},
+    {200: DataClasses},
     problems=(400, 503),
     resource="Some",
 )
@@ -104,19 +115,19 @@ async def put_class(call: Call) -> AnyReply:
             "name", "has up to 32 small letters, digits, _ and -, begins with a letter, and is not `none`"
         )
     if fields.dry_run:
-        return Reply(as_json({"goes": await _count_expiring(call, name, fields.keep_s)}))
+        return Reply(as_json(RetentionPreview(goes=await _count_expiring(call, name, fields.keep_s))))
     await require_approval(call, fields)
     row = DataClass(fields.keep_s, fields.needs_reason, fields.about)
     return Reply(as_json(await call.call_leader(q.PutDataClassMutation(call.caller.tenant, name, row))))
 
 
-async def _count_expiring(call: Call, name: str, keep_s: float | None) -> dict[str, int]:
+async def _count_expiring(call: Call, name: str, keep_s: float | None) -> ExpiringTotals:
     executions, values, after = 0, 0, b""
     while True:
         counts = await call.call_leader(q.CountExpiring(call.caller.tenant, name, keep_s, after))
         executions, values, after = executions + counts.executions, values + counts.values, counts.after
         if not after:
-            return {"executions": executions, "values": values}
+            return ExpiringTotals(executions=executions, values=values)
 
 
 @Route(
@@ -152,7 +163,7 @@ class HoldBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=Tr
     "GET /v1/data/holds",
     "listHolds",
     Permission.DATA,
-    {200: "HoldPage"},
+    {200: HoldPage},
     problems=(400, 503),
     is_dry_run=True,
 )
@@ -166,7 +177,7 @@ async def list_holds(call: Call, *, limit: Limit = 100, cursor: Cursor = None) -
     "PUT /v1/data/holds/{name}",
     "putHold",
     Permission.DATA,
-    {200: "Hold"},
+    {200: HoldView},
     body=HoldBody,
     problems=VALIDATED_UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
@@ -225,7 +236,7 @@ class ErasureBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     "POST /v1/data/erasures",
     "eraseSubject",
     Permission.DATA_ERASE,
-    {200: "ErasurePreview", 201: "Erasure"},
+    {200: ErasurePreview, 201: ErasureView},
     body=ErasureBody,
     problems=CREATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
@@ -271,7 +282,7 @@ def _deduplication_key(call: Call, fields: ErasureBody, subject: bytes) -> str:
     "GET /v1/data/erasures",
     "listErasures",
     Permission.DATA_ERASE,
-    {200: "ErasurePage"},
+    {200: ErasurePage},
     problems=(400, 503),
     is_dry_run=True,
 )
@@ -291,7 +302,7 @@ async def list_erasures(
     "GET /v1/data/erasures/{id}",
     "getErasure",
     Permission.DATA_ERASE,
-    {200: "Erasure"},
+    {200: ErasureView},
     problems=(400, 404, 503),
     is_dry_run=True,
 )
@@ -304,7 +315,7 @@ async def get_erasure(call: Call) -> AnyReply:
     "POST /v1/data/erasures/{id}/withdraw",
     "withdrawErasure",
     Permission.DATA_ERASE,
-    {200: "Erasure"},
+    {200: ErasureView},
     problems=_DELETIONS,
     row="erasures id",
 )
@@ -334,7 +345,7 @@ def _check_reason(why: str) -> None:
 
 
 @Route(
-    "POST /v1/data:scrub", "scrubDisks", Permission.DATA, {200: "Scrub"}, problems=(400, 409, 429, 503, 507)
+    "POST /v1/data:scrub", "scrubDisks", Permission.DATA, {200: ScrubView}, problems=(400, 409, 429, 503, 507)
 )
 async def scrub_disks(call: Call) -> AnyReply:
     """Start a scrub, in which every voter removes erased or replaced data from its disk in the background."""
@@ -343,7 +354,7 @@ async def scrub_disks(call: Call) -> AnyReply:
 
 
 @Route(
-    "GET /v1/data:scrub", "getScrub", Permission.DATA, {200: "Scrub"}, problems=(400, 503), is_dry_run=True
+    "GET /v1/data:scrub", "getScrub", Permission.DATA, {200: ScrubView}, problems=(400, 503), is_dry_run=True
 )
 async def get_scrub(call: Call) -> AnyReply:
     """Get the latest scrub, and the nodes that it is waiting for."""

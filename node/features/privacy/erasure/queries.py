@@ -18,12 +18,12 @@ from node.cluster.rpc.queries import Mutation, OnceKey, Query
 from node.errors import NotFound, Overloaded
 from node.features.privacy.erasure import state as c
 from node.features.privacy.erasure.obstacles import ObstacleFinder
+from node.features.privacy.erasure.responses import DataClasses, DataClassView, ViewObject, view_object
 from node.features.privacy.erasure.retention import ROWS_PER_SLICE, would_expire
 from node.features.privacy.erasure.rows import ERASURES, SCRUBS
 from node.features.privacy.erasure.scrub_failures import ScrubFailure, scrub_failures_of
 from node.features.privacy.erasure.survey import resolve_legal_holds, survey_subject
 from node.features.privacy.erasure.views import (
-    ViewObject,
     erasure_object,
     hold_object,
     preview_object,
@@ -65,10 +65,8 @@ class ListDataClasses(Query[ViewObject], frozen=True, tag=1):
     tenant: str
 
     async def execute(self, leader: Coordinator) -> ViewObject:
-        items = [
-            _class_object(leader, self.tenant, name) for name in c.class_names(leader.state, self.tenant)
-        ]
-        return {"items": items, "history_keep_s": leader.settings.history_keep_s}
+        items = [_class_view(leader, self.tenant, name) for name in c.class_names(leader.state, self.tenant)]
+        return view_object(DataClasses(items=items, history_keep_s=leader.settings.history_keep_s))
 
 
 class CountExpiring(Query[ExpiringCounts], frozen=True, tag=2):
@@ -114,7 +112,7 @@ class PutDataClassMutation(Mutation[ViewObject], frozen=True, tag=180):
         await leader.commands.propose(
             c.PutDataClass(self.tenant, self.name, self.row), size=len(self.row.about)
         )
-        return _class_object(leader, self.tenant, self.name)
+        return view_object(_class_view(leader, self.tenant, self.name))
 
 
 class DeleteDataClassMutation(Mutation[None], frozen=True, tag=181):
@@ -129,7 +127,7 @@ class DeleteDataClassMutation(Mutation[None], frozen=True, tag=181):
             await leader.commands.propose(c.DeleteDataClass(self.tenant, self.name))
 
 
-def _class_object(leader: Coordinator, tenant: str, name: str) -> ViewObject:
+def _class_view(leader: Coordinator, tenant: str, name: str) -> DataClassView:
     row, caller = CLASSES.of(leader.state).named(tenant, name) or DataClass(), current_caller()
     may_read = (
         caller is None
@@ -137,14 +135,14 @@ def _class_object(leader: Coordinator, tenant: str, name: str) -> ViewObject:
         or leader.authorizer.verdict(caller, Permission.DATA_READ, PolicyResource("Class", name)).answer
         == "yes"
     )
-    return {
-        "name": name,
-        "about": row.about,
-        "keep_s": row.keep_s,
-        "needs_reason": row.needs_reason,
-        "built_in": name in BUILT_IN_CLASSES,
-        "may_read": may_read,
-    }
+    return DataClassView(
+        name=name,
+        about=row.about,
+        keep_s=row.keep_s,
+        needs_reason=row.needs_reason,
+        built_in=name in BUILT_IN_CLASSES,
+        may_read=may_read,
+    )
 
 
 # ---- legal holds -------------------------------------------------------------------------------------------

@@ -17,6 +17,7 @@ from cryptography import x509
 from msgspec import Struct
 
 from node.api.responses.render import time_text
+from node.features.privacy.erasure.responses import CountsView
 from node.features.privacy.erasure.rows import Erasure, ErasureCounts, ErasureKey, ScrubState, hosts_max
 from node.identity.chain_signatures import ChainSigner, SignedHead, SignedHeadInvalid, verify_signed_head
 
@@ -50,7 +51,7 @@ def build_receipt(
     }
 
 
-def counts_object(counts: ErasureCounts) -> dict[str, Any]:
+def counts_object(counts: ErasureCounts) -> CountsView:
     """Return the counts as receipts and the API show them."""
     return {
         "executions": counts.executions,

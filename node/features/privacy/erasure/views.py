@@ -2,22 +2,32 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 import msgspec
+from msgspec import UNSET
 
-from node.api.responses.render import time_or_null, time_text
+from node.api.responses.render import time_text
 from node.coordinator.interface.state import State
 from node.features.privacy.erasure.receipts import counts_object
+from node.features.privacy.erasure.responses import (
+    ErasureView,
+    ErasureWait,
+    HoldView,
+    ScrubView,
+    SharedData,
+    SurveyView,
+    ViewObject,
+    WaitKind,
+    view_object,
+)
 from node.features.privacy.erasure.rows import OPEN, SCRUBBING, SCRUBS, Erasure, replica_nodes
 from node.features.privacy.erasure.scrub_failures import ScrubFailure
 from node.features.privacy.erasure.survey import ErasureSurvey, listed_max
 from node.features.privacy.protection.legal_holds import LegalHold
 
-ViewObject = dict[str, Any]
 ScrubFailures = dict[str, ScrubFailure]
 
-STATUSES: Final = ("erasing", "waiting", "held", "scrubbing", "done", "withdrawn")
 _GRACE_S: Final = 86_400.0
 _SLOW_S: Final = 600.0
 """The time within which a healthy node is expected to finish a scrub."""
@@ -44,66 +54,71 @@ def erasure_object(
     state: State, number: int, erasure: Erasure, now: float, failures: ScrubFailures, *, whole: bool = True
 ) -> ViewObject:
     """Return the API view of an erasure. `whole` includes its receipt."""
-    shown = {
-        "id": f"er-{number}",
-        "status": status_of(erasure),
-        "why": erasure.why,
-        "by": erasure.by,
-        "now": bool(erasure.now_at),
-        "shared": erasure.takes_shared,
-        "asked_at": time_text(erasure.at),
-        "erased_at": time_or_null(erasure.erased_at or None),
-        "ended_at": time_or_null(erasure.ended_at or None),
-        "erased": counts_object(erasure.gone),
-        "terminated": erasure.terminated,
-        "waits_for": _scrub_waits(state, erasure.scrub, now, failures)
-        if erasure.status == SCRUBBING
-        else _waits(erasure),
-        "overdue": is_overdue(state, erasure, now),
-        "may_withdraw": erasure.status == OPEN and not erasure.begun_at,
-    }
-    return shown | {"receipt": msgspec.json.decode(erasure.receipt or "null")} if whole else shown
+    return view_object(
+        ErasureView(
+            id=f"er-{number}",
+            status=status_of(erasure),
+            why=erasure.why,
+            by=erasure.by,
+            now=bool(erasure.now_at),
+            shared=erasure.takes_shared,
+            asked_at=erasure.at,
+            erased_at=erasure.erased_at,
+            ended_at=erasure.ended_at,
+            erased=counts_object(erasure.gone),
+            terminated=erasure.terminated,
+            waits_for=_scrub_waits(state, erasure.scrub, now, failures)
+            if erasure.status == SCRUBBING
+            else _waits(erasure),
+            overdue=is_overdue(state, erasure, now),
+            may_withdraw=erasure.status == OPEN and not erasure.begun_at,
+            receipt=msgspec.json.decode(erasure.receipt or "null") if whole else UNSET,
+        )
+    )
 
 
 def preview_object(survey: ErasureSurvey) -> ViewObject:
     """Return the API view of what an erasure would do."""
-    return {
-        "found": counts_object(survey.found),
-        "live": len(survey.live),
-        "held": len(survey.held),
-        "holds": sorted(survey.holds)[:listed_max],
-        "shared": [
-            {"execution": execution or None, "workflow_id": workflow or None, "key": key or None}
-            for execution, workflow, key in survey.shared
-        ],
-    }
+    return view_object(
+        SurveyView(
+            found=counts_object(survey.found),
+            live=len(survey.live),
+            held=len(survey.held),
+            holds=sorted(survey.holds)[:listed_max],
+            shared=[SharedData(*each) for each in survey.shared],
+        )
+    )
 
 
 def hold_object(name: str, hold: LegalHold) -> ViewObject:
     """Return the API view of a legal hold. It does not identify the data subject."""
-    return {
-        "name": name,
-        "kind": "subject" if hold.subject else "workflow" if hold.workflow else "execution",
-        "workflow": hold.workflow or None,
-        "execution": hold.execution or None,
-        "why": hold.why,
-        "by": hold.by,
-        "at": time_text(hold.at),
-    }
+    return view_object(
+        HoldView(
+            name=name,
+            kind="subject" if hold.subject else "workflow" if hold.workflow else "execution",
+            workflow=hold.workflow,
+            execution=hold.execution,
+            why=hold.why,
+            by=hold.by,
+            at=hold.at,
+        )
+    )
 
 
 def scrub_object(state: State, now: float, failures: ScrubFailures) -> ViewObject:
     """Return the API view of the latest scrub."""
     scrub = SCRUBS.of(state).last
-    return {
-        "number": scrub.number,
-        "begun_at": time_or_null(scrub.begun_at or None),
-        "next_at": time_or_null(scrub.due or None),
-        "waits_for": _scrub_waits(state, scrub.number, now, failures),
-    }
+    return view_object(
+        ScrubView(
+            number=scrub.number,
+            begun_at=scrub.begun_at,
+            next_at=scrub.due,
+            waits_for=_scrub_waits(state, scrub.number, now, failures),
+        )
+    )
 
 
-def _waits(erasure: Erasure) -> list[ViewObject]:
+def _waits(erasure: Erasure) -> list[ErasureWait]:
     blockers, waits = erasure.left, []
     if blockers.held:
         text = f"the end of the hold{'s' * (len(blockers.holds) > 1)} {', '.join(blockers.holds)}"
@@ -119,7 +134,7 @@ def _waits(erasure: Erasure) -> list[ViewObject]:
     return waits
 
 
-def _scrub_waits(state: State, number: int, now: float, failures: ScrubFailures) -> list[ViewObject]:
+def _scrub_waits(state: State, number: int, now: float, failures: ScrubFailures) -> list[ErasureWait]:
     scrub = SCRUBS.of(state).last
     if scrub.number < number:
         return [_wait("scrub", f"the scrub of the disks at {_format_minute(scrub.due)}", until=scrub.due)]
@@ -140,8 +155,10 @@ def _scrub_waits(state: State, number: int, now: float, failures: ScrubFailures)
     return waits
 
 
-def _wait(kind: str, text: str, names: tuple[str, ...] = (), *, until: float | None = None) -> ViewObject:
-    return {"kind": kind, "text": text, "names": list(names), "until": time_or_null(until)}
+def _wait(
+    kind: WaitKind, text: str, names: tuple[str, ...] = (), *, until: float | None = None
+) -> ErasureWait:
+    return ErasureWait(kind=kind, text=text, names=list(names), until=until)
 
 
 def _format_minute(timestamp: float) -> str:

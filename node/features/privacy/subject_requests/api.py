@@ -19,7 +19,7 @@ from msgspec.structs import asdict, replace
 from node.api.requests.bodies import ShortText, reader_of
 from node.api.responses.problems import ApiError, invalid_value, problem_object
 from node.api.responses.render import time_text
-from node.api.responses.replies import AnyReply, Reply, StreamReply, as_json
+from node.api.responses.replies import AnyReply, StreamReply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.evaluator import TENANT
@@ -37,14 +37,26 @@ from node.features.privacy.subject_requests.export import (
     stream_login_export,
 )
 from node.features.privacy.subject_requests.pii_patterns import subject_matcher
-from node.features.privacy.subject_requests.queries import GetDataReads, GetLoginRecords, reads_max
+from node.features.privacy.subject_requests.queries import (
+    DataLocationPage,
+    GetDataReads,
+    GetLoginRecords,
+    reads_max,
+)
 from node.features.privacy.subject_requests.reader import (
     DataLocationTotals,
     SubjectDataReader,
     location_identity,
-    location_object,
+    location_view,
 )
-from node.features.privacy.subject_requests.schemas import SCHEMAS as SCHEMAS
+from node.features.privacy.subject_requests.responses import (
+    DataChecked,
+    PersonFound,
+    PersonRead,
+    PersonReads,
+    PersonSearched,
+)
+from node.json_fields import from_fields
 from node.values.data_subjects import SubjectInvalid
 from thaiyyal.api.privacy.subject_requests import EXPORT_STOPPED_MARKER
 
@@ -109,21 +121,20 @@ class CheckDataBody(Struct, frozen=True, forbid_unknown_fields=True):
     sample: Annotated[int, Meta(ge=1, le=500)] = 50
 
 
-def _lookup_route(path: str, name: str, response: str) -> Route:
+def _lookup_route(path: str, name: str) -> Route:
     """Declare a route that returns no values, and therefore never needs four-eyes approval."""
     return Route(
         f"POST /v1/data/{path}",
         name,
         Permission.DATA,
-        {200: response},
         problems=_PROBLEMS,
         is_dry_run=True,
         is_audited=True,
     )
 
 
-@_lookup_route("find", "findPerson", "PersonFound")
-async def find(call: Call, body: FindPersonBody) -> AnyReply:
+@_lookup_route("find", "findPerson")
+async def find(call: Call, body: FindPersonBody) -> PersonFound:
     """List the executions and key-value entries that have classified data about a person, oldest first.
 
     The first page includes the totals. An execution whose sub-workflows span several pages may appear on each of them.
@@ -131,18 +142,22 @@ async def find(call: Call, body: FindPersonBody) -> AnyReply:
     reader = await _create_reader(call)
     digest = reader.digest(body.subject)
     page = await reader.page(digest, bytes.fromhex(body.cursor or ""), body.limit)
-    response: dict[str, Any] = {}
-    if body.cursor is None:
-        totals = DataLocationTotals()
-        async for locations in reader.locations(digest, page):
-            totals.add(locations)
-        response = {"totals": totals.as_object(), "fingerprint": _fingerprint(digest)}
-    items = [location_object(each) for each in page.items if not each.is_hidden]
-    return Reply(as_json(response | {"items": items, "cursor": page.after and page.after.hex()}))
+    items = [location_view(each) for each in page.items if not each.is_hidden]
+    found = PersonFound(items=items, cursor=_next_cursor(page))
+    if body.cursor is not None:
+        return found
+    totals = DataLocationTotals()
+    async for locations in reader.locations(digest, page):
+        totals.add(locations)
+    return replace(found, totals=totals.view(), fingerprint=_fingerprint(digest))
 
 
-@_lookup_route("reads", "listPersonReads", "PersonReads")
-async def reads(call: Call, body: PersonReadsBody) -> AnyReply:
+def _next_cursor(page: DataLocationPage) -> str | None:
+    return None if page.after is None else page.after.hex()
+
+
+@_lookup_route("reads", "listPersonReads")
+async def reads(call: Call, body: PersonReadsBody) -> PersonReads:
     """List who has read a person's data. A page can be empty, so continue while there is a cursor."""
     reader = await _create_reader(call)
     page = await reader.page(reader.digest(body.subject), bytes.fromhex(body.cursor or ""), _READ_ROWS)
@@ -152,16 +167,16 @@ async def reads(call: Call, body: PersonReadsBody) -> AnyReply:
         more = await call.call_leader(GetDataReads([each.row for each in locations[len(found) :]]))
         found += more
     items = [
-        asdict(read) | location_identity(location) | {"at": time_text(read.at)}
+        from_fields(PersonRead, read, location=location_identity(location))
         for location, each in zip(locations, found, strict=True)
         for read in each[:reads_max]
     ]
-    counts = {"hidden": len(page.items) - len(locations), "cut": sum(len(each) > reads_max for each in found)}
-    return Reply(as_json({"reads": items, **counts, "cursor": page.after and page.after.hex()}))
+    hidden, cut = len(page.items) - len(locations), sum(len(each) > reads_max for each in found)
+    return PersonReads(reads=items, hidden=hidden, cut=cut, cursor=_next_cursor(page))
 
 
-@_lookup_route("search", "searchPerson", "PersonSearched")
-async def search(call: Call, body: SearchPersonBody) -> AnyReply:
+@_lookup_route("search", "searchPerson")
+async def search(call: Call, body: SearchPersonBody) -> PersonSearched:
     """Search unclassified values for a person. Each page covers a part of them, so continue while there is
     a cursor.
     """
@@ -170,22 +185,16 @@ async def search(call: Call, body: SearchPersonBody) -> AnyReply:
     except SubjectInvalid as error:
         raise invalid_value("subject", str(error)) from None
     with call.server.singleton(_ScanLimiter).slot():
-        return Reply(
-            as_json(
-                await unclassified.search_for_subject(
-                    await _create_reader(call), contains_subject, body.cursor
-                )
-            )
+        return await unclassified.search_for_subject(
+            await _create_reader(call), contains_subject, body.cursor
         )
 
 
-@_lookup_route("check", "checkData", "DataChecked")
-async def check(call: Call, body: CheckDataBody) -> AnyReply:
+@_lookup_route("check", "checkData")
+async def check(call: Call, body: CheckDataBody) -> DataChecked:
     """Find recent unclassified values that look like email addresses, bank accounts, card numbers or national ids."""
     with call.server.singleton(_ScanLimiter).slot():
-        return Reply(
-            as_json(await unclassified.detect_pii(await _create_reader(call), body.workflow_id, body.sample))
-        )
+        return await unclassified.detect_pii(await _create_reader(call), body.workflow_id, body.sample)
 
 
 async def _body_for_approval(call: Call, body: bytes) -> bytes:

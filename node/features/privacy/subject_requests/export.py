@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 from msgspec import json as msgspec_json
 from msgspec.structs import replace
 
+from node.api.responses.json_types import render
 from node.api.responses.render import time_or_null
 from node.api.shared.step_logs import StepLogSource
 from node.features.privacy.subject_requests.document import ByteStream, ExportDocument
@@ -30,7 +31,7 @@ from node.features.privacy.subject_requests.queries import (
 from node.features.privacy.subject_requests.reader import (
     DataLocationTotals,
     SubjectDataReader,
-    location_object,
+    location_view,
     process_value,
 )
 from node.features.privacy.subject_requests.subject_filter import extract_own_parts, redact_other_people
@@ -93,7 +94,7 @@ class PersonExport:
         classes = [
             {"name": name, "keep_s": s, "about": about} for name, (s, about) in retention.classes.items()
         ]
-        about = {"totals": totals.as_object(), "history_keep_s": retention.history_s, "classes": classes}
+        about = {"totals": render(totals.view()), "history_keep_s": retention.history_s, "classes": classes}
         async for part in document.finish(about):
             yield part
 
@@ -132,7 +133,7 @@ class PersonExport:
             "finished_at": time_or_null(execution.finished_at or None),
         }
         is_shared = location.is_shared or execution.has_unnamed
-        self._pending.append(location_object(location) | ending | {"shared": is_shared})
+        self._pending.append(render(location_view(location)) | ending | {"shared": is_shared})
         self._rows = {location.row: self._filter.shared or not is_shared}
 
     async def _log(self, execution_id: str) -> list[LocatedValue]:

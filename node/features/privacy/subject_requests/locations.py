@@ -29,6 +29,7 @@ rows_per_query_max: Final = 250
 """The maximum number of key rows in one query, which takes about 5 ms of the leader's event loop."""
 
 Ownership = Literal["own", "shared", "other"]
+LocationKind = Literal["execution", "kept_value", "call"]
 Presence = Literal["live", "ended", "in_backups"]
 
 
@@ -55,7 +56,7 @@ class DataLocation(Struct, array_like=True, gc=False):
     is_call: bool = False  # `kept` is the id of a change request
 
     @property
-    def kind(self) -> str:
+    def kind(self) -> LocationKind:
         """The kind of location, as the API names it."""
         return "execution" if self.execution else "call" if self.is_call else "kept_value"
 

@@ -9,11 +9,10 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
-from typing import Any, Final, Self, TypeVar
+from typing import Final, Self, TypeVar
 
 from node.api.dependencies import ApiDependencies
 from node.api.responses.problems import invalid_value
-from node.api.responses.render import time_or_null
 from node.errors import NotFound, Unavailable
 from node.features.privacy.subject_requests.execution_values import ExecutionValues
 from node.features.privacy.subject_requests.locations import DataLocation, rows_per_query_max
@@ -21,6 +20,12 @@ from node.features.privacy.subject_requests.queries import (
     DataLocationPage,
     GetDataLocations,
     GetExecutionValues,
+)
+from node.features.privacy.subject_requests.responses import (
+    LocationIdentity,
+    PersonItem,
+    PersonTotals,
+    WorkflowTotal,
 )
 from node.values.class_keys import ClassKeys, hash_subjects
 from node.values.classified_format import key_scope_of, may_contain_classified
@@ -153,24 +158,11 @@ class SubjectDataReader:
         return await process_value(lambda classified: keys.decrypt(classified, lambda _: ""), value)
 
 
-COUNTS: Final = {
-    "executions": "Those in backups too.",
-    "kept_values": "Of /v1/kv.",
-    "calls": "That wait for an agreement.",
-    "dead_letters": "Of these executions.",
-    "running": "Executions that have not ended.",
-    "shared": "Also about other people.",
-    "barred": "Would be erased but for a hold.",
-    "in_backups": "Gone from the cluster; their keys are not, so backups open.",
-    "hidden": "Rules hide them from the caller: they are in no other count.",
-}
-
-
 class DataLocationTotals:
     """Accumulates the totals of a data subject's locations."""
 
     def __init__(self) -> None:
-        self.counts: Counter[str] = Counter(dict.fromkeys(COUNTS, 0))
+        self.counts: Counter[str] = Counter()
         self.classes: set[str] = set()
         self._hosts: set[str] = set()
         self._workflows: Counter[str] = Counter()
@@ -195,40 +187,35 @@ class DataLocationTotals:
             self._hosts.update(location.hosts)
             self._since = min(self._since or location.since, location.since or self._since)
 
-    def as_object(self) -> dict[str, Any]:
+    def view(self) -> PersonTotals:
         """Return the API view of the totals."""
-        return {
+        return PersonTotals(
             **self.counts,
-            "since": time_or_null(self._since or None),
-            "workflows": [
-                {"workflow_id": id, "executions": count} for id, count in self._workflows.most_common()
+            since=self._since,
+            workflows=[
+                WorkflowTotal(workflow_id=id, executions=count) for id, count in self._workflows.most_common()
             ],
-            "classes": sorted(self.classes),
-            "hosts": sorted(self._hosts),
-        }
+            classes=sorted(self.classes),
+            hosts=sorted(self._hosts),
+        )
 
 
-def location_identity(location: DataLocation) -> dict[str, Any]:
-    """Return the JSON fields that identify a location."""
-    return {
-        "kind": location.kind,
-        "id": location.execution or location.kept,
-        "workflow_id": location.workflow,
-    }
+def location_identity(location: DataLocation) -> LocationIdentity:
+    """Return the fields that identify a location."""
+    return LocationIdentity(location.kind, location.execution or location.kept, location.workflow)
 
 
-def location_object(location: DataLocation) -> dict[str, Any]:
+def location_view(location: DataLocation) -> PersonItem:
     """Return the API view of a location."""
-    return location_identity(location) | {
-        "presence": location.presence,
-        "since": time_or_null(location.since or None),
-        "classes": sorted(location.classes),
-        "kept_until": {name: time_or_null(until) for name, until in location.classes.items() if until},
-        "erased": {
-            name: time_or_null(at) for name, at in location.erased.items() if name not in location.classes
-        },
-        "hosts": location.hosts,
-        "dead_letters": location.letters,
-        "shared": location.is_shared,
-        "barred": location.is_barred,
-    }
+    return PersonItem(
+        identity=location_identity(location),
+        presence=location.presence,
+        since=location.since,
+        classes=sorted(location.classes),
+        kept_until={name: until for name, until in location.classes.items() if until},
+        erased={name: at for name, at in location.erased.items() if name not in location.classes},
+        hosts=location.hosts,
+        dead_letters=location.letters,
+        shared=location.is_shared,
+        barred=location.is_barred,
+    )

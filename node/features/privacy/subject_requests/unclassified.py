@@ -9,7 +9,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -20,7 +20,15 @@ from node.features.privacy.subject_requests.execution_values import LocatedValue
 from node.features.privacy.subject_requests.pii_patterns import PiiEvidence, PiiPattern, find_pii
 from node.features.privacy.subject_requests.queries import GetKvValues, ListExecutionIds
 from node.features.privacy.subject_requests.reader import SubjectDataReader, is_masked, process_value
+from node.features.privacy.subject_requests.responses import (
+    DataChecked,
+    PersonSearched,
+    PiiFinding,
+    PlaceMatches,
+    ScanCounts,
+)
 from node.features.privacy.subject_requests.value_stream import iter_texts
+from node.json_fields import from_fields
 from node.values.references import array_of, find_references, text_element
 
 searched_max: Final = 5000
@@ -45,10 +53,10 @@ class ValuePlace(NamedTuple):
     place: str
     name: str
 
-    def as_object(self, ids: dict[str, None]) -> dict[str, Any]:
+    def view(self, ids: dict[str, None]) -> PlaceMatches:
         """Return the API view, given the execution ids or keys that have a match here."""
         text = place_text(self.place, self.name)
-        return {**self._asdict(), "text": text, "count": len(ids), "examples": list(ids)[:_EXAMPLES]}
+        return from_fields(PlaceMatches, self, text=text, count=len(ids), examples=list(ids)[:_EXAMPLES])
 
 
 class _Scanner:
@@ -104,7 +112,7 @@ class _Scanner:
 
 async def search_for_subject(
     reader: SubjectDataReader, contains_subject: Callable[[str], bool], cursor: str | None
-) -> dict[str, Any]:
+) -> PersonSearched:
     """Return one page of search results: executions, newest first, and then key-value entries. Raises ApiError."""
     if cursor and not cursor.startswith(_KV_CURSOR_PREFIX) and not cursor.isdigit():
         raise invalid_value("cursor", "is none of a search")
@@ -127,11 +135,11 @@ async def search_for_subject(
             cursor = str(await scanner.scan_executions([id for id, _ in listed]) or more or _KV_CURSOR_PREFIX)
         if cursor is None or scanner.is_exhausted:
             break
-    places = [place.as_object(ids) for place, ids in sorted(found.items())]
-    return {"places": places, **scanner.counts, "cursor": cursor}
+    places = [place.view(ids) for place, ids in sorted(found.items())]
+    return PersonSearched(places=places, counts=ScanCounts(**scanner.counts), cursor=cursor)
 
 
-async def detect_pii(reader: SubjectDataReader, workflow_id: str | None, sample: int) -> dict[str, Any]:
+async def detect_pii(reader: SubjectDataReader, workflow_id: str | None, sample: int) -> DataChecked:
     """Check the newest `sample` executions of a workflow for personal data.
 
     Without a `workflow_id`, checks every workflow and the key-value store.
@@ -174,7 +182,9 @@ async def detect_pii(reader: SubjectDataReader, workflow_id: str | None, sample:
     places = [
         _finding(place, pattern, matching_ids) for (place, pattern), matching_ids in sorted(found.items())
     ]
-    return {"places": places, **scanner.counts, "complete": is_all and not scanner.is_exhausted}
+    return DataChecked(
+        places=places, counts=ScanCounts(**scanner.counts), complete=is_all and not scanner.is_exhausted
+    )
 
 
 async def _workflows(reader: SubjectDataReader) -> tuple[dict[str, list[str]], bool]:
@@ -188,13 +198,12 @@ async def _workflows(reader: SubjectDataReader) -> tuple[dict[str, list[str]], b
     return found | {each.id: [] for each in registered if each.id not in found}, more is None
 
 
-def _finding(place: ValuePlace, pattern: PiiPattern, ids: dict[str, None]) -> dict[str, Any]:
-    finding = place.as_object(ids) | {"kind": pattern.name, "class": pattern.data_class}
+def _finding(place: ValuePlace, pattern: PiiPattern, ids: dict[str, None]) -> PiiFinding:
+    matches = place.view(ids)
     if place.place == "kept":  # the key itself may be the personal data
-        finding["examples"] = [
-            key for key in finding["examples"] if "@" not in key and not any(find_pii("", key))
-        ]
-    return finding | {"what_to_do": _advice(place, pattern.data_class)}
+        harmless = [key for key in matches.examples if "@" not in key and not any(find_pii("", key))]
+        matches = replace(matches, examples=harmless)
+    return PiiFinding(matches, pattern.name, pattern.data_class, _advice(place, pattern.data_class))
 
 
 def _advice(place: ValuePlace, name: str) -> str:

@@ -1,0 +1,153 @@
+"""The response types of the routes in `api.py`.
+
+The leader renders them, and other nodes pass the resulting dicts on unchanged.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final, Literal, TypedDict
+
+from msgspec import UNSET, Struct, UnsetType
+
+from node.api.openapi.schema import Json
+from node.api.responses.json_types import render
+from node.json_fields import Count, Doc, Envelope, NullIfEmpty, Ref, Schema, Timestamp, schema_name
+from node.pages import Page
+
+ViewObject = dict[str, Any]
+WaitKind = Literal["holds", "executions", "shared", "scrub", "voters", "disk", "away"]
+STATUSES: Final = ("erasing", "waiting", "held", "scrubbing", "done", "withdrawn")
+
+
+def view_object(view: Struct) -> ViewObject:
+    """Render a response as the dict that the leader sends."""
+    rendered: ViewObject = render(view)
+    return rendered
+
+
+@schema_name("DataClass")
+class DataClassView(Struct, frozen=True, kw_only=True):
+    """A data class and its retention period."""
+
+    name: str
+    about: str
+    keep_s: Annotated[float | None, Doc("Null: as long as the history.")]
+    needs_reason: bool
+    built_in: bool
+    may_read: Annotated[bool, Doc("The caller may see its values.")]
+
+
+class DataClasses(Struct, frozen=True, kw_only=True):
+    """The data classes of a tenant."""
+
+    items: list[DataClassView]
+    history_keep_s: float | None
+
+
+class ExpiringTotals(Struct, frozen=True, kw_only=True):
+    """The numbers of executions and key-value entries that would lose a data class."""
+
+    executions: Count
+    values: Count
+
+
+class RetentionPreview(Struct, frozen=True, kw_only=True):
+    """The result of a dry run that changes a retention period."""
+
+    goes: ExpiringTotals
+
+
+@schema_name("Hold")
+class HoldView(Struct, frozen=True, kw_only=True):
+    """A legal hold, without its data subject."""
+
+    name: str
+    kind: Literal["subject", "workflow", "execution"]
+    workflow: NullIfEmpty[str]
+    execution: NullIfEmpty[str]
+    why: str
+    by: str
+    at: Timestamp
+
+
+@schema_name("ErasureCounts")
+class CountsView(TypedDict):
+    """The amount of erased data, as receipts and the API show it."""
+
+    executions: Count
+    items: Annotated[Count, Doc("Of loops; those of one execution about the same people count as one.")]
+    values: Annotated[Count, Doc("Kept values.")]
+    shared: Annotated[Count, Doc("Of all these: about other people too.")]
+    classes: list[str]
+    hosts: Annotated[list[str], Doc("That marked values were sent to.")]
+    more_hosts: bool
+
+
+class SharedData(Struct, frozen=True):
+    """An execution or key-value entry that is about other people too."""
+
+    execution: NullIfEmpty[str]
+    workflow_id: NullIfEmpty[str]
+    key: NullIfEmpty[str]
+
+
+class SurveyView(Struct, frozen=True, kw_only=True):
+    """The data that an erasure would erase or wait for."""
+
+    found: CountsView
+    live: Annotated[Count, Doc("Executions that it would wait for.")]
+    held: Annotated[Count, Doc("Executions and kept values that would stay for now.")]
+    holds: list[str]
+    shared: Annotated[list[SharedData], Doc("The first hundred of what is about other people too.")]
+
+
+class ErasurePreview(SurveyView, frozen=True, kw_only=True):
+    """The result of a dry run. The node that received the request adds the fingerprint."""
+
+    fingerprint: Annotated[str, Doc("Stands for the subject in a call that waits for an agreement.")]
+
+
+class ErasureWait(Struct, frozen=True, kw_only=True):
+    """One reason why an erasure or a scrub has not ended."""
+
+    kind: WaitKind
+    text: Annotated[str, Doc("For people, after the words `waits for`.")]
+    names: Annotated[list[str], Doc("Of holds, or of nodes.")]
+    until: Timestamp | None
+
+
+@schema_name("Erasure")
+class ErasureView(Struct, frozen=True, kw_only=True):
+    """An erasure and its progress."""
+
+    id: str
+    status: Annotated[str, Schema(enum=list(STATUSES))]
+    why: str
+    by: str
+    now: bool
+    shared: bool
+    asked_at: Timestamp
+    erased_at: Annotated[NullIfEmpty[Timestamp], Doc("Since when nothing of it opens.")]
+    ended_at: NullIfEmpty[Timestamp]
+    erased: CountsView
+    terminated: Count
+    waits_for: list[ErasureWait]
+    overdue: bool
+    may_withdraw: bool
+    receipt: Annotated[Annotated[Json, Ref("ErasureReceipt")] | UnsetType | None, Doc("Not in lists.")] = (
+        UNSET
+    )
+
+
+@schema_name("Scrub")
+class ScrubView(Struct, frozen=True, kw_only=True):
+    """The latest scrub of the disks."""
+
+    number: Count
+    begun_at: NullIfEmpty[Timestamp]
+    next_at: NullIfEmpty[Timestamp]
+    waits_for: list[ErasureWait]
+
+
+HoldPage = Annotated[Page[HoldView], Envelope("HoldPage", "items")]
+ErasurePage = Annotated[Page[ErasureView], Envelope("ErasurePage", "items")]
