@@ -14,7 +14,6 @@ TIME: Final[Json] = {"type": "string", "format": "date-time"}
 TIME_OR_NULL: Final[Json] = {"type": ["string", "null"], "format": "date-time"}
 SECONDS: Final[Json] = {"type": "number", "minimum": 0}
 COUNT: Final[Json] = {"type": "integer", "minimum": 0}
-COUNT_OR_NULL: Final[Json] = {"type": ["integer", "null"], "minimum": 0}
 TAGS: Final[Json] = {"type": "object", "additionalProperties": TEXT}
 
 

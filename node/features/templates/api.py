@@ -16,7 +16,6 @@ from msgspec import Meta, Struct
 from node.api.openapi.schema import (
     CREATE_PROBLEMS,
     VALIDATED_UPDATE_PROBLEMS,
-    Json,
 )
 from node.api.requests.query_parameters import BooleanFlag, Cursor, Limit, Parse
 from node.api.requests.uploads import receive_to_file
@@ -39,8 +38,7 @@ from node.features.templates.instantiation.api import (
     update_from_template,
     use_template,
 )
-from node.features.templates.instantiation.openapi import INSTANTIATION_SCHEMAS
-from node.features.templates.publishing.api import PUBLISHING_SCHEMAS, find_secrets, get_drawn_sample
+from node.features.templates.publishing.api import find_secrets, get_drawn_sample
 from node.features.templates.queries import CatalogueListing, RemoveCatalogueMutation
 from node.features.templates.render import CatalogueView
 from node.features.templates.state import BUILT_IN
@@ -59,7 +57,7 @@ __all__ = [
 
 TAG: Final = "templates"
 TAG_ABOUT: Final = "Catalogues of ready workflows"
-SCHEMAS: Final[dict[str, Json]] = {**render.SCHEMAS, **INSTANTIATION_SCHEMAS, **PUBLISHING_SCHEMAS}
+SCHEMAS: Final = render.SCHEMAS
 
 part_bytes_max: Final = 32 * 1024 * 1024
 parts_max: Final = 12
@@ -127,7 +125,7 @@ Names = Annotated[frozenset[str], Parse(_parse_names)]
     "GET /v1/templates",
     "listTemplates",
     Permission.WORKFLOWS,
-    {200: "Templates"},
+    {200: render.TemplateMatches},
     problems=(400, 404, 503),
     resource="Some",
 )

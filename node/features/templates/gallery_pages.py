@@ -17,6 +17,7 @@ from node.features.templates.format.parameters import parameters_of
 from node.features.templates.format.search import WORD_SCORE, query_words, query_words_max, search
 from node.features.templates.format.template import TemplateInvalid
 from node.features.templates.gallery import GalleryTemplate, LoadedCatalogue, catalogues_for, template_for
+from node.features.templates.render import TemplateFacet, TemplateMatches
 
 if TYPE_CHECKING:
     from node.api.server import Call
@@ -53,7 +54,7 @@ async def template_response(call: Call, catalogue: str, name: str) -> bytes:
 
 def search_page(
     catalogues: Sequence[LoadedCatalogue], available: frozenset[str], search_filter: TemplateFilter
-) -> dict[str, Any]:
+) -> TemplateMatches:
     """Return a page of the templates that match all words or, if there are none, some of the words.
 
     The best matches come first, and withdrawn templates last.
@@ -116,7 +117,7 @@ def _matches_filter(entry: CatalogueEntry, available: frozenset[str], search_fil
     )
 
 
-def _facet_counts(counts: Mapping[str, int]) -> list[dict[str, Any]]:
+def _facet_counts(counts: Mapping[str, int]) -> list[TemplateFacet]:
     first = heapq.nsmallest(facets_max, counts.items(), key=lambda each: (-each[1], each[0]))
     return [{"name": name, "count": count} for name, count in first]
 

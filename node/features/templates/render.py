@@ -1,8 +1,8 @@
-"""The response types of catalogues, and the OpenAPI schemas of templates, whose cards are stored as JSON."""
+"""The response types of catalogues and searches, and the schema of a template, whose card is stored as JSON."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, Final, Literal
+from typing import TYPE_CHECKING, Annotated, Final, Literal, TypedDict
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -13,12 +13,11 @@ from node.api.openapi.schema import (
     TEXT_OR_NULL,
     Json,
     object_of,
-    ref,
 )
 from node.api.openapi.type_schemas import SchemaBuilder
 from node.features.templates.queries import CatalogueListing
 from node.features.templates.state import BUILT_IN
-from node.json_fields import Count, Doc, NullIfEmpty, OmitIfNone, Timestamp, schema_name
+from node.json_fields import Count, Doc, NullIfEmpty, OmitIfNone, Ref, Timestamp, schema_name
 
 if TYPE_CHECKING:
     from node.features.templates.storage import CatalogueManifest
@@ -78,6 +77,33 @@ class CatalogueView(Struct, frozen=True, kw_only=True):
     packages: OmitIfNone[list[ListedPackage]] = None
 
 
+@schema_name("TemplateFacet")
+class TemplateFacet(TypedDict):
+    """The number of matching templates with one system, tag or catalogue."""
+
+    name: str
+    count: Count
+
+
+class Facets(TypedDict):
+    """The counts by which a search can be narrowed."""
+
+    systems: list[TemplateFacet]
+    tags: list[TemplateFacet]
+    catalogues: list[TemplateFacet]
+
+
+@schema_name("Templates")
+class TemplateMatches(TypedDict):
+    """One page of search results."""
+
+    templates: list[Annotated[Json, Ref("Template")]]
+    total: Count
+    partial: Annotated[bool, Doc("None has all the words; these have some.")]
+    facets: Facets
+    next_cursor: str | None
+
+
 def added_view(listed: CatalogueListing, now: float) -> CatalogueView:
     """Describe a catalogue that a user added."""
     row, source, content = listed.row, listed.row.source, listed.row.taken
@@ -131,7 +157,6 @@ def _list_of(item: Json) -> Json:
 
 _FLAG: Final[Json] = {"type": "boolean"}
 _TEXTS: Final = _list_of(TEXT)
-_FACET: Final = _list_of(ref("TemplateFacet"))
 _CARD: Final[dict[str, Json]] = {
     **dict.fromkeys(("name", "catalogue", "title", "description", "version", "hash", "licence"), TEXT),
     "tags": _TEXTS,
@@ -168,14 +193,4 @@ _TEMPLATE_DETAILS: Final[dict[str, Json]] = {
 
 SCHEMAS: Final[dict[str, Json]] = {
     "Template": object_of(_CARD | _TEMPLATE_DETAILS, optional=tuple(_TEMPLATE_DETAILS)),
-    "TemplateFacet": object_of({"name": TEXT, "count": COUNT}),
-    "Templates": object_of(
-        {
-            "templates": _list_of(ref("Template")),
-            "total": COUNT,
-            "partial": {**_FLAG, "description": "None has all the words; these have some."},
-            "facets": object_of({"systems": _FACET, "tags": _FACET, "catalogues": _FACET}),
-            "next_cursor": TEXT_OR_NULL,
-        }
-    ),
 }

@@ -10,6 +10,7 @@ from node.features.templates.folder import built_in_files
 from node.features.templates.format.packed import available_prerequisites, pack_catalogue
 from node.features.templates.gallery import LoadedCatalogue
 from node.features.templates.gallery_pages import TemplateFilter, search_page
+from node.features.templates.render import TemplateMatches
 from node.features.templates.storage import CatalogueManifest
 from tests.features.templates.catalogue_rig import REPORT, files_of
 
@@ -48,7 +49,7 @@ AMONG = [
 ]
 
 
-def page(text: str = "", has: frozenset[str] = frozenset(), **wanted: Any) -> dict[str, Any]:
+def page(text: str = "", has: frozenset[str] = frozenset(), **wanted: Any) -> TemplateMatches:
     return search_page(AMONG, has, TemplateFilter(text, **wanted))
 
 

@@ -20,7 +20,7 @@ from node.api.requests.idempotency import key_as_sent
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.render import execution_reply
-from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
@@ -41,10 +41,11 @@ from node.features.editor.test_runs.messages import (
     RunOutline,
     ValuesRequest,
 )
-from node.features.editor.test_runs.openapi import SCHEMAS as SCHEMAS
 from node.features.editor.test_runs.queries import GetSourceExecutionValues, SourceExecutionValues
 from node.features.editor.test_runs.render import render_test_run
+from node.features.editor.test_runs.responses import EditorRunView, EvaluationResponse, ScopeResponse
 from node.features.editor.test_runs.sample_runs.cluster_run import (
+    SampleVerdict,
     start_sample_run,
     verdict_reply,
     wait_for_verdict,
@@ -143,7 +144,7 @@ class SampleBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     "POST /v1/trials:look",
     "lookAtStep",
     Permission.READ,
-    {200: "Sight"},
+    {200: ScopeResponse},
     body=LookBody,
     problems=_PREVIEW_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
@@ -162,7 +163,7 @@ async def look(call: Call) -> AnyReply:
     "POST /v1/trials:evaluate",
     "evaluateText",
     Permission.READ,
-    {200: "Evaluation"},
+    {200: EvaluationResponse},
     body=EvaluateBody,
     problems=_PREVIEW_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
@@ -259,23 +260,22 @@ async def start_test_run(call: Call) -> AnyReply:
     "GET /v1/trials/{id}",
     "getTrial",
     Permission.READ,
-    {200: "Trial"},
     problems=(400, 404, 503),
     resource=CHECKED_ON_LOOKUP,
 )
-async def get_test_run(call: Call, *, wait_s: WaitSeconds = 0.0) -> AnyReply:
+async def get_test_run(call: Call, *, wait_s: WaitSeconds = 0.0) -> EditorRunView:
     """Get the step results of a test run. Steps in loops report the result for the selected item."""
     view = await call.node.engine.get(await execution_id_of(call), steps=True, wait_s=wait_s)
     if TEST_RUN_TAG not in view.tags:
         raise NotFound(f"execution {view.id} is no trial; GET /v1/executions/{view.id} has its results")
-    return Reply(as_json(render_test_run(view)))
+    return render_test_run(view)
 
 
 @Route(
     "POST /v1/trials:sample",
     "trySample",
     Permission.START,
-    {200: "SampleVerdict", 202: "SampleVerdict"},
+    {200: SampleVerdict, 202: SampleVerdict},
     body=SampleBody,
     problems=(*CREATE_PROBLEMS, 404),
     resource=CHECKED_ON_LOOKUP,
@@ -298,7 +298,7 @@ async def start_on_sample(call: Call) -> AnyReply:
     "GET /v1/trials/{id}/verdict",
     "getSampleVerdict",
     Permission.READ,
-    {200: "SampleVerdict", 202: "SampleVerdict"},
+    {200: SampleVerdict, 202: SampleVerdict},
     problems=(400, 404, 409, 429, 503),
     resource=CHECKED_ON_LOOKUP,
 )

@@ -48,6 +48,7 @@ from node.features.editor.test_runs.planning.recorded_runs import (
 from node.features.editor.test_runs.planning.sample_definition import build_sample_run
 from node.features.editor.test_runs.planning.samples import read_sample
 from node.features.editor.test_runs.queries import SourceExecutionValues
+from node.features.editor.test_runs.responses import EvaluationResponse, ScopeResponse
 from node.framing import (
     read_from_node,
     report_ready,
@@ -199,16 +200,16 @@ def _original_workflow(definition: bytes) -> Mapping[str, Any]:
     return original if isinstance(original, dict) else tree
 
 
-def _preview_response(job: EditorJob, context: ResolutionContext) -> dict[str, Any]:
+def _preview_response(job: EditorJob, context: ResolutionContext) -> ScopeResponse | EvaluationResponse:
     assert job.step is not None
     if job.task == "look":
         scope = preview.preview_scope(context, job.step, job.field)
-        return {
-            "names": to_json_data(scope.names),
-            "from": scope.sources,
-            "missing": scope.missing,
-            "cut": scope.is_truncated,
-        }
+        return ScopeResponse(
+            names=to_json_data(scope.names),
+            sources=scope.sources,
+            missing=scope.missing,
+            cut=scope.is_truncated,
+        )
     try:
         found = preview.preview_expression(
             context, job.step, job.text, is_template=job.task == "template", field=job.field

@@ -10,6 +10,7 @@ from msgspec import Raw
 from node.api.responses.render import error_object, to_json_data, value_json
 from node.coordinator.interface.views import FULL_TEST_RUN, TEST_RUN_TAG, ExecutionView
 from node.features.editor.test_runs.planning.recorded_runs import Path, parse_loop_id, results_in_loops
+from node.features.editor.test_runs.responses import EditorRunView
 from node.language import codec
 from node.language.messages import StepError
 from node.language.mocks.provided_results import GIVEN, PICK, REUSED
@@ -18,7 +19,7 @@ _SYNTHETIC_STEP: Final = re.compile(r"\$(?:input|past|loop):")
 _NUMBER: Final = re.compile(r"\[\d+\](?:\.|$)")
 
 
-def render_test_run(view: ExecutionView) -> dict[str, Any]:
+def render_test_run(view: ExecutionView) -> EditorRunView:
     """Return the API object for a test run. `view` must include its steps."""
     tested_step, steps = view.tags[TEST_RUN_TAG], view.steps or []
     item = max([parse_loop_id(step.id) or () for step in steps], key=len, default=())
@@ -39,15 +40,15 @@ def render_test_run(view: ExecutionView) -> dict[str, Any]:
         for step in steps
         if step.id in results and step.started_at is not None and step.finished_at is not None
     }
-    return {
-        "id": view.id,
-        "step": None if tested_step == FULL_TEST_RUN else tested_step,
-        "status": view.status,
-        "results": results,
-        "given": [name for name in dict.fromkeys(given) if not _SYNTHETIC_STEP.match(name)],
-        "error": None if view.error is None else _error(view.error, item, enclosing_loops),
-        "took": took,
-    }
+    return EditorRunView(
+        id=view.id,
+        step=None if tested_step == FULL_TEST_RUN else tested_step,
+        status=view.status,
+        results=results,
+        given=[name for name in dict.fromkeys(given) if not _SYNTHETIC_STEP.match(name)],
+        error=None if view.error is None else _error(view.error, item, enclosing_loops),
+        took=took,
+    )
 
 
 def _mask_in(loop: Any) -> str:

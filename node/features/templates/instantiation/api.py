@@ -14,7 +14,13 @@ from node.features.templates.instantiation.bodies import (
     TemplateUpdateBody,
     TemplateUseBody,
 )
-from node.features.templates.instantiation.openapi import MadeWorkflow, MadeWorkflowPage
+from node.features.templates.instantiation.responses import (
+    MadeWorkflow,
+    MadeWorkflowPage,
+    TemplateTrial,
+    TemplateUpdate,
+    TemplateUse,
+)
 
 _PROBLEMS = (*CREATE_PROBLEMS, 404)
 
@@ -23,7 +29,7 @@ _PROBLEMS = (*CREATE_PROBLEMS, 404)
     "POST /v1/templates/{catalogue}/{name}/try",
     "tryTemplate",
     Permission.START,
-    {200: "TemplateTrial", 202: "TemplateTrial"},
+    {200: TemplateTrial, 202: TemplateTrial},
     body_optional=True,
     problems=_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
@@ -43,7 +49,7 @@ async def try_template(call: Call, body: TemplateTrialBody) -> AnyReply:
     "POST /v1/templates/{catalogue}/{name}/use",
     "useTemplate",
     Permission.WRITE,
-    {200: "TemplateUse", 201: "TemplateUse"},
+    {200: TemplateUse, 201: TemplateUse},
     body_optional=True,
     problems=_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
@@ -93,7 +99,7 @@ async def get_workflow_template(call: Call) -> MadeWorkflow:
     "POST /v1/workflows/{id}/template/update",
     "updateFromTemplate",
     Permission.WRITE,
-    {200: "TemplateUpdate", 201: "TemplateUpdate"},
+    {200: TemplateUpdate, 201: TemplateUpdate},
     body_optional=True,
     problems=_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,

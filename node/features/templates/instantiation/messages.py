@@ -5,11 +5,12 @@ Values are passed as JSON, because their numbers can be of any size.
 
 from __future__ import annotations
 
-from typing import Final, Literal
+from typing import Annotated, Final, Literal
 
 from msgspec import Struct
 
 from node.features.templates.format.requirements import WorkflowRequirements
+from node.json_fields import Doc, schema_name
 from node.language.packages.descriptions import PackageDescription
 
 message_bytes_max: Final = 64 * 1024 * 1024
@@ -36,13 +37,14 @@ class TemplateJob(Struct, frozen=True, kw_only=True):
     results: bytes = b"{}"
 
 
+@schema_name("TemplateLack")
 class MissingRequirement(Struct, frozen=True):
     """A requirement that the cluster does not meet. `type` is set only for a connection."""
 
     kind: Literal["connection", "package", "secret", "python", "workflow"]
     name: str
     why: str
-    type: str = ""
+    type: Annotated[str, Doc("Of a connection.")] = ""
 
 
 class PreparedSampleRun(Struct, frozen=True, tag=True):

@@ -39,6 +39,13 @@ from node.features.templates.instantiation.messages import (
     TemplateJobRejected,
 )
 from node.features.templates.instantiation.origins import workflow_with_origin
+from node.features.templates.instantiation.responses import (
+    TemplateEdition,
+    TemplateTrial,
+    TemplateUpdate,
+    TemplateUse,
+    WorkflowFields,
+)
 
 T = TypeVar("T", BuiltWorkflow, PreparedSampleRun)
 
@@ -60,7 +67,8 @@ async def run_on_sample(call: Call, fields: TemplateTrialBody) -> AnyReply:
         if fields.asks_others:
             raise
         raise Forbidden(error.message) from None
-    return verdict_reply(verdict | {"sample": prepared.sample})
+    response: TemplateTrial = {**verdict, "sample": prepared.sample}
+    return verdict_reply(response)
 
 
 async def create_workflow(call: Call, fields: TemplateUseBody) -> AnyReply:
@@ -75,7 +83,12 @@ async def create_workflow(call: Call, fields: TemplateUseBody) -> AnyReply:
         await get_resource(call, "workflows", id),
     )
     version = msgspec.json.decode(existing["version"]) if existing else None
-    response = _response_fields(id, built, missing) | {"existing_version": version}
+    response: TemplateUse = {
+        **_response_fields(id, built, missing),
+        "schedule": Raw(built.told["schedule"]),
+        "registered": None,
+        "existing_version": version,
+    }
     if fields.dry_run:
         return Reply(as_json(response))
     _check_complete(built, () if fields.despite_lacks else missing)
@@ -110,11 +123,21 @@ async def update_workflow(call: Call, fields: TemplateUpdateBody) -> AnyReply:
         results=results,
     )
     missing = await find_missing_requirements(call, built, view.id)
-    response = _response_fields(view.id, built, missing) | {
+    encoded: dict[str, Any] = {name: Raw(value) for name, value in built.told.items()}
+    response: TemplateUpdate = {
+        **_response_fields(view.id, built, missing),
+        "template_changes": encoded["template_changes"],
+        "own_changes": encoded["own_changes"],
+        "conflicts": encoded["conflicts"],
+        "added": encoded["added"],
+        "vanished": encoded["vanished"],
+        "schedule": encoded["schedule"],
+        "samples": encoded["samples"],
+        "registered": None,
         "version": view.version,
         "before": Raw(payload),
-        "from": {"version": origin.version, "hash": origin.hash},
-        "to": {"version": source.entry.version, "hash": source.entry.hash},
+        "from": TemplateEdition(origin.version, origin.hash),
+        "to": TemplateEdition(source.entry.version, source.entry.hash),
         "is_current": built.is_current,
     }
     if fields.dry_run or built.is_current:
@@ -207,25 +230,23 @@ async def _run_job(
     return result
 
 
-def _response_fields(id: str, built: BuiltWorkflow, missing: list[MissingRequirement]) -> dict[str, Any]:
+def _response_fields(id: str, built: BuiltWorkflow, missing: list[MissingRequirement]) -> WorkflowFields:
     return {
         "id": id,
         "workflow": Raw(built.workflow),
         "needs": built.needs,
         "lacks": missing,
         "unanswered": built.unanswered,
-        **{name: Raw(value) for name, value in built.told.items()},
-        "registered": None,
     }
 
 
-async def _register(call: Call, response: dict[str, Any], fields: dict[str, Any]) -> AnyReply:
+async def _register(call: Call, response: TemplateUse | TemplateUpdate, fields: dict[str, Any]) -> AnyReply:
     """Register the workflow. An error or a pending approval is returned as the registration route sent it."""
     body = msgspec.json.encode({"id": response["id"], "workflow": response["workflow"], **fields})
     reply = await call_route(call, "POST", "/v1/workflows", body)
     if reply.status not in (200, 201):
         return reply
-    document = response | {"registered": Raw(reply.body.strip())}
+    document = {**response, "registered": Raw(reply.body.strip())}
     return Reply(as_json(document), status=reply.status, headers=reply.headers)
 
 

@@ -11,13 +11,13 @@ from node.feature_levels import TEMPLATES_LEVEL
 from node.features.templates.format.origin import OriginInvalid, TemplateOrigin, read_template_origin
 from node.features.templates.format.packed import CatalogueEntry
 from node.features.templates.gallery import catalogues_for, current_entry
-from node.features.templates.instantiation.openapi import (
+from node.features.templates.instantiation.queries import ListTemplateOrigins
+from node.features.templates.instantiation.responses import (
     MadeWorkflow,
     MadeWorkflowPage,
     OriginView,
     TemplateEdition,
 )
-from node.features.templates.instantiation.queries import ListTemplateOrigins
 from node.json_fields import from_fields
 
 

@@ -6,7 +6,6 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from node.api.openapi.schema import TEXT, Json, object_of
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.render import value_json
 from node.api.responses.replies import AnyReply, Reply
@@ -17,29 +16,9 @@ from node.authorization.permissions import Permission
 from node.cluster.payloads.offload import offload_if_large
 from node.feature_levels import TEMPLATES_LEVEL
 from node.features.templates.publishing.queries import GetExecutionSample
-from node.features.templates.publishing.responses import FoundSecrets
+from node.features.templates.publishing.responses import ExecutionSampleView, FoundSecrets
 
 searched_texts_max: Final = 20_000
-
-PUBLISHING_SCHEMAS: Final[dict[str, Json]] = {
-    "DrawnSample": object_of(
-        {
-            "id": TEXT,
-            "workflow_id": TEXT,
-            "status": TEXT,
-            "sample": {
-                "type": "object",
-                "description": "`now`, `inputs` and `results`; it expects nothing yet.",
-            },
-            "withheld": {
-                "type": "array",
-                "items": object_of({"place": TEXT, "mask": TEXT}),
-                "description": "Where the sample has null for a value that is marked, or gone.",
-            },
-            "steps": {"type": "array", "items": TEXT, "description": "Those that ran."},
-        }
-    ),
-}
 
 
 class FindSecretsBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -52,7 +31,7 @@ class FindSecretsBody(Struct, frozen=True, forbid_unknown_fields=True):
     "GET /v1/executions/{id}/sample",
     "getDrawnSample",
     Permission.READ,
-    {200: "DrawnSample"},
+    {200: ExecutionSampleView},
     problems=(400, 404, 409, 413, 429, 503),
     resource=CHECKED_ON_LOOKUP,
 )

@@ -17,6 +17,7 @@ from node.features.templates.format.publishing.execution_sample import (
     to_sample_json,
 )
 from node.features.templates.format.template import FILE_BYTES_MAX
+from node.features.templates.publishing.responses import ExecutionSampleView, WithheldValue
 from node.language import codec
 from node.language.definition import LoadError
 from node.language.mocks.provided_results import PREFIX, TEST_RUN_KEY
@@ -56,14 +57,21 @@ class BuildExecutionSample(RecordingJob[bytes], frozen=True, tag="DrawSample"):
             "inputs": to_sample_json(inputs),
             "results": sample_results(plan, runs, reading.masked),
         }
-        withheld = []
+        withheld: list[WithheldValue] = []
         for path in masked_paths(sample, reading.masked):
             holder = value_at(sample, path[:-1])
             withheld.append({"place": ".".join(map(str, path)), "mask": holder[path[-1]]})
             holder[path[-1]] = None
         if len(codec.encode(sample)) > FILE_BYTES_MAX:
             raise TooLarge(f"a sample of execution {self.id} would have more than 1 MiB: take a smaller one")
-        head = {"id": self.id, "workflow_id": x.workflow_id, "status": x.status}
+        steps = sorted({run.id for run in runs})
         return reading.encrypt(
-            head | {"sample": sample, "withheld": withheld, "steps": sorted({run.id for run in runs})}
+            ExecutionSampleView(
+                id=self.id,
+                workflow_id=x.workflow_id,
+                status=x.status,
+                sample=sample,
+                withheld=withheld,
+                steps=steps,
+            )
         )

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any, Final
+from typing import Annotated, Any, Final, TypedDict, cast
 
 import msgspec
 from msgspec.structs import replace
 
 from node.api.ids import new_execution_id
-from node.api.openapi.schema import ANY, TEXT, Json, object_of
 from node.api.responses.render import value_json
 from node.api.responses.replies import Reply, as_json
 from node.api.server import Call
@@ -22,42 +21,49 @@ from node.coordinator.interface.views import FULL_TEST_RUN, TERMINAL, TEST_RUN_T
 from node.errors import AgreementNeeded, Conflict, NotFound, ThaiyyalError
 from node.feature_levels import TEMPLATES_LEVEL
 from node.features.editor.test_runs.sample_runs.queries import GetVerdict
+from node.json_fields import Doc
 from node.telemetry.trace_ids import current_trace
 
 SAMPLE_TAG: Final = "sample"
 """The execution tag, set in addition to `TEST_RUN_TAG`, that holds the sample's name or `-`."""
 
-_FLAG: Final[Json] = {"type": "boolean"}
-_NUMBERS: Final[Json] = {"type": "array", "items": {"type": "integer"}}
-_TEXTS: Final[Json] = {"type": "array", "items": TEXT}
-_ERROR: Final[Json] = {"type": ["object", "null"], "description": "`code`, `message`, `node` and `place`."}
-_STEP: Final = object_of(
-    {
-        "id": TEXT,
-        "path": {**_NUMBERS, "description": "The rounds of the loops around it."},
-        "status": TEXT,
-        "value": ANY,
-        "error": _ERROR,
-        "attempts": {"type": "integer"},
-        "ports": {**_TEXTS, "description": "By which an edge was taken."},
-        "sampled": {**_FLAG, "description": "The sample has answered for it."},
-        "cut": {**_FLAG, "description": "Its value is too big, and left out."},
-    }
-)
-_DIFFERENCE: Final = object_of({"place": TEXT, "message": TEXT, "expected": ANY, "found": ANY})
-VERDICT_FIELDS: Final[dict[str, Json]] = {
-    "id": TEXT,
-    "status": {**TEXT, "description": "Of the execution. Before its end nothing else is known."},
-    "passed": {**_FLAG, "description": "It has ended as the sample expects."},
-    "final_output": ANY,
-    "error": _ERROR,
-    "differences": {"type": "array", "items": _DIFFERENCE},
-    "steps": {"type": "array", "items": _STEP, "description": "Those that ran, each after what it needs."},
-    "steps_total": {"type": "integer"},
-    "edges": {**_NUMBERS, "description": "The places in the workflow's `edges` of those that were taken."},
-    "unused": {**_TEXTS, "description": "Steps with a result in the sample that were not reached."},
-}
-"""The fields of a verdict in the OpenAPI document."""
+
+class VerdictStep(TypedDict):
+    """One step that ran in a sample run."""
+
+    id: str
+    path: Annotated[list[int], Doc("The rounds of the loops around it.")]
+    status: str
+    value: Any
+    error: Annotated[dict[str, Any] | None, Doc("`code`, `message`, `node` and `place`.")]
+    attempts: int
+    ports: Annotated[list[str], Doc("By which an edge was taken.")]
+    sampled: Annotated[bool, Doc("The sample has answered for it.")]
+    cut: Annotated[bool, Doc("Its value is too big, and left out.")]
+
+
+class VerdictDifference(TypedDict):
+    """One difference from the sample's expectation."""
+
+    place: str
+    message: str
+    expected: Any
+    found: Any
+
+
+class SampleVerdict(TypedDict):
+    """The verdict of a sample run, as the API shows it."""
+
+    id: str
+    status: Annotated[str, Doc("Of the execution. Before its end nothing else is known.")]
+    passed: Annotated[bool, Doc("It has ended as the sample expects.")]
+    final_output: Any
+    error: Annotated[dict[str, Any] | None, Doc("`code`, `message`, `node` and `place`.")]
+    differences: list[VerdictDifference]
+    steps: Annotated[list[VerdictStep], Doc("Those that ran, each after what it needs.")]
+    steps_total: int
+    edges: Annotated[list[int], Doc("The places in the workflow's `edges` of those that were taken.")]
+    unused: Annotated[list[str], Doc("Steps with a result in the sample that were not reached.")]
 
 
 class SampleRunBuilder(BackgroundService):
@@ -70,7 +76,7 @@ class SampleRunBuilder(BackgroundService):
 
 async def start_sample_run(
     call: Call, workflow: bytes, sample: bytes, *, wait_s: float, name: str = "", key: str | None = None
-) -> dict[str, Any]:
+) -> SampleVerdict:
     """Start a sample run as an inline workflow of the caller, and return its verdict like `wait_for_verdict`.
 
     `workflow` and `sample` are JSON. `name` is the sample's name in execution lists. `key` is an idempotency key.
@@ -107,8 +113,8 @@ async def start_sample_run(
     return await wait_for_verdict(call, started.id, wait_s=wait_s)
 
 
-async def wait_for_verdict(call: Call, execution_id: str, *, wait_s: float) -> dict[str, Any]:
-    """Wait up to `wait_s` for the run to end, and return the `VERDICT_FIELDS` as JSON data.
+async def wait_for_verdict(call: Call, execution_id: str, *, wait_s: float) -> SampleVerdict:
+    """Wait up to `wait_s` for the run to end, and return its verdict.
 
     Raises `NotFound` or `Forbidden`.
     """
@@ -122,18 +128,27 @@ async def wait_for_verdict(call: Call, execution_id: str, *, wait_s: float) -> d
     outcome: dict[str, Any] = await offload_if_large(
         len(encoded), lambda: msgspec.json.decode(value_json(encoded))
     )
-    return {"id": view.id, **outcome}
+    return cast("SampleVerdict", {"id": view.id, **outcome})
 
 
-def verdict_reply(verdict: dict[str, Any]) -> Reply:
+def verdict_reply(verdict: SampleVerdict) -> Reply:
     """Return the verdict with status 200 if the run has ended, and 202 otherwise."""
     return Reply(as_json(verdict), status=200 if verdict["status"] in TERMINAL else 202)
 
 
-def _pending_verdict(execution_id: str, status: str) -> dict[str, Any]:
-    lists: dict[str, Any] = {name: [] for name in ("differences", "steps", "edges", "unused")}
-    nothing = {"passed": False, "final_output": None, "error": None, "steps_total": 0}
-    return {"id": execution_id, "status": "running" if status in TERMINAL else status} | nothing | lists
+def _pending_verdict(execution_id: str, status: str) -> SampleVerdict:
+    return SampleVerdict(
+        id=execution_id,
+        status="running" if status in TERMINAL else status,
+        passed=False,
+        final_output=None,
+        error=None,
+        steps_total=0,
+        differences=[],
+        steps=[],
+        edges=[],
+        unused=[],
+    )
 
 
 @contextmanager
