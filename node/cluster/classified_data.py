@@ -149,6 +149,11 @@ class ClassifiedData(Extension):
         if new is not None:
             raise Conflict(UNSUPPORTED)
 
+    def check_fork_accepts_values(self, state: State, origin: Execution, plan: ControlPlan) -> None:
+        """Raise Conflict if a fork of this execution could not encrypt new inputs or results that need it."""
+        if origin.key_rows or plan.marks is not None:
+            raise Conflict(UNSUPPORTED)
+
     def fork_key(
         self, state: State, origin: Execution, plan: ControlPlan, fork: Execution, operation: ForkOperation
     ) -> NewDataKey | None:

@@ -152,7 +152,7 @@ class PayloadEngine(ClusterEngine):
             others = [request for request in requests if request.tenant not in refused]
             started = iter(await self.start(others, wait_s=wait_s) if others else [])
             return [refused.get(request.tenant) or next(started) for request in requests]
-        if self._crypto.checks_classification and any(
+        if (self._crypto.checks_classification or not is_plain) and any(
             classification := [await self._classification_for(request) for request in requests]
         ):
             views = await self._start_classified(requests, classification, wait_s, encryptors)
@@ -188,7 +188,9 @@ class PayloadEngine(ClusterEngine):
         tenant, inputs = request.tenant, request.inputs or b""
         if request.known_as or request.digest or request.workflow_id is None:
             return None
-        if encryptors[tenant] is not None or not self._crypto.may_have_marks(tenant):
+        if encryptors[tenant] is not None or not (
+            self._crypto.checks_classification and self._crypto.may_have_marks(tenant)
+        ):
             return None
         try:
             hasher = await self._transform.hasher(tenant)
@@ -216,11 +218,18 @@ class PayloadEngine(ClusterEngine):
             recorded_reads.reset(before)
         return resolved
 
+    def _may_become_payload(self, value: bytes | None) -> bool:
+        """Return whether a value may be stored before the leader sees it. Encryption adds to its size."""
+        return not _is_plain(value) or (
+            self._crypto.checks_classification and len(value or b"") > VALUE_INLINE_MAX // 2
+        )
+
     async def _classification_for(
         self, request: StartRequest, *, force_refresh: bool = False
     ) -> WorkflowClassification | ThaiyyalError | None:
-        # encryption adds to the size
-        is_big = not _is_plain(request.inputs) or len(request.inputs or b"") > VALUE_INLINE_MAX // 2
+        is_big = self._may_become_payload(request.inputs)
+        if not (is_big or force_refresh or self._crypto.checks_classification):
+            return None
         try:
             return merge_classifications(
                 await self._transform.classification_for(request, is_big=is_big, force_refresh=force_refresh),
@@ -484,8 +493,6 @@ class PayloadEngine(ClusterEngine):
         inputs, results = fork.inputs, fork.results
         encryptor = await self._crypto.encryptor_for_new(tenant)
         fork_content = msgspec.msgpack.encode([inputs, sorted(results.items())])
-        if len(fork_content) > VALUE_INLINE_MAX // 2:  # encryption adds to the size
-            await self._transform.check_large_fork(fork, tenant)
         entry = await self._transform.entry_for(request, tenant, is_big=True)
         class_encryptor = entry.encryptor(await self._crypto.class_key(tenant)) if entry is not None else None
         hasher = encryptor or (await self._transform.hasher(tenant) if entry is not None else None)
@@ -547,9 +554,11 @@ class PayloadEngine(ClusterEngine):
         given = values_in(request, mapper) if mapper is not None else []
         if mapper is None or not given:
             return request
-        has_big = not all(_is_plain(value) and len(value) <= VALUE_INLINE_MAX // 2 for value, _ in given)
+        has_big = any(self._may_become_payload(value) for value, _ in given)
         entry = await self._transform.entry_for(request, tenant, is_big=has_big)
-        class_encryptor = entry.encryptor(await self._crypto.class_key(tenant)) if entry is not None else None
+        class_encryptor = None
+        if entry is not None and entry.lock.classes:
+            class_encryptor = entry.encryptor(await self._crypto.class_key(tenant))
         stored = iter(
             [
                 await self._prepare_value(value, tenant, is_big=is_big, class_encryptor=class_encryptor)

@@ -68,7 +68,10 @@ class ValueCrypto:
         self._reader_keys = extensions.only(ReaderKeys)
         self._refuses_classified = type(self._reader_keys) is ReaderKeys
         self.checks_classification: Final = vault.has_masters or self._refuses_classified
-        """Whether this node looks up the classification of incoming values, to encrypt or to refuse them."""
+        """Whether this node looks up the classification of small incoming values, to encrypt or to refuse them.
+
+        Otherwise it leaves them to the leader. Every node checks the values that it stores before the leader sees them.
+        """
 
     @property
     def has_older_members(self) -> bool:
@@ -95,9 +98,7 @@ class ValueCrypto:
 
         With `or_unheard`, allow for a first classification that this node has not seen yet.
         """
-        return self.checks_classification and (
-            self._vault.has_class_key(tenant) or (or_unheard and self._level() >= CLASSIFICATION_LEVEL)
-        )
+        return self._vault.has_class_key(tenant) or (or_unheard and self._level() >= CLASSIFICATION_LEVEL)
 
     async def class_key(self, tenant: str) -> bytes:
         """See `VaultManager.ready_class_key`. Raises `Conflict` if no feature protects classified values."""

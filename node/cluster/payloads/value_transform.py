@@ -9,7 +9,6 @@ from node.cluster.classified_data import InboundEncryption
 from node.cluster.payloads.queries import GetInputClassification, GetValueClassification
 from node.cluster.rpc.queries import LeaderCaller
 from node.coordinator.engine import StartRequest
-from node.coordinator.operations import ForkOperation
 from node.coordinator.run.value_protection import UNSUPPORTED
 from node.coordinator.state.extensions import Extension
 from node.errors import Conflict, NotFound
@@ -48,20 +47,13 @@ class InputTransform:
     async def entry_for(self, request: Any, tenant: str, *, is_big: bool) -> InboundEncryption | None:
         """Return how to encrypt the values that a request sends to an execution, or None if they are unclassified."""
         id = getattr(request, "execution_id", None)
-        if id is None or not self._crypto.may_have_marks(tenant, or_unheard=is_big):
+        if id is None or not (is_big or self._crypto.checks_classification):
+            return None
+        if not self._crypto.may_have_marks(tenant, or_unheard=is_big):
             return None
         return await self._call_leader(
             GetValueClassification(id, getattr(request, "step", ""), getattr(request, "name", ""))
         )
-
-    async def check_large_fork(self, fork: ForkOperation, tenant: str) -> None:
-        """Check a fork's inline definition, before its large values are stored."""
-        if (
-            fork.workflow is not None
-            and self._crypto.may_have_marks(tenant, or_unheard=True)
-            and await self._call_leader(GetInputClassification(tenant, fork.workflow, "", None))
-        ):
-            raise Conflict(UNSUPPORTED)
 
     async def register_values(self, entry: InboundEncryption | None, values: list[bytes]) -> None:
         """Check and record the values that a request sends to an execution. Raises `RequestInvalid`."""

@@ -7,7 +7,8 @@ from typing import Annotated, Final
 from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 from msgspec.structs import replace
 
-from node.api.change_requests.body_classification import execution_field_classifier
+from node.api.change_requests.body_classification import decode_if_classifiable, execution_field_classifier
+from node.api.change_requests.capture import BodyClassification
 from node.api.ids import new_execution_id
 from node.api.openapi.schema import (
     UPDATE_PROBLEMS,
@@ -65,6 +66,7 @@ from node.features.executions.control.queries import (
 from node.json_fields import Doc, Flattened
 from node.language.v2.steps.approval_decisions import signal_chars_max
 from node.telemetry.trace_ids import current_trace
+from node.values.references import VALUE_INLINE_MAX
 
 TAG: Final = "executions"
 
@@ -249,12 +251,39 @@ async def skip(call: Call, body: SkipBody) -> AnyReply:
     return await _operate(call, operation, body.key)
 
 
+async def _check_before_storing(call: Call, id: str, body: ForkBody) -> None:
+    """Let the leader refuse a fork before its values are stored as payloads or in a change request.
+
+    The values get the classification of the original execution. If the fork needs another, they would be plain text.
+    """
+    if call.node.level() < LEVEL_0_23:
+        return
+    workflow = None if body.workflow is UNSET else bytes(body.workflow)
+    without_values = ForkOperation(id="", step="", workflow=workflow, version=body.version)
+    with acting_as(replace(call.caller, agreed=(DRY_RUN,))):
+        await call.call_leader(ForecastFork(id, without_values))
+
+
+async def _classify_fork_body(call: Call, body: bytes) -> BodyClassification:
+    fields = decode_if_classifiable(call, body)
+    if fields is not None and (fields.inputs is not UNSET or _replacement_results(fields)):
+        await _check_before_storing(call, await execution_id_of(call), fields)
+    return await execution_field_classifier("results")(call, body)
+
+
+def _replacement_results(body: ForkBody) -> dict[str, bytes]:
+    if body.results is UNSET:
+        return {}
+    given = read_json_object(bytes(body.results), "results")
+    return {name: encode_json_value(value, f"results.{name}") for name, value in given.items()}
+
+
 @Route(
     "POST /v1/executions/{id}/fork",
     "forkExecution",
     Permission.OPERATE,
     {200: "ForkAnswer", 202: "Execution"},
-    classify_body=execution_field_classifier("results"),
+    classify_body=_classify_fork_body,
     problems=tuple(sorted({*VALIDATED_UPDATE_PROBLEMS, 429})),
     resource=CHECKED_ON_LOOKUP,
     row="executions id",
@@ -267,10 +296,7 @@ async def fork(call: Call, body: ForkBody) -> AnyReply:
     """
     _check_fork(body)
     inputs = None if body.inputs is UNSET else encode_raw_inputs(bytes(body.inputs), "inputs") or _EMPTY
-    results: dict[str, bytes] = {}
-    if body.results is not UNSET:
-        given = read_json_object(bytes(body.results), "results")
-        results = {name: encode_json_value(value, f"results.{name}") for name, value in given.items()}
+    results = _replacement_results(body)
     operation = ForkOperation(
         new_execution_id(),
         body.from_step or "",
@@ -297,6 +323,9 @@ async def fork(call: Call, body: ForkBody) -> AnyReply:
         if operation.workflow is not None:
             await call.check_inline_workflow()
         id = await execution_id_of(call)
+        size = len(inputs or b"") + sum(map(len, results.values()))
+        if size > VALUE_INLINE_MAX // 2:  # Encryption adds to the size.
+            await _check_before_storing(call, id, body)
         if body.dry_run:
             return Reply(as_json(render(await call.call_leader(ForecastFork(id, operation)))))
         return execution_reply(

@@ -169,6 +169,13 @@ async def forecast(coordinator: Coordinator, id: str, operation: ForkOperation) 
     return with_steps_in_doubt(found, await report_writes(coordinator, origin, Program(own_plan)))
 
 
+async def check_accepts_values(coordinator: Coordinator, id: str, operation: ForkOperation) -> None:
+    """Raise the error of a fork whose definition is refused, or that may not be given inputs or results."""
+    origin, plan = await _origin(coordinator, id, operation)
+    await _target(coordinator, origin, Program(plan), operation)
+    classified_data(coordinator.state).check_fork_accepts_values(coordinator.state, origin, plan)
+
+
 def _planner(coordinator: Coordinator) -> ForkPlanner:
     planners = coordinator.state.extensions[ForkPlanner]
     if not planners:

@@ -13,7 +13,7 @@ from node.coordinator.interface.views import (
     Operation,
 )
 from node.errors import Conflict
-from node.features.executions.control.forks import forecast, fork
+from node.features.executions.control.forks import check_accepts_values, forecast, fork
 from node.features.executions.explanations.why import explain_execution
 
 if TYPE_CHECKING:
@@ -32,7 +32,10 @@ class ExplainExecution(Query[ExecutionExplanation], frozen=True):
 
 
 class ForecastFork(Query[ForkPreview], frozen=True):
-    """Predicts which steps a fork would reuse and run. It needs feature level 15."""
+    """Predicts which steps a fork would reuse and run. It needs feature level 15.
+
+    From feature level 20, an operation without an id only runs `check_accepts_values`, and gets an empty preview.
+    """
 
     method = "engine.fork"
     allowed_callers = "any node"
@@ -40,6 +43,9 @@ class ForecastFork(Query[ForkPreview], frozen=True):
     operation: ForkOperation
 
     async def execute(self, leader: Coordinator) -> ForkPreview:
+        if not self.operation.id:
+            await check_accepts_values(leader, self.execution_id, self.operation)
+            return ForkPreview(self.execution_id, None, [], [], [], {}, [])
         return await forecast(leader, self.execution_id, self.operation)
 
 

@@ -99,6 +99,9 @@ class ClassifiedDataAccess(ClassifiedData):
     ) -> None:
         await forks.check_fork_classification(leader, origin, plan, new)
 
+    def check_fork_accepts_values(self, state: State, origin: Execution, plan: ControlPlan) -> None:
+        forks.check_fork_values(state, origin, plan, None, has_results=False)
+
     def fork_key(
         self, state: State, origin: Execution, plan: ControlPlan, fork: Execution, operation: ForkOperation
     ) -> NewDataKey | None:

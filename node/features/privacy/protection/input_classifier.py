@@ -16,7 +16,7 @@ from node.cluster.payloads.offload import offload_if_large
 from node.cluster.payloads.queries import GetInputClassification
 from node.cluster.payloads.value_transform import InputTransform, ValueTransform
 from node.cluster.rpc.queries import LeaderCaller
-from node.coordinator.interface.views import ForkOperation, StartRequest
+from node.coordinator.interface.views import StartRequest
 from node.errors import NotFound, RequestInvalid, TooLarge
 from node.features.privacy.protection.queries import RegisterUploads
 from node.language.codec import BYTES, extension_type_of
@@ -92,9 +92,6 @@ class InputClassifier(InputTransform):
             self._known.clear()
         self._known[name] = classification
         return classification
-
-    async def check_large_fork(self, fork: ForkOperation, tenant: str) -> None:
-        """Leave the check to the leader. A fork's values get the classification of the original execution."""
 
     async def register_values(self, entry: InboundEncryption | None, values: list[bytes]) -> None:
         """Link the uploads that these incoming values reference to the execution, so that they are erased with it.
