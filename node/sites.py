@@ -17,6 +17,11 @@ WITNESS: Final = "=witness"
 HOME: Final = "=home"
 _NAMES: Final = frozenset({REGION, WITNESS, HOME})
 
+SITES_UNSUPPORTED: Final = (
+    "the node has a site (--region), which needs a feature that this build does not include"
+)
+"""The reason why a cluster without the regions feature refuses a node with a site."""
+
 MAY_BE_CUT_OFF: Final = (
     "This region may only be cut off while the others go on, and a recovery would then make a second cluster: ask "
     "a node of another region first."

@@ -20,6 +20,7 @@ from typing import Protocol, TypeVar
 
 from node.coordinator.remote_step_types import PythonStep
 from node.errors import Conflict
+from node.feature_requirements import FeatureRequirement
 from node.language.analysis.state_uses import StateUse
 from node.language.definition import NO_CLASSIFICATION, DeclaredClassification
 from node.language.messages import ControlPlan
@@ -28,15 +29,6 @@ from node.language.packages.placeholders import placeholder_packages_for
 from node.language.plan import Plan
 from node.language.runtime.input_digest import EdgeInputUsage
 from node.values.input_binding import InputBinder
-
-
-@dataclass(frozen=True, slots=True)
-class FeatureRequirement:
-    """A feature at `path` in a definition that members below feature level `level` would reject or misread."""
-
-    level: int
-    path: str
-    what: str
 
 
 @dataclass(frozen=True, slots=True)

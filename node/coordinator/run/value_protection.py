@@ -14,7 +14,7 @@ from node.coordinator.state.executions.execution import Execution, Scope
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.extensions import Extension
 from node.coordinator.state.state import State
-from node.language.messages import ControlPlan, NewDataKey, SegmentResult
+from node.language.messages import ControlPlan, NewDataKey, SegmentResult, WorkflowClassification
 from thaiyyal.api.workflows.names import VersionPin
 
 UNSUPPORTED: Final = "this node has no extension that encrypts values with per-execution keys"
@@ -29,9 +29,11 @@ class ValueProtection(Extension):
 
     is_exclusive = True
 
-    def version_registered(self) -> None:
-        """Handle the registration of a version with `has_marks`, which any step could then start as a child."""
-        raise NotImplementedError(UNSUPPORTED)
+    def marks_to_store(self, state: State, plan: ControlPlan) -> WorkflowClassification | None:
+        """Return `plan.marks` if every member can store that field, and otherwise None."""
+        if plan.marks is not None:
+            raise NotImplementedError(UNSUPPORTED)
+        return None
 
     def create_keys(self, t: Transition, x: Execution, key: NewDataKey, *, origin: bytes = b"") -> None:
         """Store the key of a new execution. `origin` is the id of the key that a fork inherits from."""
@@ -74,4 +76,8 @@ class ValueProtection(Extension):
         self, t: Transition, x: Execution, scope: Scope, child: Execution, key: NewDataKey
     ) -> None:
         """Store the key of a child that a step in `scope` has started."""
+        raise NotImplementedError(UNSUPPORTED)
+
+    def child_outcome(self, key_id: bytes, outcome: bytes) -> bytes:
+        """Return the outcome of a child with this key, in a form that lets the parent's task decrypt it."""
         raise NotImplementedError(UNSUPPORTED)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from node.caller import Caller, current_caller, resolve_actor
-from node.coordinator.leader.operations.signal_cipher import SignalCipher, approvers_for_callers
+from node.coordinator.leader.operations.signal_cipher import SignalCipher, masked_approvers
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.run.approvals.approval_quorum import VoteObjection, objection
 from node.coordinator.run.approvals.decisions import (
@@ -18,7 +18,6 @@ from node.coordinator.run.approvals.decisions import (
 from node.coordinator.state.executions.execution import Attempt, Execution
 from node.errors import Conflict, RequestInvalid
 from node.language.messages import ApproverRequirements
-from node.values.classified_format import mask_classified_text
 
 
 class ApproverChecks:
@@ -150,8 +149,5 @@ class NotAnApprover(RequestInvalid):
 def not_an_approver_error(name: str, approvers: Sequence[str]) -> RequestInvalid:
     """Return the error that tells the caller who may decide instead."""
     who = resolve_actor()[0]
-    text = (
-        f"{who} may not decide {name}: "
-        f"that is for {mask_classified_text(format_names(approvers_for_callers(approvers)))}"
-    )
+    text = f"{who} may not decide {name}: that is for {format_names(masked_approvers(approvers))}"
     return RequestInvalid(text, code="not_an_approver", status=403)

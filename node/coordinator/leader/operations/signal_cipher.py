@@ -10,20 +10,21 @@ from node.coordinator.replica import Replica
 from node.coordinator.run.approvals.approval_quorum import PLAINTEXT_FIELDS
 from node.coordinator.state.executions.execution import Execution
 from node.language.messages import ControlPlan
-from node.values.classified_format import mask_classified_text, may_contain_classified
 from node.values.references import fields_of, object_of
 
 
 class DecryptedName(str):
-    """An approver's name that is stored under the execution's keys. Callers get only `encrypted`, or its mask."""
+    """An approver's name that is stored under the execution's keys. Callers get only `encrypted` or `masked`."""
 
-    __slots__ = ("encrypted",)
+    __slots__ = ("encrypted", "masked")
     encrypted: str
+    masked: str
 
     @classmethod
-    def of(cls, name: str, encrypted: str) -> DecryptedName:
+    def of(cls, name: str, encrypted: str, masked: str) -> DecryptedName:
         found = cls(name)
         found.encrypted = encrypted
+        found.masked = masked
         return found
 
 
@@ -32,11 +33,17 @@ def approvers_for_callers(approvers: Sequence[str]) -> list[str]:
     return [name.encrypted if isinstance(name, DecryptedName) else name for name in dict.fromkeys(approvers)]
 
 
+def masked_approvers(approvers: Sequence[str]) -> list[str]:
+    """Return the distinct approvers, with each `DecryptedName` in its masked form."""
+    return [name.masked if isinstance(name, DecryptedName) else name for name in dict.fromkeys(approvers)]
+
+
 class SignalCipher:
     """Encrypts and decrypts the values that callers send to an execution."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
+        self._guard = replica.state.extensions.only(ValueGuard)
         self.encryption: SignalEncryption | None = None
         """Access to the encryption keys, or None if this node encrypts nothing."""
 
@@ -55,7 +62,9 @@ class SignalCipher:
             return decrypted
         pairs = zip(decrypted, approvers, strict=True)
         return [
-            DecryptedName.of(name, stored) if mask_classified_text(stored) != stored else name
+            DecryptedName.of(name, stored, masked)
+            if (masked := self._guard.mask_text(stored)) != stored
+            else name
             for name, stored in pairs
         ]
 
@@ -88,7 +97,7 @@ class SignalCipher:
         """
         encryptor = (
             await self.step_encryptor(x, plan, steps)
-            if x.key_rows and not may_contain_classified(value)
+            if x.key_rows and not self._guard.may_be_encrypted(value)
             else None
         )
         return value if encryptor is None else encryptor.encrypt(await self.decrypt(x, value))
@@ -97,5 +106,4 @@ class SignalCipher:
         self, x: Execution, plan: ControlPlan, steps: Sequence[str] | None
     ) -> SignalEncryptor | None:
         """See `ValueGuard.encryptor_for`."""
-        state = self._replica.state
-        return await state.extensions.only(ValueGuard).encryptor_for(state, self.encryption, x, plan, steps)
+        return await self._guard.encryptor_for(self._replica.state, self.encryption, x, plan, steps)

@@ -102,6 +102,14 @@ class ValueGuard(Extension):
             raise Conflict(UNSUPPORTED)
         return None
 
+    def may_be_encrypted(self, value: bytes) -> bool:
+        """Return whether a value may already be encrypted with an execution's keys."""
+        return False
+
+    def mask_text(self, text: str) -> str:
+        """Return a text with a mask in place of each part that is encrypted with an execution's keys."""
+        raise Conflict(UNSUPPORTED)
+
     def task_keys(self, state: State, x: Execution, attempt: Attempt) -> TaskKeys:
         """Return the keys that are sent with a task, for an execution whose `key_rows` is not None."""
         return TaskKeys(x.key_rows[0] if x.key_rows else b"", {})

@@ -5,12 +5,12 @@ from __future__ import annotations
 from node.authorization.evaluator import INLINE_WORKFLOW
 from node.authorization.permissions import Permission
 from node.caller import Caller
-from node.coordinator.compiler import HAS_ANALYTICS_STEP
-from node.coordinator.definition_cache import CompiledDefinition, FeatureRequirement
+from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.leader.command_log import check_level
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.state.state import State
 from node.errors import Conflict, Forbidden, Unavailable
+from node.feature_requirements import HAS_ANALYTICS_STEP, FeatureRequirement
 
 
 def check_feature_levels(state: State, compiled: CompiledDefinition) -> None:

@@ -10,11 +10,12 @@ from node.coordinator.leader.versions.definition_cleaner import DefinitionCleane
 from node.coordinator.leader.versions.remote_python_steps import fit_to_target_nodes
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
+from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.store.stores import Stores
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound
-from node.feature_levels import CLASSIFICATION_LEVEL, CONNECTIONS_LEVEL
+from node.feature_levels import CONNECTIONS_LEVEL
 from node.language.messages import ControlPlan
 from node.language.packages.pins import missing_package_message
 
@@ -41,26 +42,21 @@ class DefinitionStore:
         return payload
 
     def command_to_put(self, compiled: CompiledDefinition, *, anyway: bool = False) -> c.PutDefinition | None:
-        """Return the command that stores the definition, or None if the state has it with its classification.
+        """Return the command that stores the definition, or None if the state has it with its `marks`.
 
         The command omits fields that older replicas would drop.
         """
-        state, classification = self._replica.state, compiled.control.marks
+        state, marks = self._replica.state, compiled.control.marks
+        if marks is not None:
+            marks = state.extensions.only(ValueProtection).marks_to_store(state, compiled.control)
         is_stored = not anyway and self._definition_cleaner.has_definition(compiled.plan)
-        if is_stored and (
-            classification is None
-            or state.level < CLASSIFICATION_LEVEL
-            or state.definitions[compiled.plan].plan.marks
-        ):
+        if is_stored and (marks is None or state.definitions[compiled.plan].plan.marks):
             return None
         compiled = fit_to_target_nodes(state, self._scheduler.workers, compiled)
         control = compiled.control_bytes
         if state.level < CONNECTIONS_LEVEL:
             segments = tuple(replace(each, repeatable=False) for each in compiled.control.segments)
-            classification = classification if state.level >= CLASSIFICATION_LEVEL else None
-            control = encode(
-                replace(compiled.control, segments=segments, connections=(), marks=classification)
-            )
+            control = encode(replace(compiled.control, segments=segments, connections=(), marks=marks))
         return c.PutDefinition(compiled.plan, compiled.payload, control)
 
     async def command_to_restore(self, x: Execution, plan: ControlPlan) -> c.PutDefinition | None:

@@ -70,7 +70,7 @@ class ContinueChild(InternalCommand, frozen=True, tag=43):
         elif child.status == "completed" or (
             child.status == "cancelled" and not (is_manual or child.stopped_by_parent)
         ):
-            deliver(t, *waiting, outcome_of(child, definition), may_be_in_doubt(child))
+            deliver(t, *waiting, outcome_of(child, definition, t.state.extensions), may_be_in_doubt(child))
         elif child.status == "terminated":
             self._fail(t, waiting, "it was terminated")
         elif has_lost_shared_state(child, definition.program):

@@ -23,7 +23,7 @@ from node.coordinator.state.state import State
 from node.errors import RequestInvalid
 from node.feature_levels import BASE_LEVEL, COST_LEVEL, LEVEL_0_23
 from node.resource_offer import ResourceOffer
-from node.sites import has_site
+from node.sites import SITES_UNSUPPORTED, has_site
 from node.tenants import name_of
 
 
@@ -298,8 +298,7 @@ def check_site_supported(state: State, labels: Mapping[str, str]) -> None:
     otherwise admit a node that the other replicas refuse.
     """
     if has_site(labels) and not state.extensions[MemberAdmission]:
-        text = "the node has a site (--region), which needs a feature that this build does not include"
-        raise RequestInvalid(text, code=SITE_REFUSED)
+        raise RequestInvalid(SITES_UNSUPPORTED, code=SITE_REFUSED)
 
 
 def _admissions(t: Transition, member: ClusterMember) -> list[MemberAdmission]:

@@ -23,7 +23,7 @@ from node.coordinator.state.resources.workflows import (
     equivalent_plans_max,
 )
 from node.coordinator.state.state import State, StoredDefinition, decode_control
-from node.feature_levels import CLASSIFICATION_LEVEL, LABELS_LEVEL
+from node.feature_levels import LABELS_LEVEL
 from node.tenants import name_of
 from thaiyyal.api.workflows.names import LIVE
 
@@ -39,7 +39,7 @@ Beyond it, the tenant with the most loses its oldest.
 class PutDefinition(InternalCommand, frozen=True, tag=9):
     """Store a canonical definition and its encoded `ControlPlan`, so that replicas need not compile it.
 
-    If the plan was already stored below feature level 8, it receives the classification of this one.
+    If the plan was already stored below feature level 8, it receives the `marks` of this one.
     """
 
     plan: bytes
@@ -53,12 +53,12 @@ class PutDefinition(InternalCommand, frozen=True, tag=9):
             # otherwise the commands that need it are refused
             if all(pin in t.state.packages for pin in plan.packages):
                 t.state.definitions[self.plan] = StoredDefinition(self.payload, plan, Program(plan))
-        elif (
-            t.state.level >= CLASSIFICATION_LEVEL
-            and not known.plan.marks
-            and (classification := decode_control(self.control).marks)
+        elif not known.plan.marks and (
+            marks := t.state.extensions.only(ValueProtection).marks_to_store(
+                t.state, decode_control(self.control)
+            )
         ):
-            known.plan = replace(known.plan, marks=classification)
+            known.plan = replace(known.plan, marks=marks)
             known.program = Program(known.plan)
             t.state.definitions[self.plan] = known
         return None
@@ -196,8 +196,7 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
                 each for each in (*version.earlier_plans, version.plan) if each != self.plan
             )
             version = replace(version, plan=self.plan, earlier_plans=earlier_plans[-equivalent_plans_max:])
-        if state.level >= CLASSIFICATION_LEVEL and definition.plan.marks is not None:
-            state.extensions.only(ValueProtection).version_registered()
+        if state.extensions.only(ValueProtection).marks_to_store(state, definition.plan) is not None:
             version = replace(version, has_marks=True)
         if more := [name for name in self.signers if name not in version.signers]:
             version = replace(

@@ -25,6 +25,7 @@ from node.coordinator.state.executions.journal import format_step_error
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import ChildLink, place_key
 from node.coordinator.state.executions.scopes import has_next_step, scope_at
+from node.coordinator.state.extensions import Extensions
 from node.coordinator.state.flow_control.slots import Ancestor, ancestors_of_child
 from node.coordinator.state.resources.workflows import NO_DRAW, draw_of, resolve
 from node.coordinator.state.state import StoredDefinition
@@ -33,7 +34,6 @@ from node.language import codec
 from node.language.messages import SegmentResult, StepError, Wait
 from node.telemetry.trace_ids import execution_span, with_parent_span
 from node.tenants import key_of
-from node.values.classified_format import attach_key_row
 from node.values.encrypted_format import ENCRYPTED_MARKER, blank_opaque_values, is_opaque
 from node.values.policy_keys import KEYS_NEEDED, compute_routing_key
 from node.values.references import fields_of
@@ -186,7 +186,7 @@ def _begin_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) ->
     definition = t.state.definitions[child.plan]
     begin(t, child, definition.program)
     t.beginning = None
-    return outcome_of(child, definition) if child.status else None
+    return outcome_of(child, definition, t.state.extensions) if child.status else None
 
 
 def continue_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
@@ -250,7 +250,15 @@ def notify_parent(
     if child.stopped_by_parent and child.status == "cancelled" and not x.ending:
         continue_child(t, x, scope, attempt)  # The step was retried while the child was still stopping.
     else:
-        deliver(t, x, program, scope, attempt, outcome_of(child, definition), may_be_in_doubt(child))
+        deliver(
+            t,
+            x,
+            program,
+            scope,
+            attempt,
+            outcome_of(child, definition, t.state.extensions),
+            may_be_in_doubt(child),
+        )
 
 
 def _note_doubt_of_separate_retry(t: Transition, x: Execution, child: Execution) -> None:
@@ -351,7 +359,7 @@ def _child_id(parent: str, segment: int, path: tuple[int, ...], attempt: int, no
     )
 
 
-def outcome_of(child: Execution, definition: StoredDefinition) -> bytes:
+def outcome_of(child: Execution, definition: StoredDefinition, extensions: Extensions) -> bytes:
     """Encode a child's outcome for the parent's step. The final output is copied without decoding."""
     final = definition.program.final_output(child.outputs) if child.status == "completed" else None
     error: dict[str, Any] | None = None
@@ -360,7 +368,9 @@ def outcome_of(child: Execution, definition: StoredDefinition) -> bytes:
         error = {"code": why.code, "message": format_step_error(why), "node": why.node}
     head = codec.encode({"execution_id": child.id, "status": child.status, "error": error})
     outcome = bytes((head[0] + 1,)) + head[1:] + _FINAL_OUTPUT + (final if final is not None else NIL)
-    return attach_key_row(child.key_rows[0], outcome) if child.key_rows else outcome
+    if child.key_rows:
+        return extensions.only(ValueProtection).child_outcome(child.key_rows[0], outcome)
+    return outcome
 
 
 def ancestors_for(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> tuple[Ancestor, ...] | None:

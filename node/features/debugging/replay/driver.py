@@ -188,7 +188,10 @@ class ReplayDriver:
         if fx.cancels or fx.ends:
             self.stopped |= dict.fromkeys([*fx.cancels, *fx.ends])
         if fx.finished:
-            self._last_end = outcome_of(self.x, fx.finished[0].definition), self.context.now
+            self._last_end = (
+                outcome_of(self.x, fx.finished[0].definition, schema().extensions),
+                self.context.now,
+            )
             if self._first_end[0] is None:
                 self._first_end = self._last_end
 

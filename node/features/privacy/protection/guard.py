@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.definitions import CompiledDefinition, FeatureRequirement
+from node.coordinator.interface.definitions import CompiledDefinition
 from node.coordinator.interface.leader_extensions import (
     SignalEncryption,
     SignalEncryptor,
@@ -18,6 +18,7 @@ from node.coordinator.interface.state import Attempt, Execution, State
 from node.coordinator.interface.views import StartRequest
 from node.errors import Problem, RequestInvalid
 from node.feature_levels import CLASSIFICATION_LEVEL
+from node.feature_requirements import FeatureRequirement
 from node.features.privacy.protection.data_classes import STORED_CLASSIFICATIONS
 from node.features.privacy.protection.inbound import (
     check_classification,
@@ -34,7 +35,7 @@ from node.features.privacy.protection.workflow_classification import (
 from node.language.classification.declarations import workflow_classes_max
 from node.language.messages import ControlPlan, WorkflowClassification
 from node.tenants import key_of, own_tenant
-from node.values.classified_format import attached_key_row
+from node.values.classified_format import attached_key_row, mask_classified_text, may_contain_classified
 from node.values.classified_inputs import classes_in, merge_classifications
 from node.worker.messages import TaskKeys
 
@@ -127,6 +128,12 @@ class ClassificationGuard(ValueGuard):
         if entry is None or keys is None:
             return None
         return entry.encryptor(await keys.class_key(x.tenant))
+
+    def may_be_encrypted(self, value: bytes) -> bool:
+        return may_contain_classified(value)
+
+    def mask_text(self, text: str) -> str:
+        return mask_classified_text(text)
 
     def task_keys(self, state: State, x: Execution, attempt: Attempt) -> TaskKeys:
         """Return the keys that are sent with the attempt's task."""

@@ -29,6 +29,7 @@ from node.language.messages import (
     ControlPlan,
     NewDataKey,
     SegmentResult,
+    WorkflowClassification,
 )
 from node.values.class_keys import SEED_BYTES, derive_key_part
 from node.values.classified_format import (
@@ -56,8 +57,8 @@ _HOST_CHARS_MAX: Final = 253
 class KeyRowLifecycle(ValueProtection):
     """Stores the keys of executions in key rows."""
 
-    def version_registered(self) -> None:
-        """Accept the version. Its keys are created when it starts."""
+    def marks_to_store(self, state: State, plan: ControlPlan) -> WorkflowClassification | None:
+        return plan.marks if state.level >= CLASSIFICATION_LEVEL else None
 
     def create_keys(self, t: Transition, x: Execution, key: NewDataKey, *, origin: bytes = b"") -> None:
         create_key_row(t, x, key, enclosing_row=origin)
@@ -141,6 +142,9 @@ class KeyRowLifecycle(ValueProtection):
         if is_whole and is_own and is_plain and key_rows_of(state).get(key.id) is None:
             return ""
         return "the runner reported keys that no execution can have"
+
+    def child_outcome(self, key_id: bytes, outcome: bytes) -> bytes:
+        return attach_key_row(key_id, outcome)
 
     def create_child_keys(
         self, t: Transition, x: Execution, scope: Scope, child: Execution, key: NewDataKey

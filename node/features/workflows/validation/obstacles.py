@@ -9,15 +9,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from node.coordinator.interface.definitions import (
-    PythonStep,
-    feature_requirements_of,
-    find_oversized_steps,
-    python_steps,
-)
+from node.coordinator.interface.definitions import PythonStep, find_oversized_steps, python_steps
 from node.coordinator.interface.resources import HTTP
 from node.coordinator.interface.scheduling import is_python, labels_of
 from node.feature_levels import COST_LEVEL
+from node.feature_requirements import feature_requirements_of
 from node.features.workflows.validation.locations import ValidationFinding, locate_name
 from node.features.workflows.validation.queries import CandidateWorker, ClusterReadiness
 from node.language.errors import StepFailed

@@ -1,4 +1,4 @@
-"""A request that is refused because its classified values cannot be encrypted leaves no plain text on the disk."""
+"""A refused request leaves no classified value in plain text."""
 
 import pytest
 
@@ -9,7 +9,8 @@ from tests.features.privacy.protection.test_without_the_feature import (
     files_with,
 )
 from tests.support.nodes.embedded_node import embedded_node
-from tests.support.rigs.classified_data import Person, Refused, node_options
+from tests.support.rigs.classified_data import Person, Refused, node_options, step
+from tests.waiting import eventually
 
 LARGE = 5000  # This many repetitions of a text become a payload.
 OTHER_INPUT = PLAIN | {"inputs": PLAIN["inputs"] | {"card": {"class": "payment", "default": ""}}}
@@ -86,4 +87,15 @@ def test_a_node_without_a_master_key_stores_no_classified_input(without_key, rou
     }[route]
     with pytest.raises(Refused, match="409 master_key_needed"):
         person.post(path, workflow=CLASSIFIED, inputs={"email": value}, **fields)
+    assert files_with(email, directory) == []
+
+
+def test_the_refusal_of_a_decision_masks_classified_approvers(with_key):
+    directory, admin, _ = with_key
+    email = "approver@example.org"
+    approval = step("a", "approval", approvers=["{{ inputs.email }}"])
+    path = f"/v1/executions/{admin.start(CLASSIFIED | {'nodes': [approval]}, {'email': email})['id']}"
+    eventually(lambda: admin.get(path)["status"] == "waiting", what="the approval")
+    with pytest.raises(Refused, match=r"403 not_an_approver: .* \[personal\]$"):
+        admin.with_role("operator").post(f"{path}/signals/approval:a", payload={"approved": True})
     assert files_with(email, directory) == []

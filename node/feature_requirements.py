@@ -1,0 +1,139 @@
+"""Finds the cluster feature levels that the syntax of a workflow definition requires.
+
+This module is outside `node/language/`, because the language may not import the cluster's feature levels.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from node.feature_levels import (
+    ANALYTICS_LEVEL,
+    APPROVAL_FORMS_LEVEL,
+    APPROVAL_QUORUM_LEVEL,
+    CLASSIFICATION_LEVEL,
+    COST_LEVEL,
+    INPUT_FORMS_LEVEL,
+    LABELS_LEVEL,
+    LEVEL_0_23,
+    PACKAGES_LEVEL,
+    POLICY_LABELS_LEVEL,
+    REGIONS_LEVEL,
+    TEMPLATES_LEVEL,
+    TEST_RUNS_LEVEL,
+)
+from node.language.definition import Definition
+from node.language.messages import ControlPlan, StepPolicy
+from node.language.mocks.provided_results import GIVEN, TEST_RUN_KEY
+from node.language.mocks.sample_steps import SAMPLED_TYPES
+from node.language.policies.placement import FIELD_LABELS
+from node.language.policies.policy import WorkflowPolicy, item_keys_in
+from node.language.v2.child_workflows import version_label_paths
+from node.language.v2.steps import approval_forms
+from node.language.v2.steps.analytics import is_analytics_step
+
+HAS_ANALYTICS_STEP: Final = "it has a step of the type `analytics`"
+
+
+@dataclass(frozen=True, slots=True)
+class FeatureRequirement:
+    """A feature at `path` in a definition that members below feature level `level` would reject or misread."""
+
+    level: int
+    path: str
+    what: str
+
+
+def feature_requirements_of(definition: Definition, control: ControlPlan) -> tuple[FeatureRequirement, ...]:
+    """Return the definition's features that require a minimum cluster feature level."""
+    places = {step.id: f"nodes[{step.index}]" for step in definition.steps}
+    needs = [
+        FeatureRequirement(
+            APPROVAL_QUORUM_LEVEL,
+            f"{places[control.step_ids[step]]}.data",
+            "an approval has `needed` or `not_starter`",
+        )
+        for step in control.deciders
+    ]
+    needs += [
+        FeatureRequirement(INPUT_FORMS_LEVEL, f"inputs.{spec.name}.{key}", f"an input has `{key}`")
+        for spec in definition.inputs.values()
+        for key in spec.new_keys
+    ]
+    needs += [
+        FeatureRequirement(
+            APPROVAL_FORMS_LEVEL, f"nodes[{step.index}].data", "`link` is told whom it is sent to"
+        )
+        for step in definition.steps
+        for expression in getattr(step.data, "expressions", ())
+        if any(call.name == "link" and len(call.texts) > 1 for call in expression.calls)
+    ]
+    approvals = [step for step in definition.steps if step.type == "approval" and definition.level > 1]
+    needs += [
+        FeatureRequirement(APPROVAL_FORMS_LEVEL, f"{places[step.id]}.data.{key}", f"an approval has `{key}`")
+        for step in approvals
+        for key in approval_forms.KEYS
+        if key in (step.raw or {})
+    ]
+    reminded = {edge.source for edge in definition.edges if edge.handle == approval_forms.REMIND}
+    needs += [
+        FeatureRequirement(
+            APPROVAL_FORMS_LEVEL, places[step.id], "steps stand behind the `remind` port of an approval"
+        )
+        for step in approvals
+        if step.id in reminded
+    ]
+    if definition.classification.new_syntax_path:
+        needs.append(
+            FeatureRequirement(
+                CLASSIFICATION_LEVEL, definition.classification.new_syntax_path, "it has `class` or `subject`"
+            )
+        )
+    if GIVEN in definition.step_types:
+        needs.append(FeatureRequirement(TEST_RUNS_LEVEL, TEST_RUN_KEY, "it is a trial"))
+        if not SAMPLED_TYPES.keys().isdisjoint(control.step_types):
+            needs.append(FeatureRequirement(TEMPLATES_LEVEL, TEST_RUN_KEY, "it is a trial on a sample"))
+    if definition.limits.labels.keys() - FIELD_LABELS:
+        needs.append(
+            FeatureRequirement(POLICY_LABELS_LEVEL, "policy.labels", "it has `labels` for all its steps")
+        )
+    needs += [
+        FeatureRequirement(LABELS_LEVEL, place, "a sub-workflow is named with `@` or by a label")
+        for place in version_label_paths(definition)
+    ]
+    if control.packages:
+        needs.append(FeatureRequirement(PACKAGES_LEVEL, "packages", "it has steps of a package"))
+    needs += [
+        FeatureRequirement(ANALYTICS_LEVEL, places[step.id], HAS_ANALYTICS_STEP)
+        for step in definition.steps
+        if is_analytics_step(step, definition.level)
+    ]
+    needs += [
+        FeatureRequirement(COST_LEVEL, f"{places[step.id]}.policy.resources", "a step has `resources`")
+        for step in definition.steps
+        if step.policy is not None and step.policy.resources is not None
+    ]
+    labels_by_place = {"policy": definition.limits.labels}
+    labels_by_place |= {
+        f"{places[step.id]}.policy": step.policy.labels for step in definition.steps if step.policy
+    }
+    needs += [
+        FeatureRequirement(REGIONS_LEVEL, f"{place}.{field}", f"a policy has `{field}`")
+        for place, labels in labels_by_place.items()
+        for label, field in FIELD_LABELS.items()
+        if label in labels
+    ]
+    policies: dict[str, StepPolicy | WorkflowPolicy] = {"policy": definition.limits}
+    policies |= {f"{places[step.id]}.policy": step.policy for step in definition.steps if step.policy}
+    needs += [
+        FeatureRequirement(LEVEL_0_23, f"{place}.concurrency.scope", "a concurrency limit has `scope`")
+        for place, policy in policies.items()
+        if policy.concurrency is not None and policy.concurrency.scope is not None
+    ]
+    needs += [
+        FeatureRequirement(LEVEL_0_23, f"{place}.{field}", "a policy key reads `item`")
+        for place, policy in policies.items()
+        for field in item_keys_in(policy)
+    ]
+    return tuple(needs)
