@@ -69,7 +69,7 @@ Hour = Annotated[int, Convert(_start_of)]
 
 
 class BaselineHour(Struct, frozen=True):
-    """The same hour in an earlier week."""
+    """The figures of the corresponding hour in an earlier week."""
 
     hour: Hour
     value: float
