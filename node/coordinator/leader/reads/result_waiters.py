@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Final
 
 from node.coordinator.leader.pending_call import PendingCall
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import Effects
 from node.errors import Overloaded, Unavailable
+
+_TIMER_DELAY_S: Final = 0.5
+"""The longest time before a waiting call gets its timer. Most calls end sooner, and save the cost of a timer."""
 
 
 class ResultWaiters:
@@ -18,6 +22,9 @@ class ResultWaiters:
         self._loop = asyncio.get_running_loop()
         self._watchers: dict[str, list[tuple[PendingCall, int]]] = {}
         self._followers: dict[str, list[asyncio.Event]] = {}
+        self._deadlines: dict[PendingCall, float] = {}  # The calls that have no timer yet.
+        self._timers: dict[PendingCall, asyncio.TimerHandle] = {}
+        self._will_set_timers = False
         self.count = 0
         """The number of clients that wait for results."""
         self.restores = 0
@@ -27,13 +34,14 @@ class ResultWaiters:
         """Settle the slot of the call when the execution ends."""
         self._watchers.setdefault(execution_id, []).append((call, slot))
 
-    def _unwatch(self, call: PendingCall) -> None:
+    def _stop_waiting(self, call: PendingCall) -> None:
         for accepted in call.accepted.values():
             watchers = self._watchers.get(accepted.id)
             if watchers is not None:
                 watchers[:] = [watcher for watcher in watchers if watcher[0] is not call]
                 if not watchers:
                     del self._watchers[accepted.id]
+        call.stop_waiting()
 
     async def wait(self, call: PendingCall, wait_s: float) -> None:
         """Wait for the call's results and, for up to `wait_s`, for its executions to end."""
@@ -47,21 +55,29 @@ class ResultWaiters:
                 f"{self.count} clients wait for results; ask again without waiting",
                 limit="waiters_max",
             )
+        wait_s = min(wait_s, self._settings.wait_s_max)
+        if wait_s <= _TIMER_DELAY_S:
+            self._timers[call] = self._loop.call_later(wait_s, self._stop_waiting, call)
+        else:
+            self._deadlines[call] = self._loop.time() + wait_s
+            if not self._will_set_timers:
+                self._will_set_timers = True
+                self._loop.call_later(_TIMER_DELAY_S, self._set_timers)
         self.count += 1
-
-        def on_timeout() -> None:
-            self._unwatch(call)
-            call.stop_waiting()
-
-        handle = self._loop.call_later(min(wait_s, self._settings.wait_s_max), on_timeout)
         try:
             await call.future
         finally:
-            handle.cancel()
+            if self._deadlines.pop(call, None) is None:
+                self._timers.pop(call).cancel()
             self.count -= 1
             if call.remaining:  # The client has disconnected.
-                self._unwatch(call)
-                call.stop_waiting()
+                self._stop_waiting(call)
+
+    def _set_timers(self) -> None:
+        self._will_set_timers = False
+        for call, deadline in self._deadlines.items():
+            self._timers[call] = self._loop.call_at(deadline, self._stop_waiting, call)
+        self._deadlines.clear()
 
     def follow(self, execution_id: str, wake: asyncio.Event) -> None:
         """Set the event whenever the execution changes, until `unfollow` is called."""
