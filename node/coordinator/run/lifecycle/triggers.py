@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple, TypeVar, cast
 
+from msgspec import Struct
+
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.executions.execution import Execution
@@ -20,7 +22,7 @@ K = TypeVar("K")
 R = TypeVar("R")
 
 
-class TriggerStart(NamedTuple):
+class TriggerStart(Struct, frozen=True):
     """The fields of a `Start` command that its trigger needs in order to decide on it."""
 
     id: str
