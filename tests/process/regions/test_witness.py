@@ -144,6 +144,8 @@ def test_an_elected_witness_replicates_its_log_and_requests_wait_for_the_next_le
         what="it reaches the witness",
         every_s=0.02,
     )
+    # Peers can connect before the API listens and has written its new credential.
+    eventually(lambda: behind.request("GET", "/v1/status"), what="its API", every_s=0.02)
     Person(behind).post(f"/v1/executions/{waiting['id']}/signals/go")  # Sent before a leader is elected.
     assert behind.wait_event("node.ready")["region"] in ("eu", "us"), "it keeps its region"
     assert Person(behind).ended(waiting)["status"] == "completed"
