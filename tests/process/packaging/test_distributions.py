@@ -19,10 +19,12 @@ from urllib.request import Request, urlopen
 
 import pytest
 
+from node.identity.master_keys import new_key_text
 from tests.support.nodes import single_file
 from tests.support.nodes.node_process import ROOT, NodeProcess
 from tests.support.rigs.access_broker_rig import one_step, put_rules
 from tests.support.rigs.access_broker_rig import run as run_workflow
+from tests.support.rigs.classified_data import Person, flow, step
 from tests.support.rigs.sandbox_rig import NO_SANDBOX_REASON, SANDBOX_POLICY
 from tests.unit.test_lock_files import pins
 from tests.waiting import eventually
@@ -175,7 +177,8 @@ def test_the_single_file_runs_steps_with_packages_and_keeps_running_when_replace
 
     is_root = os.geteuid() == 0
     options = ("--slots", "1", "--load", "own_steps", *(("--runner-user", "nobody") if is_root else ()))
-    node = NodeProcess(place / "data", *options)
+    (place / "master.key").write_text(new_key_text(os.urandom(32)))
+    node = NodeProcess(place / "data", *options, "--master-key-file", str(place / "master.key"))
     node.program, node.cwd = (file,), place
     try:
         status = node.start().request("GET", "/v1/status")
@@ -202,6 +205,7 @@ def test_the_single_file_runs_steps_with_packages_and_keeps_running_when_replace
         if not NO_SANDBOX_REASON:
             put_rules(node, SANDBOX_POLICY)
             assert run_workflow(node, "look")["final_output"] == seen | {"is_walled": True}
+        assert_personal_data_is_protected(node)
         assert node.stop() == 0
     finally:
         node.kill()
@@ -210,6 +214,18 @@ def test_the_single_file_runs_steps_with_packages_and_keeps_running_when_replace
     assert not (place / "packages" / "bin" / "greet").exists()
     [newer] = (place / "cache").glob("*/lib/python3*/site-packages/click")
     assert (newer / "core.py").exists()
+
+
+def assert_personal_data_is_protected(node: NodeProcess) -> None:
+    """Run a classified workflow. Its runner must import the privacy feature by name."""
+    email = "ada-5521@example.org"
+    workflow = flow(
+        step("echo", "set", values={"to": "{{ inputs.email }}"}),
+        inputs={"email": {"type": "string", "class": "personal"}},
+    )
+    ended = Person(node).run(workflow, {"email": email})
+    assert (ended["status"], list(ended["final_output"])) == ("completed", ["to"])
+    assert email not in json.dumps(ended)
 
 
 def packages_in(bill: Any) -> set[str]:
