@@ -36,10 +36,7 @@ def format_address(host: str, port: int) -> str:
 
 
 def is_loopback(host: str) -> bool:
-    """Return whether the host is a loopback name or address.
-
-    This repeats the check in `node.api.auth.settings` to avoid importing the engine.
-    """
+    """Return whether the host is a loopback address or `localhost`. Other names are not resolved."""
     try:
         return host == "localhost" or ipaddress.ip_address(host).is_loopback
     except ValueError:

@@ -11,7 +11,6 @@ succeed or find no leader do not count, so a hundred machines behind one address
 from __future__ import annotations
 
 import asyncio
-import ipaddress
 import logging
 import math
 from collections import OrderedDict
@@ -21,6 +20,7 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
+from node.addresses import is_loopback
 from node.errors import (
     NotFound,
     NotLeader,
@@ -287,16 +287,6 @@ def _ignore_refusal(address: str, code: str) -> None:
 def _is_transient(error: ThaiyyalError) -> bool:
     """Return whether a retry may succeed."""
     return isinstance(error, NotLeader | Unavailable | Overloaded | OutcomeUnknown)
-
-
-def is_loopback(host: str) -> bool:
-    """Return whether the host is a loopback address or `localhost`. Other names are not resolved."""
-    if host == "localhost":
-        return True
-    try:
-        return ipaddress.ip_address(host.partition("%")[0]).is_loopback
-    except ValueError:
-        return False
 
 
 def _decode(body: bytes) -> JoinCall:

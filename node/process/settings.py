@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, Literal
 
-from node.addresses import is_wildcard
-from node.api.auth.settings import AccessSettings, is_loopback
+from node.addresses import is_loopback, is_wildcard
+from node.api.auth.settings import AccessSettings
 from node.api.settings import ApiSettings
 from node.cluster.workload_identity_settings import NameSettings
 from node.coordinator.settings import Settings as CoordinatorSettings

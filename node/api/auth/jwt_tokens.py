@@ -24,8 +24,9 @@ import jwt
 import msgspec
 
 from node import clocks
+from node.addresses import is_loopback
 from node.api.auth.authentication import AuthenticatedIdentity, NoRoleAssigned, Unauthenticated, printable
-from node.api.auth.settings import AccessSettings, is_loopback, parse_grant
+from node.api.auth.settings import AccessSettings, parse_grant
 from node.authorization.permissions import ROLES
 from node.errors import Unavailable
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import ipaddress
 from dataclasses import dataclass
 from pathlib import Path
 
+from node.addresses import is_loopback
 from node.authorization.permissions import ROLES
 from node.coordinator.state.auth.api_tokens import ALL_TENANTS
 
@@ -94,13 +94,3 @@ def parse_grant(text: str) -> tuple[str, str, str]:
             f"{text!r} is not VALUE=ROLE or VALUE=ROLE@TENANT, with a role of {', '.join(ROLES)}"
         )
     return value, role, tenant or ALL_TENANTS
-
-
-def is_loopback(host: str) -> bool:
-    """Return whether a host name or IP address is a loopback address."""
-    if host == "localhost":
-        return True
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return False

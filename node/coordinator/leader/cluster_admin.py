@@ -15,7 +15,6 @@ from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.cluster.members import (
     ClusterMember,
-    Role,
     StoredJoinToken,
     TokenRole,
     secret_hash,
@@ -25,7 +24,7 @@ from node.coordinator.state.cluster.trust import Trust
 from node.coordinator.state.feature_levels import level_support
 from node.coordinator.state.resources.vault import RowKind
 from node.errors import RequestInvalid
-from node.feature_levels import BASE_LEVEL, CLASSIFICATION_LEVEL, COST_LEVEL
+from node.feature_levels import CLASSIFICATION_LEVEL, COST_LEVEL
 from node.tenants import key_of, name_of, own_tenant
 
 TOKEN_SECRET_BYTES: Final = 20  # 160 bits: unguessable, but short enough to type.
@@ -91,36 +90,6 @@ class ClusterAdmin:
             caller=Caller(f"join token {token_id(token_hash)}", CLUSTER, member.role, "join_token"),
         )
         return admitted
-
-    async def member_up(
-        self,
-        *,
-        id: str,
-        address: str,
-        api_address: str,
-        role: Role,
-        version: str,
-        slots: int,
-        queues: list[str] | None = None,
-        labels: dict[str, str] | None = None,
-        level: int = BASE_LEVEL,
-    ) -> ClusterMember:
-        """Record that a member is up. In a cluster without members, it becomes the founder.
-
-        Raises RequestInvalid with the `detail_code` member_unknown, member_removed, member_role, member_site or
-        level_too_low.
-        """
-        check_site_supported(self._replica.state, labels or {})
-        command = c.MemberUp(id, address, api_address, role, version, slots, queues, labels or {}, level)
-        member: ClusterMember = await self._commands.propose(
-            command, size=self._settings.limits.members.member_bytes_max
-        )
-        return member
-
-    async def member_down(self, id: str) -> ClusterMember:
-        """Record that a member was lost or has stopped. Raises NotFound."""
-        member: ClusterMember = await self._commands.propose(c.MemberDown(id))
-        return member
 
     async def drain_member(self, id: str, on: bool = True, *, within_s: float | None = None) -> ClusterMember:
         """Start or stop draining a member, which gets no new work while it drains. Raises NotFound.
@@ -198,10 +167,6 @@ class ClusterAdmin:
         await self._commands.propose(
             c.SetNamedClient(key_of(own_tenant(), name), spec, only_new), size=len(spec) + len(name)
         )
-
-    async def delete_named_client(self, name: str) -> None:
-        """Delete a named HTTP client. Raises NotFound."""
-        await self._commands.propose(c.DeleteNamedClient(key_of(own_tenant(), name)))
 
     def named_clients(self) -> dict[str, bytes]:
         """Return the tenant's HTTP client specs by name, from this replica's state."""

@@ -52,15 +52,3 @@ def error_for_journal(x: Execution, error: StepError) -> StepError:
         return truncate_error(error, _BRIEF_CHARS_MAX)
     x.error_chars += size
     return error
-
-
-def array_of(encoded: list[bytes]) -> bytes:
-    """Build a msgpack array from values that are already encoded."""
-    count = len(encoded)
-    if count < 16:
-        header = bytes((0x90 | count,))
-    elif count < 1 << 16:
-        header = b"\xdc" + count.to_bytes(2, "big")
-    else:
-        header = b"\xdd" + count.to_bytes(4, "big")
-    return header + b"".join(encoded)

@@ -16,6 +16,7 @@ from raft.storage_api import Config
 from tests.features.backup.test_backup import node, settled
 from tests.features.masking import mask_numbers
 from tests.transcripts import transcribed
+from tests.unit.coordinator.rig import member_up
 from tests.unit.raft.test_offline import add_config
 
 
@@ -30,7 +31,8 @@ async def lost_cluster(directory: Path) -> dict[str, str]:
         ids["writing"] = (await rig.engine.starts.start([rig.request("write")]))[0].id
         ids["waiting"] = (await rig.engine.starts.start([rig.request("wait")]))[0].id
         ids["me"] = rig.log.node_id
-        await rig.engine.cluster.member_up(
+        await member_up(
+            rig.engine,
             id=ids["me"],
             address="h:1",
             api_address="h:2",

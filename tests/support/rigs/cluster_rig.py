@@ -37,6 +37,7 @@ from node.peers.settings import TrafficClass
 from node.peers.status import PeerConnectionStatus
 from node.sites import NO_SITE, Site
 from raft import MemoryNetwork, Raft, RoleChanged, Settings
+from tests.unit.coordinator.rig import member_up
 from tests.waiting import until
 
 RAFT = Settings(
@@ -330,7 +331,8 @@ class Rig:
     async def report(self, name: str, role: str = "voter", slots: int = 2) -> None:
         leader = await self.leader()
         known = member(name, role, slots, self.sites.get(name, NO_SITE))
-        await leader.coordinator.cluster.member_up(
+        await member_up(
+            leader.coordinator,
             id=known.id,
             address=known.address,
             api_address=known.api_address,

@@ -14,6 +14,7 @@ import msgspec
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import StartRequest
+from node.coordinator.run.commands import MemberUp
 from node.coordinator.settings import Settings
 from node.features import schema
 from node.language.messages import ControlPlan, SegmentResult, Task
@@ -218,10 +219,22 @@ async def running(
         await coordinator.close()
 
 
+async def member_up(coordinator: Coordinator, **fields: Any) -> Any:
+    """Record that a member is up, as its first report to the leader would. Return the member."""
+    return await coordinator.commands.propose(MemberUp(**{"queues": None, "labels": {}} | fields))
+
+
 async def raise_level(coordinator: Coordinator, level: int) -> None:
     """Raise the feature level by registering a single member that supports it."""
-    await coordinator.cluster.member_up(
-        id="n1", address="a:1", api_address="a:2", role="voter", version="1", slots=1, level=level
+    await member_up(
+        coordinator,
+        id="n1",
+        address="a:1",
+        api_address="a:2",
+        role="voter",
+        version="1",
+        slots=1,
+        level=level,
     )
     await coordinator.cluster.raise_level()
 

@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.run.encoded_values import NIL, array_of, truncate_error
+from node.coordinator.run.encoded_values import NIL, truncate_error
 from node.coordinator.run.lifecycle.activation import open_segment, resume_step
 from node.coordinator.run.lifecycle.loop_summaries import (
     add_journal_entry,
@@ -57,6 +57,7 @@ from node.feature_levels import (
 )
 from node.language import codec
 from node.language.messages import Spawn, StepError
+from node.values.references import array_of
 
 _OUTER: Final = codec.encode("outer")
 _WITH_OUTER: Final = b"\x83"

@@ -29,7 +29,7 @@ from node.worker.broker.access_broker import AccessBroker, StepRefused
 from tests.support.rigs.cluster_rig import Links, MemoryCalls
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain, done
-from tests.unit.coordinator.rig import running, settle
+from tests.unit.coordinator.rig import member_up, running, settle
 
 PLAN = chain(2, level=2)
 RULES = """
@@ -124,7 +124,7 @@ async def test_only_the_public_key_of_a_csr_is_used_and_only_voters_get_private_
 async def test_no_key_is_created_until_all_members_support_workload_identity(tmp_path):
     async with leading(tmp_path, level=1) as leader:
         member = {"address": "a:1", "api_address": "a:2", "role": "voter", "version": "0.8.0", "slots": 1}
-        await leader.rig.engine.cluster.member_up(id="old", level=6, **member)
+        await member_up(leader.rig.engine, id="old", level=6, **member)
         with pytest.raises(Conflict, check=transcribed("old")):
             await leader.call(PUBLISHED, b"")
         assert not (tmp_path / "step-keys").exists()

@@ -30,7 +30,7 @@ from tests.support.rigs.cluster_rig import Rig
 from tests.transcripts import transcribed
 from tests.unit.coordinator.cluster.test_members import HASH, member, token
 from tests.unit.coordinator.plans import Machine, chain, failed, retrying
-from tests.unit.coordinator.rig import MemoryLog, raise_level, running, settle
+from tests.unit.coordinator.rig import MemoryLog, member_up, raise_level, running, settle
 from tests.waiting import until
 
 
@@ -109,8 +109,15 @@ async def raised(tmp_path, log: MemoryLog) -> None:
     """Raise the feature level on a single node of the next version."""
     async with running(tmp_path, {}, log=log, settings=NEXT) as rig:
         assert not await rig.engine.cluster.raise_level(), "there is no member that speaks it yet"
-        await rig.engine.cluster.member_up(
-            id="n1", address="a:1", api_address="a:2", role="voter", version="2", slots=2, level=LEVEL + 1
+        await member_up(
+            rig.engine,
+            id="n1",
+            address="a:1",
+            api_address="a:2",
+            role="voter",
+            version="2",
+            slots=2,
+            level=LEVEL + 1,
         )
         assert await rig.engine.cluster.raise_level()
         assert rig.engine.state.level == LEVEL + 1
@@ -148,8 +155,15 @@ async def test_a_version_that_meets_a_higher_level_in_the_log_stops_there_and_wr
 
 async def test_a_replica_that_stopped_in_the_middle_of_an_entry_is_never_flushed(tmp_path):
     async with running(tmp_path, {}) as rig:
-        await rig.engine.cluster.member_up(
-            id="n1", address="a:1", api_address="a:2", role="voter", version="2", slots=2, level=LEVEL + 1
+        await member_up(
+            rig.engine,
+            id="n1",
+            address="a:1",
+            api_address="a:2",
+            role="voter",
+            version="2",
+            slots=2,
+            level=LEVEL + 1,
         )
         await rig.engine.replica.flush()
         index = rig.engine.replica.applied_index
@@ -202,8 +216,15 @@ async def test_retry_after_is_logged_once_all_members_can_read_it(tmp_path, leve
     plan = chain(1, policy=retrying(2, initial_interval_s=0.0))
     refusal = replace(failed(), retry_after_s=7)
     async with running(tmp_path, {"plan": plan}, behave=lambda task: refusal) as rig:
-        await rig.engine.cluster.member_up(
-            id="n1", address="a:1", api_address="a:2", role="voter", version="2", slots=2, level=level
+        await member_up(
+            rig.engine,
+            id="n1",
+            address="a:1",
+            api_address="a:2",
+            role="voter",
+            version="2",
+            slots=2,
+            level=level,
         )
         await rig.engine.cluster.raise_level()
         await rig.engine.starts.start([rig.request()])
@@ -248,8 +269,15 @@ def test_every_unreleased_command_requires_a_feature_level():
 
 async def test_an_unsupported_command_is_rejected_and_the_old_member_is_named(tmp_path):
     async with running(tmp_path, {}) as rig:
-        await rig.engine.cluster.member_up(
-            id="n1", address="a:1", api_address="a:2", role="voter", version="0.1.0", slots=2, level=1
+        await member_up(
+            rig.engine,
+            id="n1",
+            address="a:1",
+            api_address="a:2",
+            role="voter",
+            version="0.1.0",
+            slots=2,
+            level=1,
         )
         with pytest.raises(Conflict, check=transcribed("2", "n1 (0.1.0)")):
             await rig.engine.commands.propose(PutLater())
@@ -267,7 +295,8 @@ async def test_the_leader_raises_the_level_when_the_last_old_member_is_upgraded_
         await rig.join("w1", role="worker")
         await rig.join("w2", role="worker")
         for name, role in (("n1", "voter"), ("w1", "worker")):
-            await leader.coordinator.cluster.member_up(
+            await member_up(
+                leader.coordinator,
                 id=name,
                 address="h:1",
                 api_address="",

@@ -20,7 +20,7 @@ from node.coordinator.state.store.stores import Stores
 from node.errors import Conflict, NotFound, NotLeader, Overloaded, RequestInvalid
 from node.features import schema
 from tests.unit.coordinator.plans import Machine, chain, image
-from tests.unit.coordinator.rig import MemoryLog, running
+from tests.unit.coordinator.rig import MemoryLog, member_up, running
 
 HASH = secret_hash(b"secret")
 
@@ -316,14 +316,14 @@ async def test_the_coordinator_creates_lists_and_revokes_tokens(tmp_path):
 async def test_the_coordinator_admits_drains_and_removes_and_remembers_over_a_restart(tmp_path):
     log = MemoryLog()
     async with running(tmp_path, {}, log=log) as rig:
-        await rig.engine.cluster.member_up(
-            id="n1", address="a:1", api_address="a:2", role="voter", version="1", slots=2
+        await member_up(
+            rig.engine, id="n1", address="a:1", api_address="a:2", role="voter", version="1", slots=2
         )
         secret, _ = await rig.engine.cluster.create_token("any", 60.0, 9)
         await rig.engine.cluster.admit(secret_hash(secret), member("n2"))
         await rig.engine.cluster.admit(secret_hash(secret), member("n3", role="worker"))
         assert (await rig.engine.cluster.drain_member("n2", True)).draining
-        assert not (await rig.engine.cluster.member_down("n1")).up
+        assert not (await rig.engine.commands.propose(c.MemberDown("n1"))).up
         await rig.engine.cluster.remove_member("n3")
         with pytest.raises(RequestInvalid) as refused:
             await rig.engine.cluster.admit(secret_hash(secret), member("n3"))
@@ -354,9 +354,9 @@ async def test_connections_can_be_managed_through_the_coordinator(tmp_path):
             await rig.engine.cluster.set_named_client("c", bytes(9 * 1024 * 1024))
         assert full.value.limit == "named_clients_bytes_max"
         assert list(rig.engine.cluster.named_clients().items()) == [("a", b"2"), ("b", b"1")]
-        await rig.engine.cluster.delete_named_client("b")
+        await rig.engine.commands.propose(c.DeleteNamedClient("b"))
         with pytest.raises(NotFound):
-            await rig.engine.cluster.delete_named_client("b")
+            await rig.engine.commands.propose(c.DeleteNamedClient("b"))
     async with running(tmp_path, {}, log=log) as rig:
         assert rig.engine.cluster.named_clients() == {"a": b"2"}, "from the log"
 
@@ -369,8 +369,8 @@ async def test_a_follower_rejects_membership_changes(tmp_path):
         leader_id = "n2"
 
     async with running(tmp_path, {}) as rig:
-        await rig.engine.cluster.member_up(
-            id="n1", address="a:1", api_address="a:2", role="voter", version="1", slots=2
+        await member_up(
+            rig.engine, id="n1", address="a:1", api_address="a:2", role="voter", version="1", slots=2
         )
         rig.engine.on_raft_event(Deposed())
         rig.engine._stop_leading()
@@ -382,11 +382,11 @@ async def test_a_follower_rejects_membership_changes(tmp_path):
 async def test_an_undecodable_command_is_rejected_before_it_reaches_the_log(tmp_path):
     async with running(tmp_path, {}) as rig:
         before = len(rig.log.entries)
-        known = rig.engine.cluster.member_up(
-            id="n1", address="a", api_address="b", role="voter", version="1", slots=1
+        known = member_up(
+            rig.engine, id="n1", address="a", api_address="b", role="voter", version="1", slots=1
         )
-        other = rig.engine.cluster.member_up(
-            id="n2", address="a", api_address="b", role="king", version="1", slots=1
+        other = member_up(
+            rig.engine, id="n2", address="a", api_address="b", role="king", version="1", slots=1
         )
         first, second = await asyncio.gather(known, other, return_exceptions=True)
         assert first.id == "n1"

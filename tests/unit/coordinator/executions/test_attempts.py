@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
-from node.coordinator.run.encoded_values import array_of
 from node.coordinator.run.lifecycle.idempotency_keys import (
     key_limit_refusal,
     remember_key,
@@ -20,6 +19,7 @@ from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.invariants import check_invariants
 from node.language import codec
 from node.language.messages import RetryPolicy
+from node.values.references import array_of
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import (
     Machine,

@@ -187,7 +187,7 @@ def test_attempt_time_and_node_time_are_split_at_midnight(tmp_path):
             return [rows[key]["nodes"] for key in sorted(rows)]
 
         assert up_s() == pytest.approx([to_midnight, 200 - before], abs=0.01)
-        await engine.cluster.member_down("n1")
+        await engine.commands.propose(c.MemberDown("n1"))
         await asyncio.sleep(100)
         assert up_s() == pytest.approx([to_midnight, 200 - before], abs=0.01)
 

@@ -34,7 +34,7 @@ from raft.errors import MembershipRefused
 from raft.transport import MemoryNetwork
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain, done, image, waits
-from tests.unit.coordinator.rig import FakeWorkers, MemoryLog, Plans, Rig, running
+from tests.unit.coordinator.rig import FakeWorkers, MemoryLog, Plans, Rig, member_up, running
 from tests.waiting import DEADLINE_S, until
 
 PLAN = chain(1)
@@ -761,8 +761,8 @@ async def test_the_membership_listener_is_called_for_applied_entries_and_snapsho
 
     async with leader(tmp_path / "1") as rig, follower(tmp_path / "2") as engine:
         engine.on_members = lambda: heard.append([m.id for m in engine.cluster.members()])
-        await rig.engine.cluster.member_up(
-            id="n1", address="a:1", api_address="a:2", role="voter", version="1", slots=2
+        await member_up(
+            rig.engine, id="n1", address="a:1", api_address="a:2", role="voter", version="1", slots=2
         )
         follow(rig, engine)
         await asyncio.sleep(0)
