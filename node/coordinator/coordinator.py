@@ -8,7 +8,6 @@ of them imports this module.
 from __future__ import annotations
 
 import asyncio
-import logging
 import random
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -51,8 +50,6 @@ from node.coordinator.state.store.stores import RunBlocking, Stores
 from node.execution_duration import duration_s
 from node.identity.chain_signatures import ChainSigner
 from raft.driver import LeaderReady
-
-log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 

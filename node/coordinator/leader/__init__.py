@@ -9,8 +9,8 @@ import the class that assembles it. Requests propose their commands through comm
 - admission/: starts and overload protection
 - scheduling/: which attempt runs next, and on which worker
 - workers/: worker sessions, leases, reports and takeover
-- operations/: signals, approvals, retries and forks
-- reads/: views, explanations and ETAs
-- versions/: the workflow registry and releases
+- operations/: signals, approvals, retries and skips
+- reads/: views, lists and history
+- versions/: the workflow registry and stored definitions
 - security/: authorization, and checks of encrypted values
 """
