@@ -108,11 +108,14 @@ class RegionService(BackgroundService):
         self._partition.agent = self._node.agent()
         self._partition.serve(self._participant.handle_message)
         if self._drills is not None:
-            async with asyncio.TaskGroup() as group:
-                group.create_task(
-                    self._latencies.report_periodically(self._apply_latencies), name="distances"
-                )
-                await self._drills.run()
+            try:
+                async with asyncio.TaskGroup() as group:
+                    group.create_task(
+                        self._latencies.report_periodically(self._apply_latencies), name="distances"
+                    )
+                    await self._drills.run()
+            except ExceptionGroup as errors:  # The node's exit message and status depend on the error itself.
+                raise errors.exceptions[0] from errors.exceptions[0].__cause__
         elif self._node.site.region:
             await self._reads.discover_regions()
         await super().run()
