@@ -154,7 +154,6 @@ class ClusterControl:
         self._observer = ClusterObserver(
             node_id=node_id,
             cluster_id=cluster_id,
-            version=version,
             coordinator=coordinator,
             workers=workers,
             gossip=gossip,

@@ -56,7 +56,6 @@ class ClusterObserver:
         *,
         node_id: str,
         cluster_id: str,
-        version: str,
         coordinator: MembershipStore | None,
         workers: WorkerDirectory | None,
         gossip: GossipStateSource,
@@ -71,7 +70,6 @@ class ClusterObserver:
         self._policy = policy
         self._node_id = node_id
         self._cluster_id = cluster_id
-        self._version = version
         self._coordinator = coordinator
         self._workers = workers
         self._gossip = gossip

@@ -15,7 +15,7 @@ from node.api.openapi.schema import (
     Json,
 )
 from node.api.requests.bodies import ShortText, reader_of
-from node.api.requests.query_parameters import Cursor, Limit, Parse, parse_flag
+from node.api.requests.query_parameters import BooleanFlag, Cursor, Limit
 from node.api.responses.replies import as_json
 from node.api.router import Route
 from node.api.server import Call
@@ -42,7 +42,7 @@ from node.features.integrations.connections.queries import (
 )
 from node.features.integrations.connections.state import allowed_max, missing_connection_message
 from node.features.integrations.connections.validation import validation_error
-from node.json_fields import Doc, Envelope, Schema, Timestamp, from_fields, schema_name
+from node.json_fields import Doc, Envelope, Timestamp, from_fields, schema_name
 from node.pages import Page
 
 TAG: Final = "connections"
@@ -224,9 +224,7 @@ async def _load_stored(call: Call, given: ConnectionBody) -> edits.ExistingConne
 async def delete(
     call: Call,
     *,
-    force: Annotated[
-        bool, Parse(parse_flag, Any), Schema(type="boolean"), Doc("Also if it is used.")
-    ] = False,
+    force: Annotated[BooleanFlag, Doc("Also if it is used.")] = False,
 ) -> None:
     """Delete a connection that no workflow or schedule uses."""
     edits.check_level(call)

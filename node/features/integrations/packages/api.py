@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import re
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from node.api.openapi.schema import CREATE_PROBLEMS
-from node.api.requests.query_parameters import Cursor, Limit, Parse, parse_flag
+from node.api.requests.query_parameters import BooleanFlag, Cursor, Limit
 from node.api.requests.uploads import receive_to_file
 from node.api.responses.problems import invalid_query, invalid_value
 from node.api.router import Route
@@ -38,7 +38,7 @@ from node.features.integrations.packages.responses import (
     UploadedWheel,
 )
 from node.features.integrations.packages.state import packages_max, wheel_bytes_max, wheels_max
-from node.json_fields import Doc, Schema, from_fields
+from node.json_fields import Doc, from_fields
 from node.pages import Page
 
 TAG: Final = "packages"
@@ -136,12 +136,7 @@ async def add_package(call: Call, body: PackageBody) -> Response[PackageResponse
 async def remove_package(
     call: Call,
     *,
-    drop_versions: Annotated[
-        bool,
-        Parse(parse_flag, Any),
-        Schema(type="boolean"),
-        Doc("With the old versions of workflows that have it."),
-    ] = False,
+    drop_versions: Annotated[BooleanFlag, Doc("With the old versions of workflows that have it.")] = False,
 ) -> None:
     """Remove an unused package version: `NAME==VERSION`, or `NAME` if it has only one version."""
     pins = await _matching_pins(call)
