@@ -223,9 +223,10 @@ def assert_personal_data_is_protected(node: NodeProcess) -> None:
         step("echo", "set", values={"to": "{{ inputs.email }}"}),
         inputs={"email": {"type": "string", "class": "personal"}},
     )
-    ended = Person(node).run(workflow, {"email": email})
-    assert (ended["status"], list(ended["final_output"])) == ("completed", ["to"])
-    assert email not in json.dumps(ended)
+    admin = Person(node)
+    ended = admin.run(workflow, {"email": email})
+    assert ended["final_output"] == {"to": email}
+    assert admin.with_role("viewer").ended(ended)["final_output"] == {"to": "[personal]"}
 
 
 def packages_in(bill: Any) -> set[str]:
