@@ -226,7 +226,7 @@ def assert_personal_data_is_protected(node: NodeProcess) -> None:
     admin = Person(node)
     ended = admin.run(workflow, {"email": email})
     assert ended["final_output"] == {"to": email}
-    assert admin.with_role("viewer").ended(ended)["final_output"] == {"to": "[personal]"}
+    assert admin.with_role("viewer").ended(ended)["final_output"] == "[personal]"
 
 
 def packages_in(bill: Any) -> set[str]:
