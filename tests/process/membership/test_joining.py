@@ -605,7 +605,7 @@ async def test_without_tls_nothing_is_sent_beyond_this_machine(founder: Founder,
 
 
 async def test_a_plain_call_from_elsewhere_is_refused(founded: tuple[Path, NodeIdentity], monkeypatch):
-    monkeypatch.setattr("node.addresses.is_loopback", lambda host: False)
+    monkeypatch.setattr("node.identity.join_server.is_loopback", lambda host: False)
     async with listening(Founder(*founded), tls=False) as founder:
         status, problem = await post(founder, b"", scheme="http")
         assert (status, problem.code) == (403, "tls_required")
