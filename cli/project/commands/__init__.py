@@ -1,0 +1,1 @@
+"""The commands of cli/project, one module for each `thaiyyal-node` command."""

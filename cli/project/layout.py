@@ -1,0 +1,96 @@
+"""Finds the project that contains a folder, and names the project's files.
+
+Most commands import this module, so it uses only the standard library.
+"""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+PROJECT_FILE: Final = "thaiyyal.toml"
+
+
+@dataclass(frozen=True, slots=True)
+class Project:
+    """The paths of a project. Only `root` and `config` are certain to exist."""
+
+    root: Path
+
+    @property
+    def config(self) -> Path:
+        return self.root / PROJECT_FILE
+
+    @property
+    def workflows(self) -> Path:
+        return self.root / "workflows"
+
+    @property
+    def steps(self) -> Path:
+        return self.root / "steps"
+
+    @property
+    def schedules(self) -> Path:
+        return self.root / "schedules"
+
+    @property
+    def calendars(self) -> Path:
+        return self.root / "calendars"
+
+    @property
+    def tests(self) -> Path:
+        return self.root / "tests"
+
+    @property
+    def state(self) -> Path:
+        """The folder that git ignores. It holds the master key and the data of `dev`."""
+        return self.root / ".thaiyyal"
+
+    @property
+    def master_key(self) -> Path:
+        return self.state / "master.key"
+
+    @property
+    def dev_data(self) -> Path:
+        return self.state / "dev"
+
+    def step_modules(self) -> list[Path]:
+        """Return the modules that declare steps: every steps/*.py whose name does not start with an underscore."""
+        return [
+            path
+            for path in source_files(self.steps)
+            if path.parent == self.steps and path.suffix == ".py" and not path.name.startswith("_")
+        ]
+
+
+def find_project(start: Path | None = None) -> Project | None:
+    """Return the nearest project at or above `start`, which defaults to the current directory."""
+    try:
+        folder = Path(os.path.abspath(start or "."))
+    except OSError:  # The current directory was deleted.
+        return None
+    for root in (folder, *folder.parents):
+        if os.path.isfile(root / PROJECT_FILE):
+            return Project(root)
+    return None
+
+
+def source_files(folder: Path) -> list[Path]:
+    """Return the files below `folder`, sorted, without hidden files, caches and editors' swap and backup files."""
+    found = []
+    for parent, folders, names in os.walk(folder):
+        folders[:] = [name for name in folders if _is_source(name)]
+        found += [Path(parent, name) for name in names if _is_source(name)]
+    return sorted(found)
+
+
+def _is_source(name: str) -> bool:
+    return not (
+        name.startswith((".", "#"))
+        or name.endswith(
+            ("~", ".swp", ".swo", ".tmp", ".bak", ".orig", ".pyc", "___jb_tmp___", "___jb_old___")
+        )
+        or name in ("__pycache__", "4913")  # Vim creates `4913` to test whether the folder is writable.
+    )
