@@ -1,6 +1,6 @@
 """A build hook that records the commit and the console's packages in the wheel and the sdist.
 
-`thaiyyal-node version` and `sbom` read them. A wheel that is built from an sdist reuses the files of the sdist.
+`thaiyyal-node self version` and `sbom` read them. A wheel that is built from an sdist reuses the files of the sdist.
 """
 
 from __future__ import annotations

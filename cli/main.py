@@ -7,19 +7,17 @@ import os
 import re
 import sys
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
-from cli.command_registry import command_names, commands_by_section, load_command
+from cli.aliases import COMMAND_ALIASES
+from cli.command_registry import CommandGroup, commands_by_section, load_command
 from cli.common import exits
 from cli.ui.encoding_fallback import install_encoding_fallback
 from cli.ui.hints import ARGUMENTS_KEY, program_name, with_node, with_program_name
 from node.interpreter import single_file
 from node.startup import import_aiohttp_without_ca_bundle, permanent_objects
-
-if TYPE_CHECKING:
-    from click.shell_completion import CompletionItem
 
 EPILOG: Final = f"""{exits.TEXT}
 
@@ -28,7 +26,7 @@ Shell completion, for bash (zsh and fish likewise):
   eval "$(_THAIYYAL_NODE_COMPLETE=bash_source thaiyyal-node)"
 """
 
-_CLIENT_ONLY: Final = ("cancel", "get", "history", "list", "logs", "run", "signal", "status", "watch", "why")
+_CLIENT_ONLY: Final = ("executions", "logs", "run", "status", "why")
 """Frequent commands that make requests only with `thaiyyal.client`, unless they are given `--local`."""
 
 
@@ -62,46 +60,13 @@ class _OutputClosed(Exception):
     """The process that was reading standard output has closed it."""
 
 
-class LazyCommandGroup(click.Group):
-    """The root group, which lists commands in sections and imports each one on demand."""
+class RootGroup(CommandGroup):
+    """The root group, which lists its commands in sections and reports their errors."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments, and save them for commands that suggest a follow-up command."""
         ctx.meta[ARGUMENTS_KEY] = tuple(args)
         return super().parse_args(ctx, args)
-
-    def list_commands(self, ctx: click.Context) -> list[str]:
-        """Return the command names in the order that `--help` shows them."""
-        return [name for section in commands_by_section().values() for name in section]
-
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Import and return the command, or return None if it does not exist."""
-        return load_command(cmd_name)
-
-    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """Complete command names without importing any command."""
-        from click.shell_completion import CompletionItem
-
-        found = [
-            CompletionItem(name, help=command.get_short_help_str())
-            for section in commands_by_section().values()
-            for name, command in section.items()
-            if name.startswith(incomplete)
-        ]
-        return found + click.Command.shell_complete(self, ctx, incomplete)
-
-    def resolve_command(
-        self, ctx: click.Context, args: list[str]
-    ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Resolve a command name, and suggest the closest one for a typo."""
-        import difflib
-
-        name = args[0]
-        if self.get_command(ctx, name) is None and not name.startswith("-"):
-            near = difflib.get_close_matches(name, command_names(), n=1)
-            hint = f" Did you mean {near[0]!r}?" if near else ""
-            raise click.UsageError(f"No such command {name!r}.{hint}", ctx)
-        return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command and report its errors while the context still knows which node was called.
@@ -136,7 +101,7 @@ def _show_version(context: click.Context, parameter: click.Parameter, requested:
 
 
 @click.group(
-    cls=LazyCommandGroup,
+    cls=RootGroup,
     epilog=EPILOG,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
     no_args_is_help=True,
@@ -150,14 +115,13 @@ def _show_version(context: click.Context, parameter: click.Parameter, requested:
     help="Show the version and exit.",
 )
 def commands() -> None:
-    """Runs Thaiyyal workflows durably: nothing acknowledged is lost when a machine dies.
+    """Run durable workflows on one machine or on a cluster, with no database or broker.
 
     \b
     First steps:
-      thaiyyal-node start                      # a node; data in ./thaiyyal-data
-      thaiyyal-node run WORKFLOW.json          # on that node
-      thaiyyal-node run WORKFLOW.json --local  # without a node
-      thaiyyal-node dev                        # three nodes on this machine
+      thaiyyal-node init shop && cd shop   # Create a project
+      thaiyyal-node dev                    # Run it, and reload it on each save
+      thaiyyal-node COMMAND --help         # Show options and examples
     """
 
 
@@ -194,10 +158,12 @@ def _report_output_error(error: OSError) -> int:
 
 def _preload(name: str, options: Sequence[str]) -> None:
     """Import the command that this process was started for, as cheaply as possible."""
+    path = COMMAND_ALIASES.get(name, name)
     with permanent_objects():
-        if name in _CLIENT_ONLY and "--local" not in options:
+        if path.partition(" ")[0] in _CLIENT_ONLY and "--local" not in options:
             import_aiohttp_without_ca_bundle()
-        load_command(name)
+        if isinstance(load_command(path), CommandGroup) and options:
+            load_command(f"{path} {options[0]}")
 
 
 def _run(arguments: Sequence[str] | None) -> int:

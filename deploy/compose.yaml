@@ -1,7 +1,7 @@
 # Runs a three-node cluster on one machine. For several machines, see docs/operations/docker.md.
 #
 #   make dist && docker compose -f deploy/compose.yaml up --build
-#   docker compose -f deploy/compose.yaml exec node1 thaiyyal-node members
+#   docker compose -f deploy/compose.yaml exec node1 thaiyyal-node cluster members
 #   docker compose -f deploy/compose.yaml exec node1 thaiyyal-node console
 #
 # The last command prints a login link. Browsers show a warning, because the cluster uses its own CA.
@@ -44,7 +44,7 @@ services:
   invite:
     <<: *node
     network_mode: service:node1 # Calls node1 on loopback, with the local credential in node1's volume.
-    entrypoint: [sh, -c, "cd /run/thaiyyal && if thaiyyal-node token create --uses 2 --quiet > new; then mv new token; else test -s token; fi"]
+    entrypoint: [sh, -c, "cd /run/thaiyyal && if thaiyyal-node cluster tokens create --uses 2 --quiet > new; then mv new token; else test -s token; fi"]
     healthcheck:
       disable: true
     volumes: ["node1:/var/lib/thaiyyal:ro", "invitation:/run/thaiyyal"]

@@ -57,7 +57,7 @@ build_time_vars["TZPATH"] = "/usr/share/zoneinfo:/usr/lib/zoneinfo:/usr/share/li
 """
 _MANAGED: Final = """[externally-managed]
 Error=This Python is part of Thaiyyal Node, and has no folder for your packages that it can write to. Name one:
- THAIYYAL_PACKAGES=/a/folder/of/your/own thaiyyal-node python -m pip install ...
+ THAIYYAL_PACKAGES=/a/folder/of/your/own thaiyyal-node self python -m pip install ...
 """
 _COMPILE: Final = """
 import py_compile, sys

@@ -49,7 +49,7 @@ def load_site(data_dir: Path) -> Site | None:
     except (ValueError, KeyError, TypeError, RecursionError):
         raise SiteDamaged(
             f'{path} is damaged. It has one line: {{"region": "NAME"}}, of a witness {{"region": "NAME", "witness": '
-            "true}; `thaiyyal-node members` at another node shows what this one is"
+            "true}; `thaiyyal-node cluster members` at another node shows what this one is"
         ) from None
 
 

@@ -90,7 +90,9 @@ def describe_site_conflict(who: str, before: Site, now: Site) -> str:
 
     A node without a region may be given one.
     """
-    rejoin_hint = "let it leave (`thaiyyal-node leave`), and join with an empty --data-dir and a new token"
+    rejoin_hint = (
+        "let it leave (`thaiyyal-node cluster leave`), and join with an empty --data-dir and a new token"
+    )
     if before.region and now.region != before.region:
         where = f"in {now.region}" if now.region else "without a region"
         return (

@@ -1,4 +1,4 @@
-"""The `access reach` command, which shows what steps have accessed, and the step part of `access rules plan`."""
+"""The `access egress-log` command, which shows what steps have accessed, and the step part of `access rules plan`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def reach(workflow: str | None, since: float, by_step: bool, addresses: list[str
     Denied access appears as comments.
 
     \b
-      thaiyyal-node access reach refund --since 7d >> shop.cedar
+      thaiyyal-node access egress-log refund --since 7d >> shop.cedar
       thaiyyal-node access rules plan shop.cedar
     """
     found = call_node(addresses, lambda client: client.access.reach(workflow, since_s=since, by_step=by_step))
@@ -80,11 +80,11 @@ def print_plan(plan: Mapping[str, Any]) -> None:
         )
     if cut := sum(each["after"] == "no" for each in plan["changes"]):
         note(
-            f"steps would lose {cut} of the things that they have used; rules for them: thaiyyal-node access reach"
+            f"steps would lose {cut} of the things that they have used; rules for them: thaiyyal-node access egress-log"
         )
     if plan["unjudged"]:
         note(
-            f"not judged: {plan['unjudged']} whose names are not kept; they are shown by: thaiyyal-node access reach"
+            f"not judged: {plan['unjudged']} whose names are not kept; they are shown by: thaiyyal-node access egress-log"
         )
     if words := _sandbox_text(plan["behind_walls"], plan["nodes_with_walls"]):
         note(words)

@@ -1,4 +1,4 @@
-"""Commands for policies (`access rules`, `access why`) and temporary grants (`access ask`, `access grants`)."""
+"""Commands for policies (`access rules`, `access why`) and temporary grants (`access request`, `access grants`)."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ import click
 
 from cli.access.egress_log import fetch_step_plan, print_plan
 from cli.approvals.change_request_output import local_time_text
+from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
 from cli.common.files import read_text
 from cli.common.node_calls import call_node
 from cli.common.options import (
-    CommandGroup,
     DurationParam,
     complete_file_path,
     confirm,
@@ -53,7 +53,7 @@ def show_command(everywhere: bool, built_in: bool, addresses: list[str], as_json
     elif found["text"]:
         click.echo(found["text"], nl=not found["text"].endswith("\n"))
     else:
-        note("there are no rules: roles alone decide. Write some with: thaiyyal-node access rules put FILE")
+        note("there are no rules: roles alone decide. Write some with: thaiyyal-node access rules set FILE")
 
 
 @rules.command("plan")
@@ -107,7 +107,7 @@ def plan_command(file: str, days: float, addresses: list[str], as_json: bool) ->
 _DECISION_LABELS = {"yes": "allowed", "no": "refused", "held": "with agreement"}
 
 
-@rules.command("put")
+@rules.command("set")
 @click.argument("file", shell_complete=complete_file_path)
 @everywhere_option
 @click.option(
@@ -420,7 +420,7 @@ def grants(addresses: list[str], as_json: bool) -> None:
         print_json([dict(each) for each in found])
         return
     if not found:
-        note("nobody has a role for a time; ask for one with: thaiyyal-node access ask ROLE --why REASON")
+        note("nobody has a role for a time; ask for one with: thaiyyal-node access request ROLE --why REASON")
         return
     print_table(
         ("ID", "WHO", "ROLE", "FOR", "UNTIL", "LAST USED", "MADE", "BY", "WHY"),

@@ -1,4 +1,4 @@
-"""The `access quota` command, which shows and sets the quotas and fair-share weights of tenants."""
+"""The `access quotas set` command, which shows and sets the quotas and fair-share weights of tenants."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
@@ -55,7 +56,20 @@ def _parse_share(written: str) -> float:
     return share
 
 
-@click.command("quota")
+quotas = CommandGroup(help="List or set the quotas of tenants.")
+
+
+@quotas.command("list")
+@click.argument("tenant", required=False)
+@node_option
+@json_option
+@click.pass_context
+def list_command(context: click.Context, /, **options: Any) -> None:
+    """List the quotas of all tenants, or of TENANT."""
+    context.invoke(set_command, **options)
+
+
+@quotas.command("set")
 @click.argument("tenant", required=False)
 @click.option("--executions", "executions_live_max", type=click.IntRange(0), help="Live executions at once.")
 @click.option(
@@ -84,7 +98,9 @@ def _parse_share(written: str) -> float:
 @change_request_options
 @node_option
 @json_option
-def quota(tenant: str | None, nothing: bool, addresses: list[str], as_json: bool, **limits: Any) -> None:
+def set_command(
+    tenant: str | None, nothing: bool, addresses: list[str], as_json: bool, **limits: Any
+) -> None:
     """Show tenant quotas, or set the quotas of one tenant.
 
     --executions, --tasks, --bytes and --payload-bytes are set as a group: if you give one, those that you omit return
@@ -98,7 +114,7 @@ def quota(tenant: str | None, nothing: bool, addresses: list[str], as_json: bool
         found = call_node(addresses, lambda client: client.access.quotas())
         quotas = [each for each in found if tenant in (None, each["tenant"])]
     elif tenant is None:
-        raise click.UsageError("say whose limits these are: thaiyyal-node access quota TENANT …")
+        raise click.UsageError("say whose limits these are: thaiyyal-node access quotas set TENANT …")
     else:
         quotas = [call_node(addresses, lambda client: _set(client, tenant, given))]
     if as_json:
@@ -107,7 +123,7 @@ def quota(tenant: str | None, nothing: bool, addresses: list[str], as_json: bool
         _print(quotas)
     else:
         note(
-            "no tenant has limits of its own; set some with: thaiyyal-node access quota TENANT --executions 1000"
+            "no tenant has limits of its own; set some with: thaiyyal-node access quotas set TENANT --executions 1000"
         )
 
 

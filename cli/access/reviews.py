@@ -71,7 +71,7 @@ def review(
 
     The review covers the tenant's tokens, temporary grants, users and signers, and shows when each was last used.
     Revocation takes effect immediately. Each decision is recorded in the audit log and appears as evidence in
-    `thaiyyal-node compliance report`.
+    `thaiyyal-node audit compliance report`.
     """
     is_answered = bool(keep or take_away or answers)
     if is_answered + form + only_lists > 1:
@@ -250,7 +250,7 @@ def _candidate_ids(text: str, known: Mapping[str, list[str]]) -> list[str]:
 
 
 def _resolve_decisions(chosen: Iterable[tuple[str, str]], entries: Iterable[Entry]) -> dict[str, str]:
-    """Return the decisions by entry id. A token may be given by the id that `access list` shows.
+    """Return the decisions by entry id. A token may be given by the id that `access tokens list` shows.
 
     Raises `exits.Stop` for invalid decisions, before anything is sent.
     """

@@ -7,11 +7,12 @@ from dataclasses import asdict
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.files import read_bytes
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, json_option, node_option
+from cli.common.options import json_option, node_option
 from cli.ui.output import age_text, note, print_json, print_table
 from thaiyyal.api.access.signing import public_key_text
 
@@ -31,7 +32,7 @@ def read_key_or_signature(path: str, text_of: Callable[[bytes], str]) -> str:
         raise exits.Stop(f"{path}: {error}", exits.USAGE) from None
 
 
-@keys.command("add")
+@keys.command("create")
 @click.argument("name")
 @click.argument("file", metavar="KEY.pub")
 @change_request_options
@@ -58,7 +59,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
         print_json([asdict(key) for key in found])
         return
     if not found:
-        note("there are no signing keys; add one with: thaiyyal-node access keys add NAME KEY.pub")
+        note("there are no signing keys; add one with: thaiyyal-node access keys create NAME KEY.pub")
         return
     print_table(
         ("NAME", "FINGERPRINT", "TYPE", "COMMENT", "ADDED", "BY"),
@@ -70,7 +71,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
     )
 
 
-@keys.command("remove")
+@keys.command("delete")
 @click.argument("name")
 @click.argument("fingerprint", required=False)
 @change_request_options

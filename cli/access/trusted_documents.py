@@ -11,11 +11,12 @@ from typing import Any, Final
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.files import InvalidDocumentFile
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, complete_file_path, json_option, node_option
+from cli.common.options import complete_file_path, json_option, node_option
 from cli.graphql.document_files import DocumentFile, read_document
 from cli.ui.output import age_text, note, one_line, print_json, print_table, size_text
 from thaiyyal.api.access.control import TrustedDocument
@@ -31,7 +32,7 @@ documents = CommandGroup(
 )
 
 
-@documents.command("put")
+@documents.command("set")
 @click.argument("paths", metavar="FILE…", nargs=-1, required=True, shell_complete=complete_file_path)
 @click.option("--dry-run", is_flag=True, help="Check them and print their ids; keep nothing.")
 @change_request_options
@@ -120,7 +121,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
         print_json([{name: value for name, value in asdict(one).items() if name != "text"} for one in found])
         return
     if not found:
-        note("there are no trusted documents; keep some with: thaiyyal-node access documents put FILE")
+        note("there are no trusted documents; keep some with: thaiyyal-node access documents set FILE")
         return
     print_table(
         ("ID", "NAME", "SIZE", "MADE", "BY"),

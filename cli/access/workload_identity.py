@@ -10,10 +10,11 @@ from urllib.parse import unquote
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, confirm, json_option, node_option, yes_option
+from cli.common.options import confirm, json_option, node_option, yes_option
 from cli.ui.output import note, one_line, print_json, print_table
 
 _FOLDER: Final = ".well-known"

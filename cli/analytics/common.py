@@ -31,9 +31,9 @@ Gaps = Sequence[Mapping[str, str]]
 
 _STALE_AFTER: Final = timedelta(minutes=1)
 _CLI_WORDING: Final = {
-    "`GET /v1/analytics/goals`": "`thaiyyal-node analytics goal list`",
-    "`GET /v1/analytics/queries`": "`thaiyyal-node analytics query list`",
-    "`GET /v1/analytics/dashboards`": "`thaiyyal-node analytics dashboard list`",
+    "`GET /v1/analytics/goals`": "`thaiyyal-node analytics slos list`",
+    "`GET /v1/analytics/queries`": "`thaiyyal-node analytics queries list`",
+    "`GET /v1/analytics/dashboards`": "`thaiyyal-node analytics dashboards list`",
     **{
         f"query parameter {name}:": f"--{name}:" for name in ("last", "since", "until", "versions", "periods")
     },

@@ -14,10 +14,11 @@ from typing import Any, BinaryIO, Final
 import click
 
 from cli.analytics.common import report_if_unknown, warn_of_gaps, warn_of_withheld
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, json_option, node_option
+from cli.common.options import json_option, node_option
 from cli.ui.output import age_text, note, one_line, print_json, print_table, size_text
 from thaiyyal.client import RetrySettings
 

@@ -87,7 +87,7 @@ def findings(health: AnalyticsHealth, now: datetime, expected: Collection[str]) 
     voters = [voter for voter in health.voters if voter["is_heard"] or voter["node"] in expected]
     found = check_slos(health.slos) + check_voters(voters, now)
     if health.slo_error:
-        advice = "Ask for them alone: `thaiyyal-node analytics goal`."
+        advice = "Ask for them alone: `thaiyyal-node analytics slos list`."
         found.insert(
             0, HealthFinding(_SLOS_CHECK, "unknown", one_line(f"not known: {health.slo_error}"), advice)
         )

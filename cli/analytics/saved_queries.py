@@ -1,4 +1,4 @@
-"""The `analytics query` and `analytics dashboard` commands: put, list, show and delete."""
+"""The `analytics queries` and `analytics dashboards` commands: put, list, show and delete."""
 
 from __future__ import annotations
 
@@ -29,10 +29,11 @@ from cli.analytics.sql import (
     read_query,
     rows_object,
 )
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.files import print_source_warnings, read_object
-from cli.common.options import CommandGroup, InputPairs, complete_file_path, json_option, node_option
+from cli.common.options import InputPairs, complete_file_path, json_option, node_option
 from cli.ui.output import (
     age_text,
     count_text,
@@ -52,13 +53,13 @@ _CONCURRENT_PANELS: Final = 2  # Matches a tenant's limit on concurrent queries.
 _panel_rows_max: Final = 50
 _BAR_WIDTH: Final = 30
 
-query_command = CommandGroup("query", help="Queries that are kept under names: put, list, show, delete.")
+query_command = CommandGroup("queries", help="Queries that are kept under names: put, list, show, delete.")
 dashboard_command = CommandGroup(
-    "dashboard", help="Dashboards, whose panels are queries: put, list, show, delete."
+    "dashboards", help="Dashboards, whose panels are queries: put, list, show, delete."
 )
 
 
-@query_command.command("put", cls=SqlArgumentCommand)
+@query_command.command("set", cls=SqlArgumentCommand)
 @click.argument("name")
 @click.argument("query", required=False, shell_complete=complete_file_path)
 @file_option
@@ -105,7 +106,7 @@ def list_queries_command(addresses: list[str], as_json: bool) -> None:
     if as_json:
         print_json({"items": queries})
     elif not queries:
-        note("no saved queries yet; keep one with: thaiyyal-node analytics query put NAME --file FILE")
+        note("no saved queries yet; keep one with: thaiyyal-node analytics queries set NAME --file FILE")
     else:
         rows = [(q["name"], age_text(q["changed_at"]), q["changed_by"], q["about"]) for q in queries]
         print_table(("QUERY", "CHANGED", "BY", "ABOUT"), rows, drops=("BY", "CHANGED"))
@@ -141,7 +142,7 @@ def delete_query_command(name: str, addresses: list[str]) -> None:
     note(f"the query {one_line(name)} is deleted")
 
 
-@dashboard_command.command("put")
+@dashboard_command.command("set")
 @click.argument("name")
 @click.argument("file", shell_complete=complete_file_path)
 @change_request_options
@@ -172,7 +173,9 @@ def put_dashboard_command(name: str, file: str, addresses: list[str], as_json: b
     )
     text = f"saved, with {count_text(len(saved['panels']), 'panel')}"
     report_result(
-        f"{text}; see it with: thaiyyal-node analytics dashboard show {saved['name']}", saved, as_json=as_json
+        f"{text}; see it with: thaiyyal-node analytics dashboards show {saved['name']}",
+        saved,
+        as_json=as_json,
     )
 
 
@@ -185,7 +188,7 @@ def list_dashboards_command(addresses: list[str], as_json: bool) -> None:
     if as_json:
         print_json({"items": found})
     elif not found:
-        note("no dashboards yet; keep one with: thaiyyal-node analytics dashboard put NAME FILE")
+        note("no dashboards yet; keep one with: thaiyyal-node analytics dashboards set NAME FILE")
     else:
         rows = [
             (d["name"], len(d["panels"]), age_text(d["changed_at"]), d["changed_by"], d["title"])

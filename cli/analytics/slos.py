@@ -1,4 +1,4 @@
-"""The `analytics goal` commands, which manage SLOs: put, list, show and delete."""
+"""The `analytics slos` commands, which manage SLOs: put, list, show and delete."""
 
 from __future__ import annotations
 
@@ -18,8 +18,9 @@ from cli.analytics.formatting import (
     print_list,
     share_text,
 )
+from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
-from cli.common.options import CommandGroup, json_option, node_option
+from cli.common.options import json_option, node_option
 from cli.ui.output import age_text, count_text, note, one_line, print_json
 from node.language.durations import DurationInvalid, parse_duration_or_days
 from node.request_times import duration_s
@@ -72,20 +73,7 @@ def span_text(seconds: float) -> str:
     return f"{seconds * 1000:.12g}ms" if seconds < 1 else f"{seconds:.12g}s"
 
 
-@click.group("goal", cls=CommandGroup, invoke_without_command=True)
-@all_tenants_option
-@node_option
-@json_option
-@click.pass_context
-def slo_command(context: click.Context, all_tenants: bool, addresses: list[str], as_json: bool) -> None:
-    """Manage workflow SLOs, with their error budgets and burn rates."""
-    if context.invoked_subcommand is None:
-        _list(addresses, all_tenants=all_tenants, as_json=as_json)
-    elif any(
-        context.get_parameter_source(name) is click.core.ParameterSource.COMMANDLINE
-        for name in context.params
-    ):
-        raise click.UsageError(f"options stand behind `{context.invoked_subcommand}`")
+slo_command = CommandGroup("slos", help="Manage workflow SLOs, with their error budgets and burn rates.")
 
 
 @slo_command.command("list")
@@ -106,7 +94,7 @@ def _list(addresses: list[str], *, all_tenants: bool, as_json: bool) -> None:
     if as_json:
         print_json(found)
     elif not slos:
-        note("no goals yet; set one with: thaiyyal-node analytics goal put WORKFLOW --within 60s --share 99%")
+        note("no goals yet; set one with: thaiyyal-node analytics slos set WORKFLOW --within 60s --share 99%")
         return
     else:
         headings = ("GOAL", "STATE", "WANTED", "MET", "BUDGET LEFT", "BURN 5M", "BURN 1H", "BURN 6H")
@@ -161,7 +149,7 @@ def _terms(slo: JsonObject) -> str:
     return f"{_target_text(slo)} of {slo['workflow']} complete{within}, over {span_text(slo['over_s'])}"
 
 
-@slo_command.command("put")
+@slo_command.command("set")
 @click.argument("name")
 @click.option("--share", required=True, metavar="SHARE", callback=_share, help="So many complete: 99%, 0.99.")
 @click.option("--within", "within_s", type=_DurationType(0.001), help="So soon: 500ms, 60s, 2h. Else at all.")
@@ -177,7 +165,7 @@ def put_command(name: str, addresses: list[str], as_json: bool, **terms: Any) ->
     """Create or replace an SLO for the registered workflow NAME.
 
     \b
-      thaiyyal-node analytics goal put order --within 60s --share 99% \\
+      thaiyyal-node analytics slos set order --within 60s --share 99% \\
         --over 28d --notify tell-the-team
     """
     slo = call_analytics(addresses, lambda analytics: analytics.put_goal(name, **terms))

@@ -77,7 +77,7 @@ def parameter_values(params: InputPairs | None) -> dict[str, Any]:
 @click.command("sql", cls=SqlArgumentCommand)
 @click.argument("query", required=False, shell_complete=complete_file_path)
 @file_option
-@click.option("--saved", metavar="NAME", help="The query was saved by `analytics query put`.")
+@click.option("--saved", metavar="NAME", help="The query was saved by `analytics queries set`.")
 @param_option
 @all_tenants_option
 @click.option("--csv", "as_csv", is_flag=True, help="Print CSV in UTF-8, with a line of headings.")

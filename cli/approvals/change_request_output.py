@@ -65,8 +65,8 @@ def next_steps_text(error: WaitsForAgreement) -> str:
         else "It is done when they agree."
     )
     return (
-        f"{then} Wait for that: thaiyyal-node decisions wait {error.request}\n"
-        f"Take it back: thaiyyal-node decisions withdraw {error.request}"
+        f"{then} Wait for that: thaiyyal-node approvals wait {error.request}\n"
+        f"Take it back: thaiyyal-node approvals withdraw {error.request}"
     )
 
 

@@ -41,7 +41,7 @@ def print_approval(approval: ApprovalDetails) -> None:
         for index, line in enumerate(lines):
             console.print(Text(f"{'' if index else name:<10}{escape_invisible(line)}".rstrip()))
     if approval.may_reply:
-        note(f"reply with: thaiyyal-node decisions reply {_shell_quote(approval.id)} TEXT")
+        note(f"reply with: thaiyyal-node approvals reply {_shell_quote(approval.id)} TEXT")
     if approval.may_answer:
         note(f"answer with: {answer_command_text(approval)}")
     elif approval.status == "waiting" and not approval.may_reply:
@@ -116,7 +116,7 @@ def answer_command_text(approval: ApprovalDetails) -> str:
         name for name, field in approval.form.items() if field.get("required") and "default" not in field
     ]
     choices = "|".join(map(_shell_quote, approval.choices or DEFAULT_CHOICES))
-    parts = ["thaiyyal-node decisions answer", _shell_quote(approval.id), choices]
+    parts = ["thaiyyal-node approvals answer", _shell_quote(approval.id), choices]
     return " ".join([*parts, *(option_for(approval, name) for name in needed)])
 
 

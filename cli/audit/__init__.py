@@ -1,7 +1,7 @@
 """The `audit` and `compliance` commands. Start with commands/audit.py.
 
 segments.py          `audit status`, `seal` and `prove`
-streams.py           `audit stream`
+streams.py           `audit streams`
 verification.py      `audit verify`, which works offline
 ca_certificates.py   the `--ca` option
 time_options.py      the `--since` and `--until` options

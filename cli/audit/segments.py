@@ -1,4 +1,4 @@
-"""The `audit status`, `audit seal` and `audit prove` commands."""
+"""The `audit status`, `audit finalize` and `audit prove` commands."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def _failure_suffix(part: Mapping[str, Any]) -> str:
     return f"; fails: {part['problem']}" if part["problem"] else ""
 
 
-@click.command("seal")
+@click.command("finalize")
 @change_request_options
 @node_option
 @json_option
@@ -95,4 +95,4 @@ def prove_command(number: int, addresses: list[str]) -> None:
     proof = call_node(addresses, lambda client: client.audit.prove(number))
     click.echo(json.dumps(proof, separators=(",", ":")))  # ASCII is safe in any shell encoding.
     if not proof["segment"]["number"]:
-        note("its segment is still open, so the proof has no outside time; `audit seal` ends the segment")
+        note("its segment is still open, so the proof has no outside time; `audit finalize` ends the segment")

@@ -1,4 +1,4 @@
-"""The `audit stream` commands, which forward the audit log to external systems."""
+"""The `audit streams` commands, which forward the audit log to external systems."""
 
 from __future__ import annotations
 
@@ -9,11 +9,12 @@ from typing import Any, Final
 import click
 
 from cli.audit.time_options import since_option
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.files import read_text
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, confirm, json_option, node_option
+from cli.common.options import confirm, json_option, node_option
 from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result
 from thaiyyal.api.audit.streams import Stream
 from thaiyyal.client import Client
@@ -22,13 +23,13 @@ _FIRST_RESPONSE_TIMEOUT_S: Final = 3.0
 """How long `put` waits for the receiver, so that it can report whether delivery works."""
 
 stream_command = CommandGroup(
-    "stream",
+    "streams",
     help="Send the log to your own systems as it comes: syslog, HTTPS, OpenTelemetry.\n\n"
     "An admin of all tenants calls a stream of one of them TENANT/NAME.",
 )
 
 
-@stream_command.command("put")
+@stream_command.command("set")
 @click.argument("name")
 @click.option(
     "--to", required=True, metavar="URL", help="syslog+tls://HOST:6514, https://… or otlp://HOST:4318."
@@ -58,8 +59,8 @@ def put_command(name: str, to: str, ca: str | None, addresses: list[str], as_jso
     """Create a stream, or replace its settings.
 
     \b
-      thaiyyal-node audit stream put siem --to syslog+tls://siem --ca ca.crt
-      thaiyyal-node audit stream put lake --to https://lake/in --as ocsf
+      thaiyyal-node audit streams set siem --to syslog+tls://siem --ca ca.crt
+      thaiyyal-node audit streams set lake --to https://lake/in --as ocsf
 
     A new stream starts at the current time, and an existing one keeps its position. Use --since to start either from an
     earlier time.
@@ -73,7 +74,7 @@ def put_command(name: str, to: str, ca: str | None, addresses: list[str], as_jso
             f"is kept, but does not get through: {one_line(stream['problem'])}\nit is tried again by itself"
         )
     elif stream["state"] == "starting":
-        text = f"is kept; its receiver has not answered yet: thaiyyal-node audit stream show {name}"
+        text = f"is kept; its receiver has not answered yet: thaiyyal-node audit streams show {name}"
     else:
         text = f"is {stream['state']}" + (f", {lag_text(stream)} behind" if stream["owed"] else "")
     report_result(f"the stream {name} {text}", stream, as_json=as_json)
@@ -98,7 +99,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
         print_json({"streams": list(streams)})
         return
     if not streams:
-        note("no streams; make one: thaiyyal-node audit stream put NAME --to syslog+tls://HOST:6514")
+        note("no streams; make one: thaiyyal-node audit streams set NAME --to syslog+tls://HOST:6514")
         return
     rows = [(qualified_stream_name(each), each["to"], lag_text(each), each["state"]) for each in streams]
     print_table(("NAME", "TO", "BEHIND", "STATE"), rows)
@@ -154,7 +155,7 @@ def pause_command(name: str, addresses: list[str], as_json: bool) -> None:
     bare, of = _split_name(name)
     stream = call_node(addresses, lambda client: client.audit.streams.pause(bare, of=of))
     report_result(
-        f"paused; it goes on with: thaiyyal-node audit stream resume {name}", stream, as_json=as_json
+        f"paused; it goes on with: thaiyyal-node audit streams resume {name}", stream, as_json=as_json
     )
 
 

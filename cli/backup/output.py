@@ -68,7 +68,7 @@ def print_summary(
     if left_out := summary.header.audit_left_out:
         note(
             f"warning: {left_out} records of the audit log are in segments that no archive had, and not in this file; "
-            "`backup --with-audit` has them"
+            "`cluster backup --with-audit` has them"
         )
 
 

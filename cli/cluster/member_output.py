@@ -177,7 +177,7 @@ def fault_tolerance_line(cluster: Cluster) -> str:
     missing = cluster.voters_wanted - cluster.members
     if missing > 0:
         nodes = f"{missing} more node{'s' if missing > 1 else ''}"
-        return f"{text}; {nodes} would make it {cluster.voters_wanted} voters: thaiyyal-node token create"
+        return f"{text}; {nodes} would make it {cluster.voters_wanted} voters: thaiyyal-node cluster tokens create"
     return text
 
 

@@ -28,7 +28,7 @@ Exit status:
   5    the node cannot start now, or ended by an error: starting it again may
        help; or a copy cannot be used
   6    the node's data cannot be used: somebody has to look
-  7    not yet: others have to agree first (`thaiyyal-node decisions`)
+  7    not yet: others have to agree first (`thaiyyal-node approvals list`)
   130  interrupted by Ctrl-C"""
 
 

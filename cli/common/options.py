@@ -98,17 +98,6 @@ def complete_file_path(
     return [CompletionItem(incomplete, type="file")]
 
 
-class CommandGroup(click.Group):
-    """A command group whose help shows each subcommand's whole first sentence, which click would truncate."""
-
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """List the subcommands with their full summaries."""
-        with formatter.section("Commands"):
-            formatter.write_dl(
-                [(name, command.get_short_help_str(200)) for name, command in sorted(self.commands.items())]
-            )
-
-
 class InputPairs(dict[str, Any]):
     """Parsed NAME=VALUE arguments. `texts` has the original text of each value that did not parse as a string."""
 

@@ -1,1 +1,1 @@
-"""The subcommands of `thaiyyal-node cost`. Start with `report.py`, which defines the command group."""
+"""The subcommands of `thaiyyal-node cost report`. Start with `report.py`, which defines the command group."""

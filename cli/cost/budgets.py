@@ -1,4 +1,4 @@
-"""The `cost budget` command, which sets, shows or removes a budget, and `cost budgets`, which lists them."""
+"""The `cost budgets set` command, which sets, shows or removes a budget, and `cost budgets`, which lists them."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from typing import Any, Final
 import click
 
 from cli.analytics.formatting import NO_VALUE, minute_text, print_line, print_list, share_text
+from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import FAIL_FAST, call_node
 from cli.common.options import json_option, node_option
@@ -68,7 +69,10 @@ def _priority(context: click.Context, parameter: click.Parameter, text: str | No
     return int(text)
 
 
-@click.command("budget")
+group = CommandGroup("budgets", help="List, set or delete the budgets of tenants and workflows.")
+
+
+@group.command("set")
 @click.argument("tenant")
 @click.option("--workflow", metavar="ID", help="For this registered workflow alone.")
 @click.option("--month", metavar="AMOUNT", callback=_amount, help="So much in a month of the calendar (UTC).")
@@ -106,9 +110,9 @@ def budget_command(
     Only the options that you give are changed. A budget never stops executions that are already running.
 
     \b
-      thaiyyal-node cost budget shop --month 1000 --warn 80% --notify alert
-      thaiyyal-node cost budget shop --month 1500   # blocked executions resume
-      thaiyyal-node cost budget default --workflow train --day 20 --then refuse
+      thaiyyal-node cost budgets set shop --month 1000 --warn 80% --notify alert
+      thaiyyal-node cost budgets set shop --month 1500   # blocked executions resume
+      thaiyyal-node cost budgets set default --workflow train --day 20 --then refuse
     """
     amounts = {name: amount for name, amount in (("day", day), ("month", month)) if amount is not None}
     named = {name: None if value == _NONE else value for name, value in terms.items() if value is not None}
@@ -148,7 +152,7 @@ def budget_command(
         _warn_if_tenant_inactive(addresses, budgets[0])
 
 
-@click.command("budgets")
+@group.command("list")
 @click.argument("tenant", required=False, envvar=TENANT_VARIABLE)
 @node_option
 @json_option
@@ -165,7 +169,11 @@ def budgets_command(tenant: str | None, addresses: list[str], as_json: bool) -> 
         print_json(cost.as_json(budgets))
     elif not budgets:
         none = "no budgets yet" if tenant is None else f"tenant {tenant} has no budgets"
-        note(one_line(f"{none}; set one with: thaiyyal-node cost budget {tenant or 'TENANT'} --month 1000"))
+        note(
+            one_line(
+                f"{none}; set one with: thaiyyal-node cost budgets set {tenant or 'TENANT'} --month 1000"
+            )
+        )
     else:
         headings = ("BUDGET", "STATE", "SPENT", "AMOUNT", "CURRENCY", "PART", "THEN", "HELD", "USED UP (UTC)")
         print_list(
@@ -191,7 +199,9 @@ def _existing(addresses: list[str], tenant: str, workflow: str | None, period: s
     if found:
         return found
     owner = f"tenant {tenant}" if workflow is None else f"workflow {workflow} of tenant {tenant}"
-    hint = "`thaiyyal-node cost budgets` lists the others" if every else "give it one with --month or --day"
+    hint = (
+        "`thaiyyal-node cost budgets list` lists the others" if every else "give it one with --month or --day"
+    )
     raise click.ClickException(one_line(f"{owner} has no budget{f' by {period}' * bool(period)}; {hint}"))
 
 
@@ -306,4 +316,4 @@ def _print_problems(budgets: Sequence[Budget]) -> None:
                 note(one_line(f"{budget['id']}: {budget['notify']} cannot be started: {notice['problem']}"))
 
 
-COMMANDS: Final = (budget_command, budgets_command)
+COMMANDS: Final = (group,)

@@ -50,7 +50,7 @@ def export_command(output: Path | None, addresses: list[str], **options: Any) ->
     if content.count(b"\n") == 1:
         note("nothing was counted in this period: the file has only its header")
     elif b",false\r\n" in content:  # x_Priced is the last column.
-        note("some rows lack a price (x_Priced is false); `thaiyyal-node cost` names what has none")
+        note("some rows lack a price (x_Priced is false); `thaiyyal-node cost report` names what has none")
 
 
 COMMANDS: Final = (export_command,)

@@ -11,11 +11,12 @@ from typing import Any, Final
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.files import InvalidDocumentFile, read_text
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, json_option, node_option
+from cli.common.options import json_option, node_option
 from cli.ui.output import abbreviate_list, age_text, count_text, note, one_line, print_json, report_result
 from node.language.loading.json_positions import TextPosition
 from thaiyyal.api import cost

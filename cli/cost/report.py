@@ -9,11 +9,11 @@ from decimal import Decimal
 from typing import Any, Final, TypeVar
 
 import click
-from click.core import ParameterSource
 
 from cli.analytics.common import warn_of_gaps
+from cli.command_registry import CommandGroup
 from cli.common.node_calls import call_node
-from cli.common.options import Command, CommandGroup, json_option, node_option, option_group
+from cli.common.options import Command, json_option, node_option, option_group
 from cli.ui.output import abbreviate_list, note, one_line, print_json, print_table
 from thaiyyal.api import cost
 from thaiyyal.client import ApiError, Client
@@ -67,7 +67,10 @@ def call_cost_api(addresses: list[str], request: Callable[[Client], Coroutine[An
         raise
 
 
-@click.group(cls=CommandGroup, invoke_without_command=True, subcommand_metavar="[COMMAND [ARGS]...]")
+group = CommandGroup()
+
+
+@group.command("report")
 @click.option(
     "--by",
     metavar="WHAT",
@@ -80,11 +83,8 @@ def call_cost_api(addresses: list[str], request: Callable[[Client], Coroutine[An
 @click.option("--digits", type=click.IntRange(0, 9), help="Behind the point.  [default: 2; more below 1]")
 @node_option
 @json_option
-@click.pass_context
-def group(context: click.Context, /, addresses: list[str], as_json: bool, **options: Any) -> None:
-    if context.invoked_subcommand is not None:
-        _refuse_options_before(context)
-        return
+def report_command(addresses: list[str], as_json: bool, **options: Any) -> None:
+    """Show what steps have cost, by workflow, tenant, day, tag, step or execution."""
     found = call_cost_api(addresses, lambda client: client.cost.report(**options))
     if as_json:
         print_json(cost.as_json(found))
@@ -95,13 +95,6 @@ def group(context: click.Context, /, addresses: list[str], as_json: bool, **opti
         (_print_days if found["by"] == "day" else _print_lines)(found)
         _print_notes(found)
     _warn_of_missing_data(found)
-
-
-def _refuse_options_before(context: click.Context) -> None:
-    for option in context.command.params:
-        if context.get_parameter_source(option.name or "") is ParameterSource.COMMANDLINE:
-            text = f"{option.opts[0]} before `{context.invoked_subcommand}` would have no effect"
-            raise click.UsageError(f"{text}; write options at the end")
 
 
 def _print_lines(found: Json) -> None:

@@ -155,6 +155,6 @@ def _pyrage(what: str) -> Any:
     try:
         import pyrage
     except ImportError:
-        how = "thaiyyal-node python -m pip install 'thaiyyal-node[debug]'"
+        how = "thaiyyal-node self python -m pip install 'thaiyyal-node[debug]'"
         raise exits.Stop(f"{what} needs the package pyrage: {how}", exits.USAGE) from None
     return pyrage

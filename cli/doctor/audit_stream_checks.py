@@ -40,9 +40,9 @@ def _warning(stream: Stream) -> HealthFinding:
         [f"{name} is {stream['state']}, {lag_text(stream)} behind", *describe_stream_problems(stream)]
     )
     if stream["state"] == "paused":
-        advice = f"`thaiyyal-node audit stream resume {name}` lets it go on."
+        advice = f"`thaiyyal-node audit streams resume {name}` lets it go on."
     else:
         advice = (
-            f"It goes on by itself, as long as the log is kept: `thaiyyal-node audit stream show {name}`."
+            f"It goes on by itself, as long as the log is kept: `thaiyyal-node audit streams show {name}`."
         )
     return HealthFinding("audit streams", "warn", text, advice)

@@ -59,7 +59,7 @@ def findings(
         each.id for each in change_requests if each.operation in _START_OPERATIONS and each.waits_for
     ]:
         text = f"change requests that start executions are waiting for approval: {abbreviate_list(pending)}"
-        found.append(HealthFinding(_CHECK, "unknown", text, f"thaiyyal-node decisions show {pending[0]}"))
+        found.append(HealthFinding(_CHECK, "unknown", text, f"thaiyyal-node approvals show {pending[0]}"))
     return found if found or blockers else [HealthFinding(_CHECK, "ok", "nothing is blocking starts")]
 
 

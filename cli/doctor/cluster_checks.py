@@ -237,7 +237,7 @@ def examine(facts: HealthFacts) -> list[HealthFinding]:
                 "fail",
                 facts.cluster_error or "nothing is known",
                 f"{caution}Start the missing voters; a majority of them has to reach each other. When they are gone "
-                "for good: `thaiyyal-node recover --single` on the node with the newest data "
+                "for good: `thaiyyal-node cluster recover --single` on the node with the newest data "
                 "(docs/operations/backup.md).",
             )
         )
@@ -289,7 +289,7 @@ def _check_suspended_access(facts: HealthFacts) -> HealthFinding:
         "access",
         "warn",
         f"API tokens or temporary grants are suspended after a restore or recovery: {abbreviate_list(facts.suspended)}",
-        "Review `thaiyyal-node access list` and `access grants`. Then run `access confirm ID` or `access revoke ID`.",
+        "Review `thaiyyal-node access tokens list` and `access grants`. Then run `access reactivate ID` or `access revoke ID`.",
     )
 
 
@@ -321,7 +321,7 @@ def _check_leader(cluster: Cluster, caution: str) -> HealthFinding:
             "fail",
             f"nobody leads; {seen}",
             f"{caution}Start the missing voters, and look whether they reach each other on their cluster ports (TCP "
-            "and UDP). When they are gone for good: `thaiyyal-node recover --single` on the node with the newest data "
+            "and UDP). When they are gone for good: `thaiyyal-node cluster recover --single` on the node with the newest data "
             "(docs/operations/backup.md).",
         )
     return HealthFinding("leader", "ok", f"{cluster.leader_id} leads in term {cluster.term}")
@@ -344,11 +344,13 @@ def _check_voters(cluster: Cluster, *, is_drilled: bool = False) -> HealthFindin
     if is_drilled and cluster.voters_live < cluster.voters:
         return HealthFinding(check, "ok", f"{live}; the others are silent in a drill")
     if losses == 0:
-        more = "Start the voters that are down, or let more nodes join: `thaiyyal-node token create`."
+        more = (
+            "Start the voters that are down, or let more nodes join: `thaiyyal-node cluster tokens create`."
+        )
         return HealthFinding(check, "warn", f"the loss of any voter stops the cluster: {live}", more + coming)
     survived = f"{losses} {'voter' if losses == 1 else 'voters'} may be lost"
     if cluster.voters_live < cluster.voters:
-        more = "Start the voters that are down, or `thaiyyal-node remove` them."
+        more = "Start the voters that are down, or `thaiyyal-node cluster remove` them."
         return HealthFinding(check, "warn", f"{survived}, but only {live}", more + coming)
     return HealthFinding(check, "ok", f"{survived}: {live}")
 
@@ -363,7 +365,7 @@ def _check_stuck_executions(cluster: Cluster) -> HealthFinding:
             "fail",
             f"{count} of {cluster.executions_live} executions have no next step",
             "This is a fault of ours: please report it with the leader's log. After"
-            " `thaiyyal-node transfer-leadership` "
+            " `thaiyyal-node cluster transfer-leadership` "
             "the next leader looks at all of them.",
         )
     return HealthFinding(
@@ -419,7 +421,7 @@ def _check_members(facts: HealthFacts) -> HealthFinding:
     ]
     advice = []
     if any(member.status in ("down", "unknown") for member in unhealthy):
-        advice.append("Start what is down; what does not come back: `thaiyyal-node remove NODE`.")
+        advice.append("Start what is down; what does not come back: `thaiyyal-node cluster remove NODE`.")
     if any(member.status == "deaf" for member in unhealthy):
         advice.append(
             "A deaf node lives, and its TCP cluster port does not answer: look at firewalls and at its load."
@@ -558,7 +560,8 @@ def _check_queues(facts: HealthFacts) -> HealthFinding:
             * any(each.get("region") for each in unfit)
             + " `members` tells what nodes offer (`start --resources …`)." * any(map(_size_text, unfit))
             + " `members` tells which nodes have walls." * any(each.get("needs_walls") for each in unfit)
-            + " `packages show` tells why nodes lack a package." * any(each.get("package") for each in unfit),
+            + " `integrations show` tells why nodes lack a package."
+            * any(each.get("package") for each in unfit),
         )
         return region_checks.adjust_for_drill(found, facts.regions, [each.get("region") for each in unfit])
     return HealthFinding("queues", "ok", "every waiting task has a node that can take it")
@@ -620,7 +623,7 @@ def _check_urgent_changes(facts: HealthFacts) -> HealthFinding:
         "agreements",
         "warn",
         f"carried out as urgent, and nobody has agreed yet: {abbreviate_list(texts)}",
-        f"Look at what was done: `thaiyyal-node decisions show {facts.urgent[0].id}`, then agree or refuse.",
+        f"Look at what was done: `thaiyyal-node approvals show {facts.urgent[0].id}`, then agree or refuse.",
     )
 
 
@@ -639,7 +642,7 @@ def _check_calendars(facts: HealthFacts) -> HealthFinding:
             "closed days",
             "warn",
             "; ".join(texts),
-            f"Put it again with those that come after: `thaiyyal-node calendars put {expiring[0].name} …`.",
+            f"Put it again with those that come after: `thaiyyal-node schedules calendars set {expiring[0].name} …`.",
         )
     first = min(filter(None, ends.values()), default="")
     return HealthFinding(

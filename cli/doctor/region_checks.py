@@ -93,7 +93,8 @@ def _check_fault_tolerance(view: RegionsOverview) -> HealthFinding:
     if view.survives_any_loss or is_only_the_drill(view):
         return HealthFinding("regions", "ok", text)
     advice = (
-        " ".join(f"{one_line(each)}." for each in view.missing) or "`thaiyyal-node regions` shows the voters."
+        " ".join(f"{one_line(each)}." for each in view.missing)
+        or "`thaiyyal-node cluster regions list` shows the voters."
     )
     return HealthFinding("regions", "warn", text, advice)
 
@@ -106,9 +107,7 @@ def _lost(view: RegionsOverview, region: Region) -> HealthFinding:
     if region.drain is not None:
         advice = f"Start them when the maintenance is over, then `{undrain_command(region.name)}`."
         return HealthFinding("lost region", "warn", f"{name} is drained, and {nodes} up", advice)
-    advice = (
-        "Bring its nodes or its network back; if it is gone for good, `thaiyyal-node remove` each of them."
-    )
+    advice = "Bring its nodes or its network back; if it is gone for good, `thaiyyal-node cluster remove` each of them."
     return HealthFinding("lost region", "warn", f"{name} is lost or cut off: {nodes} up", advice)
 
 
@@ -124,11 +123,13 @@ def _without_region(members: Sequence[Member]) -> list[HealthFinding]:
 
 
 def _home(view: RegionsOverview) -> list[HealthFinding]:
-    advice = "`thaiyyal-node members --json` has the `home` of each node; a restart with another --home changes it."
+    advice = "`thaiyyal-node cluster members --json` has the `home` of each node; a restart with another --home changes it."
     found = [HealthFinding("home", "warn", one_line(text), advice) for text in view.warnings]
     if (left := home_without_leader(view)) is not None and left.status != "down" and left.drain is None:
         leads = next((name_text(each.name) for each in view.regions if each.leads), "another region")
-        advice = "It returns when all has been quiet; at once by `thaiyyal-node transfer-leadership NODE`."
+        advice = (
+            "It returns when all has been quiet; at once by `thaiyyal-node cluster transfer-leadership NODE`."
+        )
         text = f"the leader stands in {leads}, away from its home {name_text(left.name)}"
         found.append(HealthFinding("home", "warn", text, advice))
     return found

@@ -48,7 +48,7 @@ def check_python_steps(
         "unknown",
         f"{whose}they reach every address that their machine does: {', '.join(loading)}",
         "What http steps are refused, such as loopback and metadata services, is open to them. A first `connect` rule "
-        "puts them behind walls: `thaiyyal-node access reach` prints rules "
+        "puts them behind walls: `thaiyyal-node access egress-log` prints rules "
         "for what they use (docs/security/egress-log.md). "
         "Else load only modules that you would run as the node's user, or close it by a firewall.",
     )
@@ -66,7 +66,7 @@ def check_packages(found: Sequence[Package]) -> list[HealthFinding]:
     texts = [
         f"{pin} is not on {abbreviate_list(nodes)}: {reason}" for (pin, reason), nodes in lacking.items()
     ]
-    advice = "Such a node gets no steps of it. `thaiyyal-node packages show NAME` tells of every node."
+    advice = "Such a node gets no steps of it. `thaiyyal-node integrations show NAME` tells of every node."
     return [HealthFinding("packages", "warn", "; ".join(texts[:5]), advice)]
 
 
@@ -133,6 +133,6 @@ def check_denials(egress_log: EgressLogResponse | None) -> list[HealthFinding]:
             "warn",
             "; ".join(texts) + more,
             f"`thaiyyal-node why {one_line(uses[0]['execution_id'])}` says what would change the first; all of them, "
-            "each with what would permit it: `thaiyyal-node access reach --since 1d`.",
+            "each with what would permit it: `thaiyyal-node access egress-log --since 1d`.",
         )
     ]

@@ -107,7 +107,7 @@ def report_unchanged(outcomes: Sequence[tuple[str, ChangeOutcome]]) -> None:
         raise exits.Stop(f"{len(not_done)} of {len(outcomes)} were not done", exits.NOT_OK)
     if pending:
         raise exits.Stop(
-            f"{len(pending)} of {len(outcomes)} wait for others: thaiyyal-node decisions", exits.WAITS
+            f"{len(pending)} of {len(outcomes)} wait for others: thaiyyal-node approvals list", exits.WAITS
         )
 
 

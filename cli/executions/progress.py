@@ -52,7 +52,7 @@ async def follow(
             await _draw(client, execution.id, events, count)
         return await client.wait(execution.id)
     except asyncio.CancelledError:
-        note(f"the execution goes on; follow it with: thaiyyal-node watch {execution.id}")
+        note(f"the execution goes on; follow it with: thaiyyal-node executions watch {execution.id}")
         raise
 
 

@@ -48,7 +48,7 @@ def save_files(result: Any, target: str) -> None:
 def print_save_hint(execution: Execution) -> None:
     """Print how to save the result's files, if it has any, because their content is not shown."""
     if next(_files_in(execution.final_output, ""), None) is not None:
-        note(f"its files: thaiyyal-node get {execution.id} --save DIR")
+        note(f"its files: thaiyyal-node executions show {execution.id} --output DIR")
 
 
 def _files_in(value: Any, location: str) -> Iterator[tuple[str, File]]:

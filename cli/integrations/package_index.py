@@ -1,4 +1,4 @@
-"""Builds, resolves and downloads wheels with uv and a package index, for `packages add`.
+"""Builds, resolves and downloads wheels with uv and a package index, for `integrations add`.
 
 The index URL and password stay on this machine, and never appear in uv's arguments or in messages.
 """
@@ -280,7 +280,7 @@ def _find_uv() -> str:
     if found := shutil.which("uv"):
         return found
     raise exits.Stop(
-        "building a package and finding its libraries need uv: `thaiyyal-node python -m pip install uv`; or name a "
+        "building a package and finding its libraries need uv: `thaiyyal-node self python -m pip install uv`; or name a "
         "folder that has all the wheels",
         exits.USAGE,
     )

@@ -1,4 +1,4 @@
-"""The `packages new` command, which generates a starter package from the files in package_template/."""
+"""The `integrations create` command, which generates a starter package from the files in package_template/."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _NAME: Final = re.compile(r"[a-z][a-z0-9]*(?:[-_][a-z0-9]+)*")
 _NAME_CHARS_MAX: Final = 60
 
 
-@click.command("new")
+@click.command("create")
 @click.argument("name")
 def new_command(name: str) -> None:
     """Create a starter package in ./NAME.
@@ -45,5 +45,5 @@ def new_command(name: str) -> None:
             click.echo(path)
     except OSError as error:
         raise exits.Stop(f"{error.filename}: {error.strerror}", exits.NOT_OK) from None
-    note(f"\nTry it:\n  cd {folder}\n  thaiyyal-node python -m unittest")
-    note("  thaiyyal-node packages add .\n  thaiyyal-node run workflow.json")
+    note(f"\nTry it:\n  cd {folder}\n  thaiyyal-node self python -m unittest")
+    note("  thaiyyal-node integrations add .\n  thaiyyal-node run workflow.json")

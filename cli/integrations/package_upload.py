@@ -24,7 +24,7 @@ def add_package(
     lock: Path | None = None,
     partial: bool = False,
 ) -> Package:
-    """Add a package, given the arguments of `packages add`. End the command if its wheels are unavailable."""
+    """Add a package, given the arguments of `integrations add`. End the command if its wheels are unavailable."""
     import msgspec
 
     from cli.integrations.package_index import PackageIndex

@@ -1,4 +1,4 @@
-"""Finds the wheels that `packages add` needs for every platform in the cluster.
+"""Finds the wheels that `integrations add` needs for every platform in the cluster.
 
 Local wheels take precedence over those of the same name in an index. If they are sufficient, no index is contacted.
 """

@@ -10,8 +10,9 @@ from typing import Any, Final, TypeVar
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, json_option, node_option, parse_workflow_ref
+from cli.common.options import json_option, node_option, parse_workflow_ref
 from cli.ui.output import one_line
 from thaiyyal.client import ApiError, Client
 
@@ -41,14 +42,14 @@ class _OptimizeGroup(CommandGroup):
         if not positions or ctx.resilient_parsing:
             return super().parse_args(ctx, args)
         first = args[positions[0]]
-        if first not in self.commands or "--" in args[: positions[0]]:
+        if (verb := self.get_command(ctx, first)) is None or "--" in args[: positions[0]]:
             if len(positions) > 1:
                 raise click.UsageError(self._usage_hint([args[at] for at in positions]), ctx)
             return super().parse_args(ctx, [_LIST, *args])
         if len(positions) == 1 and not {*args} & {*ctx.help_option_names}:
             raise click.UsageError(
                 f"`{first}` needs a workflow. For one that is called so: optimize {_LIST} {first}",
-                click.Context(self.commands[first], ctx, first),
+                click.Context(verb, ctx, first),
             )
         return super().parse_args(ctx, [first, *args[: positions[0]], *args[positions[0] + 1 :]])
 
@@ -112,4 +113,4 @@ def command_line(command: str, workflow: str, *more: object) -> str:
     """Return an `optimize` command that the user can paste into a shell."""
     is_short = command == _LIST and workflow not in group.commands
     words = [*([] if is_short else [command]), *(["--"] if workflow.startswith("-") else []), workflow]
-    return " ".join(["thaiyyal-node optimize", shlex.join(words), *map(str, more)])
+    return " ".join(["thaiyyal-node workflows optimizations", shlex.join(words), *map(str, more)])

@@ -1,4 +1,4 @@
-"""The commands `optimize try` and `optimize auto`."""
+"""The commands `workflows optimizations try` and `workflows optimizations auto`."""
 
 from __future__ import annotations
 

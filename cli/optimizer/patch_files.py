@@ -1,4 +1,4 @@
-"""Implements `optimize show --patch`, which prints a suggestion as a file patch for `git apply`."""
+"""Implements `workflows optimizations show --patch`, which prints a suggestion as a file patch for `git apply`."""
 
 from __future__ import annotations
 

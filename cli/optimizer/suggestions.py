@@ -1,4 +1,4 @@
-"""The commands `optimize list`, `optimize show` and `optimize no`."""
+"""The commands `workflows optimizations list`, `workflows optimizations show` and `workflows optimizations decline`."""
 
 from __future__ import annotations
 
@@ -127,7 +127,7 @@ def show_command(
     write.
 
     \b
-      thaiyyal-node optimize show order 3 --patch order.yaml | git apply
+      thaiyyal-node workflows optimizations show order 3 --patch order.yaml | git apply
     """
     if file is not None and not patch:
         raise click.UsageError("it shows one suggestion; a file goes with --patch")
@@ -192,7 +192,7 @@ def _quote_for_shell(sql: str) -> str:
     return shlex.quote(sql) if re.search(r'["$`\\!]', sql) else f'"{sql}"'
 
 
-@click.command("no")
+@click.command("decline")
 @workflow_argument
 @click.argument("number", type=NUMBER)
 @click.option("--reason", default="", metavar="TEXT", help="Why not; others see it in the list.")

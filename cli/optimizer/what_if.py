@@ -1,4 +1,4 @@
-"""The command `optimize what-if`."""
+"""The command `workflows optimizations what-if`."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The `data` command, for personal data. Start with commands/data.py.
 
-subject_requests.py   `data find`, `export`, `reads` and `check`
-erasure.py            `data erase`, `erasures` and `scrub`
-retention.py          `data class` and `hold`
-classification.py     `data mark` and `reseal`
+subject_requests.py   `privacy find`, `export`, `reads` and `check`
+erasure.py            `privacy erase`, `erasures` and `scrub`
+retention.py          `privacy classes` and `hold`
+classification.py     `privacy classify` and `reseal`
 """

@@ -1,4 +1,4 @@
-"""The `data mark` and `data reseal` commands, which classify a workflow's data and re-encrypt older executions."""
+"""The `privacy classify` and `privacy reclassify` commands, which classify a workflow's data and re-encrypt older executions."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def _classes(
     return found
 
 
-@click.command("mark")
+@click.command("classify")
 @click.argument("workflow")
 @click.option(
     "--subject",
@@ -97,7 +97,7 @@ def mark_command(
     _print_classification(classification)
     if is_given:
         note(
-            f"they count for new executions; seal older ones: thaiyyal-node data reseal {shlex.quote(workflow)}"
+            f"they count for new executions; seal older ones: thaiyyal-node privacy reclassify {shlex.quote(workflow)}"
         )
 
 
@@ -110,7 +110,7 @@ def _print_classification(classification: Classification) -> None:
         note(f"warning: {one_line(text)}")
 
 
-@click.command("reseal")
+@click.command("reclassify")
 @click.argument("workflow")
 @click.option("--dry-run", is_flag=True, help="Only say what would be sealed.")
 @change_request_options

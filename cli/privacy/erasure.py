@@ -1,4 +1,4 @@
-"""The `data erase`, `data erasures` and `data scrub` commands."""
+"""The `privacy erase`, `privacy erasures` and `privacy scrub` commands."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from typing import Final, TypeVar
 import click
 
 from cli.audit.ca_certificates import ca_option, read_authorities
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import (
     change_request_options,
@@ -21,7 +22,7 @@ from cli.common.approval_options import (
 )
 from cli.common.files import read_text
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, confirm, json_option, node_option, yes_option
+from cli.common.options import confirm, json_option, node_option, yes_option
 from cli.privacy.retention import class_command, format_counts, hold_command
 from cli.ui import wait_notices
 from cli.ui.hints import repeat_command_with
@@ -259,10 +260,10 @@ def _show(erasure: Erasure, *, as_json: bool) -> None:
     if erasure.erased_at and not (erasure.erased.executions or erasure.erased.items or erasure.erased.values):
         note(
             "nothing is marked with this subject, or an earlier erasure took it; look for it with: "
-            "thaiyyal-node data find SUBJECT --search"
+            "thaiyyal-node privacy find SUBJECT --search"
         )
     if erasure.receipt is not None:
-        note(f"its receipt: thaiyyal-node data erasures receipt {erasure.id}")
+        note(f"its receipt: thaiyyal-node privacy erasures receipt {erasure.id}")
 
 
 def _preview_lines(preview: ErasurePreview) -> list[str]:

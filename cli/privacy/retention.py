@@ -1,4 +1,4 @@
-"""The `data class` and `data hold` commands, which control how long classified data is retained."""
+"""The `privacy classes` and `privacy legal-holds` commands, which control how long classified data is retained."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ from typing import Final
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, DurationParam, confirm, json_option, node_option, yes_option
+from cli.common.options import DurationParam, confirm, json_option, node_option, yes_option
 from cli.ui.hints import repeat_command_with
 from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result
 from thaiyyal.api.privacy.erasure import DataClass, LegalHold
@@ -17,10 +18,10 @@ from thaiyyal.api.privacy.erasure import DataClass, LegalHold
 _AS_HISTORY: Final = "history"
 
 class_command: Final = CommandGroup(
-    "class", help="Classes of data, and how long each is kept: list, put, delete."
+    "classes", help="Classes of data, and how long each is kept: list, put, delete."
 )
 hold_command: Final = CommandGroup(
-    "hold", help="Keep data from erasure, retention and purge: list, put, release."
+    "legal-holds", help="Keep data from erasure, retention and purge: list, put, release."
 )
 
 
@@ -40,7 +41,7 @@ def list_classes(addresses: list[str], as_json: bool) -> None:
     print_table(("CLASS", "KEPT", "YOU SEE", "ABOUT"), rows)
 
 
-@class_command.command("put")
+@class_command.command("set")
 @click.argument("name")
 @click.option(
     "--keep", metavar="TIME", help="After an execution's end, such as 90d; `history`: as long as that."
@@ -119,14 +120,16 @@ def delete_class(name: str, addresses: list[str]) -> None:
 def list_holds(limit: int, cursor: str | None, addresses: list[str], as_json: bool) -> None:
     """List the tenant's legal holds.
 
-    To see the holds for one person, run `data erase SUBJECT --dry-run`.
+    To see the holds for one person, run `privacy erase SUBJECT --dry-run`.
     """
     holds, next_cursor = call_node(addresses, lambda client: client.erasure.holds(limit=limit, cursor=cursor))
     if as_json:
         print_json({"items": list(map(asdict, holds)), "cursor": next_cursor})
         return
     if not holds:
-        note("no holds; make one with: thaiyyal-node data hold put NAME --subject SUBJECT --why REASON")
+        note(
+            "no holds; make one with: thaiyyal-node privacy legal-holds set NAME --subject SUBJECT --why REASON"
+        )
         return
     rows = [
         (each.name, _hold_target_text(each), age_text(each.at), each.by, one_line(each.why)) for each in holds
@@ -136,7 +139,7 @@ def list_holds(limit: int, cursor: str | None, addresses: list[str], as_json: bo
         note(f"more: {repeat_command_with('--cursor', next_cursor)}")
 
 
-@hold_command.command("put")
+@hold_command.command("set")
 @click.argument("name")
 @click.option("--subject", help="All that is about this person, later executions too.")
 @click.option("--workflow", metavar="ID", help="All executions of this workflow, later ones too.")
@@ -152,11 +155,11 @@ def put_hold(name: str, why: str, addresses: list[str], as_json: bool, **what: s
     if sum(each is not None for each in what.values()) != 1:
         raise click.UsageError("give one of --subject, --workflow and --execution")
     hold = call_node(addresses, lambda client: client.erasure.hold(name, why=why, **what))
-    text = f"{hold.name} holds {_hold_target_text(hold)}, until: thaiyyal-node data hold release {hold.name}"
+    text = f"{hold.name} holds {_hold_target_text(hold)}, until: thaiyyal-node privacy legal-holds delete {hold.name}"
     report_result(text, asdict(hold), as_json=as_json)
 
 
-@hold_command.command("release")
+@hold_command.command("delete")
 @click.argument("name")
 @change_request_options
 @node_option

@@ -1,4 +1,4 @@
-"""Commands for data subject requests: `data find`, `data export`, `data reads` and `data check`."""
+"""Commands for data subject requests: `privacy find`, `privacy export`, `privacy reads` and `privacy scan`."""
 
 from __future__ import annotations
 
@@ -75,7 +75,12 @@ def find_command(
 @click.command("export")
 @click.argument("subject", required=False)
 @click.option(
-    "--out", "-o", required=True, type=click.Path(dir_okay=False, path_type=Path), help="The ZIP to write."
+    "--output",
+    "-o",
+    "out",
+    required=True,
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="The ZIP to write.",
 )
 @click.option("--shared", is_flag=True, help="Also values that are about other people too: read them first.")
 @click.option("--workflow", metavar="ID", help="Only executions of this workflow.")
@@ -178,7 +183,7 @@ def reads_command(subject: str, addresses: list[str], as_json: bool) -> None:
     _note_hidden(found)
 
 
-@click.command("check")
+@click.command("scan")
 @click.argument("workflow", required=False)
 @click.option(
     "--sample",

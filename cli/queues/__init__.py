@@ -1,4 +1,4 @@
-"""The `queues`, `workers`, `breakers` and `autoscale` commands. For autoscaling, start with autoscaler.py.
+"""The `queues`, `workers`, `breakers` and `cluster autoscale` commands. For autoscaling, start with autoscaler.py.
 
 autoscaler.py     scales one fleet of workers
 fleets.py         starts and stops workers, locally or through a command

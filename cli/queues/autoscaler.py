@@ -55,7 +55,7 @@ class Fleet(Protocol):
         ...
 
     async def close(self, client: Client) -> None:
-        """Clean up when `autoscale` exits."""
+        """Clean up when `cluster autoscale` exits."""
         ...
 
 
@@ -188,5 +188,5 @@ class Autoscaler:
 
 
 def log_action(text: str) -> None:
-    """Print a timestamped line on standard output, because these actions are the output of `autoscale`."""
+    """Print a timestamped line on standard output, because these actions are the output of `cluster autoscale`."""
     click.echo(with_node(f"{time.strftime('%H:%M:%S')} {text}"))

@@ -1,4 +1,4 @@
-"""The fleets that `autoscale` can scale: workers managed by an external command, and local processes."""
+"""The fleets that `cluster autoscale` can scale: workers managed by an external command, and local processes."""
 
 from __future__ import annotations
 
@@ -258,7 +258,9 @@ class LocalFleet:
             try:
                 await client.cluster.remove(worker.id, force=True)  # The process has exited.
             except ClientError as error:
-                log_action(f"{worker.name} is still a member; thaiyyal-node remove {worker.id}: {error}")
+                log_action(
+                    f"{worker.name} is still a member; thaiyyal-node cluster remove {worker.id}: {error}"
+                )
         shutil.rmtree(worker.directory, ignore_errors=True)
         worker.log.unlink(missing_ok=True)
         log_action(f"{worker.name} has ended")

@@ -1,4 +1,4 @@
-"""Parses the pool options of `autoscale`, such as `--pool spot=0-20 --pool-labels spot:preemptible=true`."""
+"""Parses the pool options of `cluster autoscale`, such as `--pool spot=0-20 --pool-labels spot:preemptible=true`."""
 
 from __future__ import annotations
 

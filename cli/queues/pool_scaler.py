@@ -1,4 +1,4 @@
-"""Scales several pools of nodes for `autoscale --pool`, each as its own fleet.
+"""Scales several pools of nodes for `cluster autoscale --pool`, each as its own fleet.
 
 Once a second, it reads the demand (`GET /v1/autoscale/work`), computes the size of each pool (pool_sizing.py), and
 applies it (autoscaler.py). A pool's node profile comes from its newest node, and is remembered while the pool is empty.

@@ -162,7 +162,7 @@ def _drain_state(drain: RegionDrain) -> str:
 
 def undrain_command(region: str) -> str:
     """Return the command that undrains a region."""
-    return f"thaiyyal-node regions undrain {name_text(region)}"
+    return f"thaiyyal-node cluster regions undrain {name_text(region)}"
 
 
 def drill_line(drill: Drill) -> str:
@@ -178,5 +178,5 @@ def drill_line(drill: Drill) -> str:
 
 
 def drill_command(drill: Drill, option: str) -> str:
-    """Return the `regions drill` command for this drill, with the given option."""
-    return f"thaiyyal-node regions drill {name_text(drill.region)} {option}"
+    """Return the `cluster regions drill` command for this drill, with the given option."""
+    return f"thaiyyal-node cluster regions drill {name_text(drill.region)} {option}"

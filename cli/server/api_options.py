@@ -55,7 +55,7 @@ api_options: Final = option_group(
     click.option(
         "--oidc-client-id",
         metavar="ID",
-        help="This cluster's client at the issuer: people log in by `thaiyyal-node login` and in the console.",
+        help="This cluster's client at the issuer: people log in by `thaiyyal-node access login` and in the console.",
     ),
     click.option(
         "--oidc-client-secret-file",

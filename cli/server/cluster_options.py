@@ -138,7 +138,7 @@ cluster_options: Final = option_group(
         envvar="THAIYYAL_TOKEN",
         show_envvar=True,
         hide_input=True,
-        help="From `token create`; for the first start with --join.",
+        help="From `cluster tokens create`; for the first start with --join.",
     ),
     click.option(
         "--token-file",
@@ -203,7 +203,10 @@ cluster_options: Final = option_group(
             help=text,
         )
         for name, text in (
-            ("cert", "Between nodes: this node's certificate, of a PKI of your own (see `cert request`)."),
+            (
+                "cert",
+                "Between nodes: this node's certificate, of a PKI of your own (see `cluster certificates request`).",
+            ),
             ("key", "Its key."),
             ("ca", "The CA that signs the nodes of this cluster, and nobody else."),
         )
@@ -399,7 +402,7 @@ def _token(data_dir: Path, join: tuple[str, ...], token: str | None, file: Path 
         if has_identity(data_dir):
             return None
         raise click.UsageError(
-            "the first start with --join needs a token: `thaiyyal-node token create` on a member prints one, give it "
+            "the first start with --join needs a token: `thaiyyal-node cluster tokens create` on a member prints one, give it "
             "with --token, --token-file or THAIYYAL_TOKEN"
         )
     try:

@@ -99,7 +99,7 @@ def _suggestion(key: str, options: Mapping[str, click.Option]) -> str:
     near = difflib.get_close_matches(key.replace("-", "_"), options, n=1)
     if near:
         return f"did you mean `{near[0]}`?"
-    return "`thaiyyal-node config example` shows all there are"
+    return "`thaiyyal-node cluster config example` shows all there are"
 
 
 def _check_not_misplaced(key: str, value: Any, options: Mapping[str, click.Option]) -> None:

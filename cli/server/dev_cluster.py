@@ -365,13 +365,13 @@ class DevCluster:
         out.print("\nTry, in another terminal:")
         for command in _workflow_to_try():
             out.print(f"  thaiyyal-node {command}{option if command.startswith('run') else ''}")
-        out.print(f"  thaiyyal-node top{option}")
+        out.print(f"  thaiyyal-node cluster top{option}")
         if any(member.region for member in members):
-            out.print(f"  thaiyyal-node regions{option}")
+            out.print(f"  thaiyyal-node cluster regions list{option}")
         victim = self._children[-1]
         pid = victim.process.pid if victim.process is not None else 0
         out.print(
-            f"  kill -9 {pid}    # {victim.name}; the others go on: thaiyyal-node members{option}",
+            f"  kill -9 {pid}    # {victim.name}; the others go on: thaiyyal-node cluster members{option}",
         )
         out.print("\nCtrl-C ends all nodes.")
 

@@ -200,7 +200,7 @@ def _master_keys(file: Path | None, command: str | None, *, needed: bool) -> Any
     os.environ.pop(VARIABLE, None)  # Child processes must not inherit it.
     if keys is None and needed:
         raise exits.Stop(
-            "--encrypt-payloads needs a master key: make one with `thaiyyal-node encryption new-key > master.key`, "
+            "--encrypt-payloads needs a master key: make one with `thaiyyal-node cluster encryption create-key > master.key`, "
             "keep a copy in a safe place, and give it to every node with --master-key-file master.key",
             exits.USAGE,
         )
@@ -371,7 +371,7 @@ class StartOptionsCommand(ConfiguredCommand):
     "--master-key-file",
     metavar="FILE",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="Master keys for secrets and --encrypt-payloads, the same on every node; `thaiyyal-node encryption new-key` "
+    help="Master keys for secrets and --encrypt-payloads, the same on every node; `thaiyyal-node cluster encryption create-key` "
     "makes one. Or the variable THAIYYAL_MASTER_KEY.",
 )
 @click.option(

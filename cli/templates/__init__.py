@@ -1,4 +1,4 @@
-"""The `thaiyyal-node templates` and `thaiyyal-node catalogues` commands.
+"""The `thaiyyal-node templates` and `thaiyyal-node templates catalogues` commands.
 
 Start with `commands/templates.py`, which lists the subcommands. They are in `browse.py` (`search` and `show`),
 `packages.py` (`add-packages`) and the `*_command` modules. `publication.py` does the work of `publish`, and

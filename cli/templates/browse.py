@@ -1,4 +1,4 @@
-"""The `templates search` and `templates show` commands."""
+"""The `templates list` and `templates show` commands."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from thaiyyal.api.templates.calls import JsonObject
 template_argument = click.argument("name", metavar="[CATALOGUE/]TEMPLATE")
 
 
-@click.command("search")
+@click.command("list")
 @click.argument("words", nargs=-1)
 @click.option("--ready", is_flag=True, help="Only what your connections and packages allow.")
 @click.option("--system", help="Only those for this system: postgres, mail, http, …")
@@ -75,7 +75,7 @@ def search_command(
         note("none has all of these words; these have some")
     if page["next_cursor"]:
         note(f"more: {repeat_command_with('--cursor', page['next_cursor'])}")
-    note(f"try one: thaiyyal-node templates try {rows[0][0]}")
+    note(f"try one: thaiyyal-node templates test {rows[0][0]}")
 
 
 @click.command("show")
@@ -105,7 +105,7 @@ def fetch_template(addresses: list[str], name: str) -> JsonObject:
     """Fetch a template with its workflow, parameters and samples."""
     if not name or name.endswith("/") or name.count("/") > 1:
         raise click.UsageError(
-            "a template is NAME or CATALOGUE/NAME; `thaiyyal-node templates search` lists them"
+            "a template is NAME or CATALOGUE/NAME; `thaiyyal-node templates list` lists them"
         )
     return call_node(addresses, lambda client: client.templates.get(name))
 

@@ -90,7 +90,7 @@ def files_to_send(folder: Path) -> dict[str, bytes]:
         if index is None:
             return files
         if unindexed := sorted(files.keys() - index.files.keys()):
-            how = f"thaiyyal-node catalogues seal {folder}"
+            how = f"thaiyyal-node templates catalogues index {folder}"
             note(
                 one_line(
                     f"passed over, as {INDEX} does not name them: {abbreviate_list(unindexed)}; to take them: {how}"

@@ -132,7 +132,7 @@ class NodeVaultScanner:
 def require_detect_secrets() -> None:
     """Exit the command if detect-secrets is not installed, so that no template passes unscanned."""
     if find_spec("detect_secrets") is None:
-        how = "thaiyyal-node python -m pip install 'thaiyyal-node[publish]'"
+        how = "thaiyyal-node self python -m pip install 'thaiyyal-node[publish]'"
         raise exits.Stop(
             f"secrets are looked for by detect-secrets, which is not installed: {how}", exits.NOT_OK
         )
@@ -228,7 +228,7 @@ def _index_problems(folder: Path, digests: Mapping[str, str]) -> Iterator[tuple[
         check_not_expired(index, time.time())
     except CatalogueRefused as error:
         faults["expires",] = str(error)
-    rebuild_command = f"thaiyyal-node catalogues seal {shlex.quote(str(folder))}"
+    rebuild_command = f"thaiyyal-node templates catalogues index {shlex.quote(str(folder))}"
     for path in sorted(digests.keys() | index.files.keys()):
         if digests.get(path) != index.files.get(path):
             how = "is gone" if path not in digests else "has changed" if path in index.files else "is new"

@@ -101,7 +101,7 @@ def _advice(template: JsonObject, requirement: JsonObject) -> str:
     name = shlex.quote(requirement["name"])
     match requirement["kind"]:
         case "secret":
-            return f"keep it with: thaiyyal-node secret set {name}"
+            return f"keep it with: thaiyyal-node secrets set {name}"
         case "workflow":
             return f"make it with: thaiyyal-node templates use {template['catalogue']}/{name}"
         case "python":

@@ -1,4 +1,4 @@
-"""Installs the packages that a template needs, and defines `templates add-packages`.
+"""Installs the packages that a template needs, and defines `templates add-integrations`.
 
 First-party packages ship with this program; others come from the catalogue's `packages/` folder. The package itself is
 never fetched from an index, because its name is only inferred from a step type and could belong to anyone there.
@@ -32,7 +32,7 @@ from thaiyyal.api.templates.calls import JsonObject
 _PACKAGE: Final = re.compile(r"[a-z0-9][a-z0-9-]*(==[0-9][0-9A-Za-z.!+_-]*)?")
 
 
-@click.command("add-packages")
+@click.command("add-integrations")
 @template_argument
 @change_request_options
 @node_option
@@ -70,7 +70,7 @@ def add_packages_hint(addresses: list[str], template: JsonObject) -> str:
     tenant = call_node(addresses, lambda client: client.access.whoami())["tenant"]
     is_seen = template["catalogue"] == "built-in" or tenant == "default"
     where = "" if is_seen else f"THAIYYAL_TENANT={shlex.quote(tenant)} "
-    return f"{where}thaiyyal-node templates add-packages {full_name(template)}"
+    return f"{where}thaiyyal-node templates add-integrations {full_name(template)}"
 
 
 def add_packages(addresses: list[str], template: JsonObject, packages: Sequence[str]) -> None:
@@ -87,9 +87,7 @@ def add_packages(addresses: list[str], template: JsonObject, packages: Sequence[
                 added = add_package(addresses, str(wheel))
             elif package.startswith(FIRST_PARTY_PREFIX):
                 text = f"{package} does not come with this program, and a catalogue is not believed under such a name"
-                how = (
-                    "an admin who has the sources of that release adds it: thaiyyal-node packages add FOLDER"
-                )
+                how = "an admin who has the sources of that release adds it: thaiyyal-node integrations add FOLDER"
                 raise exits.Stop(one_line(f"{text}; {how}"), exits.NOT_OK)
             else:
                 note(one_line(f"adding {describe_package_source(template, package)}"))
@@ -113,7 +111,9 @@ async def _download(catalogue: str, package: str, folder: Path, client: Client) 
     wheels = [each for each in files if each.endswith(".whl")]
     if not any(re.sub(r"[_.]+", "-", each.partition("-")[0]).lower() == name for each in wheels):
         text = f"the catalogue {catalogue} has no wheel of {package}; an admin who knows where it comes from adds it"
-        raise exits.Stop(one_line(f"{text}: thaiyyal-node packages add {shlex.quote(package)}"), exits.NOT_OK)
+        raise exits.Stop(
+            one_line(f"{text}: thaiyyal-node integrations add {shlex.quote(package)}"), exits.NOT_OK
+        )
 
     async def fetch(file: str) -> Path:
         with (folder / file).open("wb") as written:

@@ -326,7 +326,7 @@ class TemplatePublisher:
                 one_line(f"{folder / draft.name} is version {draft.metadata.get('version', '1.0.0')}{readme}")
             )
         note(one_line(f"{folder} is sealed{' and signed' * is_signed}: number {indexed.catalogue.number}"))
-        again = f"thaiyyal-node catalogues seal {shlex.quote(str(folder))} --sign KEY"
+        again = f"thaiyyal-node templates catalogues index {shlex.quote(str(folder))} --sign KEY"
         note(one_line(f"{'after a change by hand' if is_signed else 'to serve it, sign it'}: {again}"))
         for reason in indexed.left_out.values():
             note(f"nodes will leave out: {one_line(reason)}")

@@ -33,7 +33,8 @@ def _parse_argument_pairs(
 @click.command("publish")
 @click.argument("workflow")
 @click.option(
-    "--to",
+    "--output",
+    "-o",
     "folder",
     metavar="FOLDER",
     required=True,
@@ -88,7 +89,9 @@ def _parse_argument_pairs(
 @click.option(
     "--vault/--no-vault", default=None, help="Have the node look for its secrets.  [default: if one is asked]"
 )
-@click.option("--sign", "private_key", metavar="PRIVATE_KEY", type=_FILE, help="As for `catalogues seal`.")
+@click.option(
+    "--sign", "private_key", metavar="PRIVATE_KEY", type=_FILE, help="As for `templates catalogues index`."
+)
 @click.option("--dry-run", is_flag=True, help="Show and check, and write nothing.")
 @click.option(
     "--yes", "-y", is_flag=True, help="Ask nothing, and take the values of new samples as they are shown."

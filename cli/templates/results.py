@@ -46,7 +46,7 @@ def write_workflow(path: Path, workflow: Any) -> None:
 def schedule_line(workflow_id: str, schedule: JsonObject) -> str:
     """Return the shell command that creates the schedule."""
     text = shlex.quote(to_json(schedule, ascii_only=True))
-    return f"printf %s {text} | thaiyyal-node schedules put {shlex.quote(workflow_id)} -"
+    return f"printf %s {text} | thaiyyal-node schedules set {shlex.quote(workflow_id)} -"
 
 
 def register_line(path: Path, workflow_id: str) -> str:

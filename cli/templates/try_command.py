@@ -1,4 +1,4 @@
-"""The `templates try` command."""
+"""The `templates test` command."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from thaiyyal.api.templates.calls import JsonObject
 from thaiyyal.client import ApiError
 
 
-@click.command("try")
+@click.command("test")
 @template_argument
 @click.option("--sample", "samples", metavar="NAME", multiple=True, help="Only this one; may be repeated.")
 @parameter_option

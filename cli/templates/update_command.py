@@ -59,10 +59,17 @@ Side = Literal["mine", "template"]
     type=click.Path(dir_okay=False, path_type=Path),
     help="Write the result there, for Git or to be signed; the cluster is not changed.",
 )
-@click.option("--add-packages", is_flag=True, help="Add the packages that lack, without being asked.")
+@click.option(
+    "--add-integrations",
+    "add_packages",
+    is_flag=True,
+    help="Add the packages that lack, without being asked.",
+)
 @click.option("--despite-lacks", is_flag=True, help="Also while connections, secrets or workflows lack.")
 @click.option("--despite-samples", is_flag=True, help="Also if it does not pass the samples.")
-@click.option("--hold", is_flag=True, help="Leave live where it is: nothing starts with this version yet.")
+@click.option(
+    "--stage", "hold", is_flag=True, help="Leave live where it is: nothing starts with this version yet."
+)
 @click.option("--force", is_flag=True, help="Also if it breaks workflows or schedules that start it.")
 @yes_option
 @change_request_options
@@ -333,7 +340,7 @@ def _list_origins(addresses: list[str], *, as_json: bool) -> None:
     if as_json:
         print_json({"workflows": found})
     elif not found:
-        note("no workflow is made from a template; find one: thaiyyal-node templates search")
+        note("no workflow is made from a template; find one: thaiyyal-node templates list")
     else:
         rows = [
             (

@@ -58,7 +58,12 @@ class UseOptions:
     type=click.Path(dir_okay=False, path_type=Path),
     help="Write the workflow there, for Git or to be signed; the cluster is not changed.",
 )
-@click.option("--add-packages", is_flag=True, help="Add the packages that lack, without being asked.")
+@click.option(
+    "--add-integrations",
+    "add_packages",
+    is_flag=True,
+    help="Add the packages that lack, without being asked.",
+)
 @click.option("--schedule/--no-schedule", default=None, help="Set up what the template suggests to start it.")
 @click.option("--replace", is_flag=True, help="Also if a workflow has this id, or the file is there.")
 @click.option("--despite-lacks", is_flag=True, help="Also while connections, secrets or workflows lack.")
@@ -123,7 +128,7 @@ class TemplateWizard:
     ) -> None:
         if template["withdrawn"]:
             text = f"{short_name(template)} is withdrawn: {template['withdrawn']}"
-            raise exits.Stop(one_line(f"{text}. Take another: thaiyyal-node templates search"), exits.REFUSED)
+            raise exits.Stop(one_line(f"{text}. Take another: thaiyyal-node templates list"), exits.REFUSED)
         self.id = id
         self._options, self._template, self._callers = options, template, callers
         self._parameters = parameters_in(template)

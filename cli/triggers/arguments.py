@@ -54,10 +54,10 @@ _ADVICE: Final = (
     ),
     (
         r"calendar: there is no calendar '(.+)'",
-        "Make it first: thaiyyal-node calendars put {0} --open MON-FRI",
+        "Make it first: thaiyyal-node schedules calendars set {0} --open MON-FRI",
     ),
     (r"(?:after: )?there is no schedule '.+'", "Those that there are: thaiyyal-node schedules list"),
-    (r"there is no calendar '.+'", "Those that there are: thaiyyal-node calendars list"),
+    (r"there is no calendar '.+'", "Those that there are: thaiyyal-node schedules calendars list"),
 )
 
 

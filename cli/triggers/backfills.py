@@ -1,4 +1,4 @@
-"""The `schedules backfill` and `schedules backfills` commands, which run a schedule for past times."""
+"""The `schedules backfills create` and `schedules backfills` commands, which run a schedule for past times."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from typing import Any, Final
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
-from cli.common.options import CommandGroup, confirm, json_option, node_option, yes_option
+from cli.common.options import confirm, json_option, node_option, yes_option
 from cli.triggers.arguments import call_with_advice, name_argument
 from cli.triggers.schedule_output import clock_text
 from cli.ui.output import age_text, note, print_json, print_table, report_result, status_text
@@ -121,7 +122,9 @@ def list_command(name: str, addresses: list[str], as_json: bool) -> None:
         print_json([dict(each.raw) for each in found])
         return
     if not found:
-        note(f"no backfills; start one with: thaiyyal-node schedules backfill {name} --from DAY --to DAY")
+        note(
+            f"no backfills; start one with: thaiyyal-node schedules backfills create {name} --from DAY --to DAY"
+        )
         return
     print_table(
         ("ID", "STATUS", "ENDED", "FAILED", "FROM", "TO", "BEGUN", "BY"),

@@ -1,4 +1,4 @@
-"""Builds the calendar for `calendars put` from weekdays, public holidays, .ics files and single dates.
+"""Builds the calendar for `schedules calendars set` from weekdays, public holidays, .ics files and single dates.
 
 Everything is expanded to dates on the client, so that all nodes agree and users can inspect the result. Public holidays
 come from the `holidays` package. `thaiyyal-node[calendars]` installs it, along with the parser that ics_files.py needs.
@@ -244,7 +244,7 @@ def _holidays(text: str, since: date, last: date) -> _Source:
     try:
         import holidays
     except ImportError:
-        missing = "--country needs the package holidays: thaiyyal-node python -m pip install 'thaiyyal-node[calendars]'"
+        missing = "--country needs the package holidays: thaiyyal-node self python -m pip install 'thaiyyal-node[calendars]'"
         raise exits.Stop(missing, exits.USAGE) from None
     code, part = _country(text)
     country = holidays.country_holidays(code)

@@ -146,7 +146,7 @@ def _read_text(path: str) -> str:
         times = " and ".join(re.findall(r"^OnCalendar=.*", text, re.MULTILINE))
         raise exits.Stop(
             f"{path}: is a unit of systemd, which is not read. Write its time{f' ({times})' if times else ''} as cron "
-            "fields, `0 2 * * *` for each day at two, into a file for `thaiyyal-node schedules put`",
+            "fields, `0 2 * * *` for each day at two, into a file for `thaiyyal-node schedules set`",
             exits.NOT_OK,
         )
     return text

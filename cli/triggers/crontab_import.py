@@ -95,7 +95,7 @@ def import_command(
         raise exits.Stop(text, exits.NOT_OK)
     if waiting := sum(each.became == _WAITS for each in outcomes):
         raise exits.Stop(
-            f"{waiting} of {len(outcomes)} wait for others: thaiyyal-node decisions", exits.WAITS
+            f"{waiting} of {len(outcomes)} wait for others: thaiyyal-node approvals list", exits.WAITS
         )
 
 

@@ -102,7 +102,7 @@ def _events(path: str, calendars: Iterable[_Calendar], target_zone: tzinfo | Non
     except ImportError:
         text = (
             f"{path}: .ics files need the package icalendar: "
-            "thaiyyal-node python -m pip install 'thaiyyal-node[calendars]'"
+            "thaiyyal-node self python -m pip install 'thaiyyal-node[calendars]'"
         )
         raise exits.Stop(text, exits.USAGE) from None
     events: list[IcsEvent] = []

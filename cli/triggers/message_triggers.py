@@ -1,4 +1,4 @@
-"""The `schedules begin` command, and the output for the status and dry runs of message triggers."""
+"""The `schedules seek` command, and the output for the status and dry runs of message triggers."""
 
 from __future__ import annotations
 

@@ -84,13 +84,13 @@ def recovery_hints(schedule: Schedule, decisions: Sequence[ScheduleLogEntry]) ->
     refused = next((each.execution_id for each in decisions if each.what == "refused"), None)
     if refused is not None and all(each.delivery != refused for each in decisions):
         return [
-            f"the refused message: thaiyyal-node get {refused}",
+            f"the refused message: thaiyyal-node executions show {refused}",
             f"again, once schedule or workflow are mended: thaiyyal-node schedules run {schedule.name} "
             f"--delivery {refused}",
         ]
     if newest.status == "failed":
         run = newest.execution_id
-        return [f"why: thaiyyal-node get {run}", f"again: thaiyyal-node retry {run}"]
+        return [f"why: thaiyyal-node executions show {run}", f"again: thaiyyal-node executions retry {run}"]
     again = f"thaiyyal-node schedules run {schedule.name}"
     if newest.delivery is not None and newest.execution_id is None:
         return [f"take it after all: {again} --delivery {newest.delivery}"]

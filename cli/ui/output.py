@@ -432,7 +432,7 @@ def print_execution(execution: Execution, *, steps: bool = False, count: StepCou
     if any(step.in_doubt for step in execution.steps or ()):
         note(f"a write is in doubt, and may have taken effect: thaiyyal-node why {execution.id}")
     if steps_at_breakpoints(execution):
-        note(f"look at what is held: thaiyyal-node debug {execution.id}")
+        note(f"look at what is held: thaiyyal-node debug inspect {execution.id}")
     if execution.status == "completed":
         console.print(Text.assemble(("result    ", "green"), _result_text(execution.final_output)))
 

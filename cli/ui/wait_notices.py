@@ -66,7 +66,8 @@ class WaitNotices:
         key = (execution_id, reason["code"], reason["step"])
         self.show(key, breakpoint_pause_text(reason))
         self.show(
-            (*key, "hint"), f"to look, and to continue, skip or fork: thaiyyal-node debug {execution_id}"
+            (*key, "hint"),
+            f"to look, and to continue, skip or fork: thaiyyal-node debug inspect {execution_id}",
         )
 
 

@@ -179,7 +179,7 @@ def _matches_registered(file: Tree, registered: Tree) -> bool:
 def _plan_options(command: Command) -> Command:
     for option in (
         on_option,
-        click.option("--hold", is_flag=True, help="Register new versions without making them live."),
+        click.option("--stage", "hold", is_flag=True, help="Register new versions without making them live."),
         click.option("--prune", is_flag=True, help="Delete the workflows that have no file."),
         click.argument("folder", type=click.Path(exists=True, file_okay=False, path_type=Path)),
     ):

@@ -123,7 +123,7 @@ async def _follow(client: Client, found: WorkflowLabels) -> tuple[WorkflowLabels
         found = await client.releases.labels(found.id)
 
 
-@click.command("hold")
+@click.command("pause-release")
 @click.argument("name", metavar="ID[@VERSION]")
 @reason_option
 @change_request_options
@@ -141,7 +141,7 @@ def hold_command(name: str, reason: str, addresses: list[str], as_json: bool) ->
     )
 
 
-@click.command("go-on")
+@click.command("resume-release")
 @click.argument("name", metavar="ID[@VERSION]")
 @reason_option
 @change_request_options

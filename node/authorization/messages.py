@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 SANDBOX_NOTE: Final = (
-    "Python steps run behind walls, on nodes that have some: `thaiyyal-node members` tells which"
+    "Python steps run behind walls, on nodes that have some: `thaiyyal-node cluster members` tells which"
 )
 _NUMBERED: Final = re.compile(r"rule (\d+(?: \(\d+\))?)")
 

@@ -455,7 +455,7 @@ class ClusterControl:
         if roles.get(sender) == "worker" and request.node != sender:
             raise RequestInvalid(
                 f"{sender} is a worker, and may remove no other node; ask a node that may vote "
-                "(`thaiyyal-node members` shows them)",
+                "(`thaiyyal-node cluster members` shows them)",
                 code="role_forbidden",
                 status=403,
             )
@@ -555,7 +555,7 @@ class ClusterControl:
         if member.up and member.slots and not any(o.up and o.slots and not o.draining for o in others):
             raise Conflict(
                 f"{member.id} cannot {verb}: it is the only node that runs tasks. Let another node with slots join "
-                "first (thaiyyal-node start --join …), or end the drain of one (thaiyyal-node drain NODE --off)"
+                "first (thaiyyal-node start --join …), or end the drain of one (thaiyyal-node cluster drain NODE --off)"
             )
         seats = self._observer.cluster_now().seats
         votes = any(seat.id == member.id and seat.vote == "voter" for seat in seats)
@@ -571,7 +571,7 @@ class ClusterControl:
             raise Conflict(
                 f"{member.id} cannot {verb}: no other node lives that may vote, so the cluster would stop. Let another "
                 "node with role voter join first (thaiyyal-node start --join …), or end the drain of one "
-                "(thaiyyal-node drain NODE --off)"
+                "(thaiyyal-node cluster drain NODE --off)"
             )
 
     async def _on_transfer(self, request: _TransferRequest) -> str:
@@ -581,7 +581,7 @@ class ClusterControl:
         if request.to is None:
             if not successors:
                 raise Conflict(
-                    "there is no other voter that lives and keeps up to hand leadership to; see `thaiyyal-node members`"
+                    "there is no other voter that lives and keeps up to hand leadership to; see `thaiyyal-node cluster members`"
                 )
             return await replicated.transfer_leadership(successors[0])
         target = self._find(request.to)
@@ -594,7 +594,9 @@ class ClusterControl:
                 f"{target.id} has no vote, so it cannot lead; voters are {', '.join(sorted(voters))}"
             )
         if target.draining:
-            raise Conflict(f"{target.id} drains; end that first (thaiyyal-node drain {target.id} --off)")
+            raise Conflict(
+                f"{target.id} drains; end that first (thaiyyal-node cluster drain {target.id} --off)"
+            )
         if target.id not in successors:
             raise Conflict(
                 f"{target.id} does not answer or is behind, so it cannot lead now; try again later"
@@ -608,7 +610,7 @@ class ClusterControl:
         lives = view.status in ("up", "deaf") or view.gossip in ("alive", "suspect")
         if lives and not view.drained and not request.force:
             raise Conflict(
-                f"{member.id} lives and is not drained: run `thaiyyal-node drain {member.id} --wait` first, or "
+                f"{member.id} lives and is not drained: run `thaiyyal-node cluster drain {member.id} --wait` first, or "
                 "remove it with --force (its running tasks are then lost)" + self._cost_of_removal(member.id)
             )
         status = replicated.status()

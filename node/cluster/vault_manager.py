@@ -410,9 +410,9 @@ def _is_plain(tenant: str, value: bytes) -> bool:
 
 _AT_WITNESS: Final = (
     "this node is a witness without the master key, so it neither takes nor shows what may be sealed: ask another node "
-    "(`thaiyyal-node members` shows them)"
+    "(`thaiyyal-node cluster members` shows them)"
 )
 _NO_MASTER: Final = (
-    "this node has no master key: make one with `thaiyyal-node encryption new-key > FILE`, give the same to every "
+    "this node has no master key: make one with `thaiyyal-node cluster encryption create-key > FILE`, give the same to every "
     "node, and start them with --master-key-file FILE"
 )

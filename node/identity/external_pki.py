@@ -1,6 +1,6 @@
 """Uses certificates from the operator's PKI instead of the cluster's CA (`--tls-cert`, `--tls-key`, `--tls-ca`).
 
-A node's id is created with its data directory. `thaiyyal-node cert request` therefore writes a key and a signing
+A node's id is created with its data directory. `thaiyyal-node cluster certificates request` therefore writes a key and a signing
 request with the node's id and role, and the PKI must preserve both names. The CA must be dedicated to this cluster,
 because any certificate from it that names a node is accepted as that node.
 
@@ -65,7 +65,7 @@ class OwnPki:
         except (ValueError, OSError) as error:
             raise ExternalPkiInvalid(
                 f"the certificate {self.cert}, its key {self.key} and the CA {self.ca} cannot be used for node "
-                f"{identity.node_id}: {error}. `thaiyyal-node cert request` makes a key and a request that fit"
+                f"{identity.node_id}: {error}. `thaiyyal-node cluster certificates request` makes a key and a request that fit"
             ) from error
         return own
 

@@ -67,23 +67,23 @@ _HOST_PORT: Final = re.compile(r"[\w.:\[\]-]{1,253}:\d{1,5}", re.ASCII)
 _CALL_TIMEOUT_S: Final = 25.0  # exceeds JOIN_TIMEOUT_S, as the server's error is more informative
 _CONNECT_TIMEOUT_S: Final = 5.0  # also limits the CA request, so one silent address cannot use all the time
 
-_RENEW = "make a new one with `thaiyyal-node token create` on a member"
+_RENEW = "make a new one with `thaiyyal-node cluster tokens create` on a member"
 _ADVICE: Final = {
     "token_unknown": f"it was mistyped, or is of another cluster. So {_RENEW}",
     "token_expired": _RENEW,
     "token_used": (
         f"{_RENEW} (if this node used it itself and lost its data directory since, it is a new node now)"
     ),
-    "token_role": "make one with `thaiyyal-node token create --role …`, or start with the token's role",
+    "token_role": "make one with `thaiyyal-node cluster tokens create --role …`, or start with the token's role",
     "member_exists": (
         "a data directory belongs to one node: if this one is a copy, or its `security` folder was lost, start with an "
-        "empty --data-dir (and remove the old node with `thaiyyal-node remove`)"
+        "empty --data-dir (and remove the old node with `thaiyyal-node cluster remove`)"
     ),
     "member_removed": "a removed node does not come back: start with an empty --data-dir and a new token",
 }
 
 _OWN_PKI: Final = (
-    "the cluster has certificates of its operator's own PKI: get one for this node (`thaiyyal-node cert request`), and "
+    "the cluster has certificates of its operator's own PKI: get one for this node (`thaiyyal-node cluster certificates request`), and "
     "start it again with the same token, --tls-cert, --tls-key and --tls-ca"
 )
 _NO_OWN_PKI: Final = (
@@ -249,7 +249,7 @@ async def _fetch_ca(target: str, token: JoinToken, *, insecure: bool) -> bytes:
         raise _TryAgain(
             "wrong_cluster",
             "its cluster is not the one that the token is for, or has another CA since (the CA's fingerprint differs): "
-            "check the address, and make a new token (`thaiyyal-node token create`); if it is refused as well, "
+            "check the address, and make a new token (`thaiyyal-node cluster tokens create`); if it is refused as well, "
             "somebody stands between. The token's secret was not sent",
             is_final=True,
         )
@@ -262,7 +262,7 @@ async def _not_a_cluster_port(target: str, *, insecure: bool) -> _TryAgain:
     It is most likely a node's API, which can report its cluster port.
     """
     place = ""
-    text = "it is not the cluster port of a node (`thaiyyal-node members` shows it as ADDRESS)"
+    text = "it is not the cluster port of a node (`thaiyyal-node cluster members` shows it as ADDRESS)"
     if insecure:
         text = "it is not the cluster port of a node that was started with --insecure"
     try:
@@ -282,7 +282,7 @@ async def _not_a_cluster_port(target: str, *, insecure: bool) -> _TryAgain:
         place = reported or f"{target.rpartition(':')[0]}:{CLUSTER_PORT}"
         text += f": --join {place}"
         if not reported:
-            text += ", unless that node has another one (`thaiyyal-node members` shows it as ADDRESS)"
+            text += ", unless that node has another one (`thaiyyal-node cluster members` shows it as ADDRESS)"
     return _TryAgain("not_a_node", text, is_final=True, place=place)
 
 

@@ -50,11 +50,13 @@ def parse(text: str) -> JoinToken:
     """Parse a join token, ignoring case and surrounding whitespace. Raises `TokenInvalid`."""
     text = text.strip().lower()
     if not text:
-        raise TokenInvalid("the join token is empty; `thaiyyal-node token create` on a member makes one")
+        raise TokenInvalid(
+            "the join token is empty; `thaiyyal-node cluster tokens create` on a member makes one"
+        )
     parts = text.split("-") if len(text) <= _TEXT_CHARS_MAX else []
     if len(parts) != 3 or parts[0] != _PREFIX:
         raise TokenInvalid(
-            f"this is no join token: one looks like {_PREFIX}-…-…, and `thaiyyal-node token create` on a "
+            f"this is no join token: one looks like {_PREFIX}-…-…, and `thaiyyal-node cluster tokens create` on a "
             "member makes one"
         )
     fingerprint, secret = _from_text(parts[1]), _from_text(parts[2])

@@ -4,7 +4,7 @@ They exist only where the operator put them and in the memory of nodes. They are
 or a runner.
 
 A file, an environment variable and a command's output all use one format: one key per line (32 bytes in base64), with
-the current one first. `#` starts a comment. Older keys must stay listed until `thaiyyal-node encryption rewrap` has
+the current one first. `#` starts a comment. Older keys must stay listed until `thaiyyal-node cluster encryption rewrap` has
 run.
 """
 
@@ -91,11 +91,13 @@ def parse_keys(text: str) -> MasterKeys:
             key = b""
         if len(key) != KEY_BYTES:
             raise MasterKeyInvalid(
-                f"line {number} is no key: 32 random bytes in base64, as `thaiyyal-node encryption new-key` prints"
+                f"line {number} is no key: 32 random bytes in base64, as `thaiyyal-node cluster encryption create-key` prints"
             )
         keys.append(key)
     if not keys:
-        raise MasterKeyInvalid("there is no key in it; `thaiyyal-node encryption new-key` prints one")
+        raise MasterKeyInvalid(
+            "there is no key in it; `thaiyyal-node cluster encryption create-key` prints one"
+        )
     if len(keys) > KEYS_MAX:
         raise MasterKeyInvalid(f"there are {len(keys)} keys (limit {KEYS_MAX})")
     return MasterKeys(keys)

@@ -100,7 +100,7 @@ def advise(state: NotReadyState) -> StartupAdvice:
             "alone",
             f"no other node answers at {_format_list(state.places)}{last_word}. "
             "This node goes on trying: start the others. If "
-            "they are elsewhere, stop this node and name the cluster port of one of them (`thaiyyal-node members` "
+            "they are elsewhere, stop this node and name the cluster port of one of them (`thaiyyal-node cluster members` "
             "shows it as ADDRESS):",
             (state.command.with_options(join=_ADDRESS_PLACEHOLDER, token=None),),  # A member needs no token.
         )

@@ -162,7 +162,7 @@ async def establish_identity(settings: NodeSettings, *, address: str) -> NodeIde
         )
     if cluster.token is None:
         raise CannotJoin(
-            "a join token is needed for the first start with --join; `thaiyyal-node token create` on a member "
+            "a join token is needed for the first start with --join; `thaiyyal-node cluster tokens create` on a member "
             "prints one"
         )
     await asyncio.to_thread(save_site, directory, cluster.site)  # takes effect once the identity exists
@@ -219,7 +219,7 @@ def renew_if_expired(data_dir: Path, identity: NodeIdentity, days: float, *, now
         raise NodeCertificateExpired(
             f"the certificate of node {identity.node_id} ended on {ended_at:%Y-%m-%d %H:%M} UTC, while the node was "
             "off (or this machine's clock is ahead), so the others do not talk to it. Move the data directory "
-            f"{data_dir} away and join as a new node, with a new token; then `thaiyyal-node remove {identity.node_id}`"
+            f"{data_dir} away and join as a new node, with a new token; then `thaiyyal-node cluster remove {identity.node_id}`"
         )
     node_key, csr = make_key_and_csr(identity.node_id)
     certificate = CertificateAuthority.from_pem(identity.ca_cert, key).sign(
@@ -262,7 +262,7 @@ def _check_log(data_dir: Path, node_id: str) -> None:
     raise LogLost(
         f"the data directory {data_dir} is that of node {node_id}, but its log (raft/) is gone: without it the node "
         "could outvote what it has acknowledged. Bring the directory back as it was; or remove the node "
-        f"(thaiyyal-node remove {node_id}, at another one), move the whole directory away and join as a new node"
+        f"(thaiyyal-node cluster remove {node_id}, at another one), move the whole directory away and join as a new node"
     )
 
 

@@ -126,7 +126,7 @@ async def _started(peer: Peer, signalled: asyncio.Event) -> AsyncIterator[bool]:
             if token is not None:
                 sys.stderr.write(
                     "The first admin token is shown only now and expires in one hour. Commands of this user need "
-                    f"no token. Create a lasting one with `thaiyyal-node access create`. Token: {token}\n"
+                    f"no token. Create a lasting one with `thaiyyal-node access tokens create`. Token: {token}\n"
                 )
         yield True
     finally:

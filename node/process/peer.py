@@ -271,7 +271,7 @@ class Peer:
         if voter is None or not voter.has_founded or tokens is None:
             return None
         voter.has_founded = False
-        with contextlib.suppress(ThaiyyalError):  # `access recover` makes one at any time
+        with contextlib.suppress(ThaiyyalError):  # `access tokens recover` makes one at any time
             return (await tokens.create(name="first admin", tenant="*", role="admin", ttl_s=FIRST_TOKEN_S))[1]
         return None
 

@@ -69,7 +69,7 @@ class Tracer:
         except ImportError as error:
             raise TracingUnavailable(
                 f"--otlp needs OpenTelemetry, which is not installed ({error}): "
-                "thaiyyal-node python -m pip install 'thaiyyal-node[otel]'"
+                "thaiyyal-node self python -m pip install 'thaiyyal-node[otel]'"
             ) from error
         self._span = TraceSpan
         self._exporter = OtlpExporter(settings.endpoint, identity, settings.export_timeout_s)

@@ -35,7 +35,7 @@ TABLE = [
     Row(
         "Schedule Trigger, Webhook",
         "different",
-        "Inputs and a file for `schedules put`; runs overlap as in n8n; fewer fields in the item",
+        "Inputs and a file for `schedules set`; runs overlap as in n8n; fewer fields in the item",
     ),
     Row(
         "Basic LLM Chain, AI Agent, OpenAI 1 text messages",

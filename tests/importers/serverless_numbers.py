@@ -42,7 +42,7 @@ TABLE = [
         "Each signal is a full CloudEvent; attributes must be equal; `correlate` is ignored",
     ),
     Row("`run: workflow`", "different", "A `sub_workflow` of the live version"),
-    Row("`schedule` with `cron`, `every`, or `on` one event", "different", "A file for `schedules put`"),
+    Row("`schedule` with `cron`, `every`, or `on` one event", "different", "A file for `schedules set`"),
     Row("`run: container`, `shell`, `script`", "not_carried_over", "No built-in step starts a process"),
     Row(
         "`call: asyncapi`, `grpc`, `mcp`, `a2a`; catalog functions",

@@ -1,4 +1,4 @@
-"""`thaiyyal-node import` without a node, and `POST /v1/imports` of a real one."""
+"""`thaiyyal-node workflows import` without a node, and `POST /v1/imports` of a real one."""
 
 from __future__ import annotations
 

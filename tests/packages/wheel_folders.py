@@ -1,4 +1,4 @@
-"""Builds a folder for `packages add` with the wheels of a package and its dependencies, without using an index."""
+"""Builds a folder for `integrations add` with the wheels of a package and its dependencies, without using an index."""
 
 from __future__ import annotations
 

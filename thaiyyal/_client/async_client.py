@@ -150,7 +150,7 @@ class Client:
     ) -> None:
         """Create a client for the nodes at `addresses`.
 
-        - `token`: the API token. The default is `THAIYYAL_API_TOKEN`, the session of `thaiyyal-node login`, or the
+        - `token`: the API token. The default is `THAIYYAL_API_TOKEN`, the session of `thaiyyal-node access login`, or the
           credential that a local node wrote for its own user.
         - `tenant`: selects the tenant if the token is valid for several.
         - `ca`: a file with the certificate to trust for HTTPS.

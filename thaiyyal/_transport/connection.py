@@ -872,7 +872,7 @@ def _login_expired_error(login: StoredLogin, reason: str = "") -> ApiError:
         {
             "code": "login_expired",
             "detail": f"the login of {login.subject} at {login.addresses[0]} is over{reason}",
-            "what_to_do": "Log in again: `thaiyyal-node login`. Or forget it: `thaiyyal-node logout`.",
+            "what_to_do": "Log in again: `thaiyyal-node access login`. Or forget it: `thaiyyal-node access logout`.",
         },
     )
 

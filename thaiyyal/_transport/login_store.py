@@ -1,4 +1,4 @@
-"""Stores the SSO logins of `thaiyyal-node login`, so that all programs of the same user can use them.
+"""Stores the SSO logins of `thaiyyal-node access login`, so that all programs of the same user can use them.
 
 Logins are keyed by node URL. They are in one file that only the user can read, next to the credentials of local nodes.
 An issuer may accept a refresh token only once, so a program holds the lock for every change, including while it

@@ -10,13 +10,13 @@ from typing import Any, Final
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common import exits
-from cli.common.options import CommandGroup, json_option
+from cli.common.options import json_option
 from cli.ui.output import note, print_json, print_table
 from node.interpreter import single_file
 
-SECTION = "Run workflows"
-ORDER = 20
+PARENT = "workflows"
 
 # The examples are inside `cli/` in a wheel (see pyproject.toml), and next to it in a checkout.
 _EXAMPLE_FOLDERS: Final = (Path(__file__).parents[2] / "examples", Path(__file__).parents[3] / "examples")
@@ -39,18 +39,19 @@ class ExampleWorkflow:
         return _SERVICES[0] in self.files
 
 
-@click.group(cls=CommandGroup, invoke_without_command=True)
+command = CommandGroup()
+
+
+@command.command("list")
 @json_option
-@click.pass_context
-def command(context: click.Context, as_json: bool) -> None:
-    if context.invoked_subcommand is not None:
-        return
+def list_command(as_json: bool) -> None:
+    """List the example workflows."""
     found = list(_examples())
     if as_json:
         print_json([{"name": example.name, "about": example.about} for example in found])
         return
     print_table(("EXAMPLE", "ABOUT"), [(example.name, example.about) for example in found])
-    note("\nTake one: thaiyyal-node examples write order")
+    note("\nTake one: thaiyyal-node workflows examples write order")
 
 
 @command.command("write")
@@ -90,7 +91,7 @@ def _next_steps(chosen: list[ExampleWorkflow]) -> Iterator[str]:
     options = [f"--load examples.{module}" for module in modules]
     if any(example.calls_services for example in chosen):
         yield "\nWith stand-ins for the services that it calls, in two terminals:"
-        yield f"  {'thaiyyal-node python' if single_file() else 'python3'} examples/services.py"
+        yield f"  {'thaiyyal-node self python' if single_file() else 'python3'} examples/services.py"
         options += ["--http-clients examples/clients.json", "--allow-http", "--allow-localhost"]
     if options:
         yield f"  thaiyyal-node start {' '.join(options)}"

@@ -11,8 +11,7 @@ from cli.common.node_calls import call_node
 from cli.common.options import node_option
 from cli.ui.output import note, one_line, print_json
 
-SECTION = "About"
-ORDER = 20
+PARENT = "cluster"
 
 
 @click.command()

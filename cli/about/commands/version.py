@@ -14,8 +14,7 @@ from cli.ui.output import print_json
 from node.build import build
 from node.interpreter import interpreter_facts, single_file
 
-SECTION = "About"
-ORDER = 10
+PARENT = "self"
 
 
 @click.command()

@@ -10,39 +10,42 @@ import click
 
 from cli.access.egress_log import reach
 from cli.access.policies import ROLES, ask_role, grants, rules, why
-from cli.access.quotas import quota
+from cli.access.quotas import quotas
 from cli.access.reviews import review
 from cli.access.signing_keys import keys
 from cli.access.trusted_documents import documents
 from cli.access.workload_identity import identity
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, DurationParam, json_option, node_option
+from cli.common.options import DurationParam, json_option, node_option
 from cli.ui.output import age_text, note, print_json, print_table
 from thaiyyal._transport.credentials import read_local_access
 from thaiyyal._transport.endpoints import EndpointResolver
 from thaiyyal.api.access.control import ApiToken
 from thaiyyal.client import Client
 
-SECTION = "Operate a cluster"
-ORDER = 60
+SECTION = "Administer"
+ORDER = 20
 
 
 command = CommandGroup()
 command.add_command(rules, "rules")
 command.add_command(why, "why")
-command.add_command(reach, "reach")
-command.add_command(ask_role, "ask")
+command.add_command(reach, "egress-log")
+command.add_command(ask_role, "request")
 command.add_command(grants, "grants")
 command.add_command(identity, "identity")
 command.add_command(keys, "keys")
 command.add_command(documents, "documents")
 command.add_command(review, "review")
-command.add_command(quota, "quota")
+command.add_command(quotas, "quotas")
+tokens = CommandGroup(help="Create, list or delete API tokens.")
+command.add_command(tokens, "tokens")
 
 
-@command.command("create")
+@tokens.command("create")
 @click.argument("name")
 @click.option(
     "--role",
@@ -113,7 +116,7 @@ def _print_new(token: ApiToken, *, quiet: bool, as_json: bool) -> None:
         )
 
 
-@command.command("list")
+@tokens.command("list")
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool) -> None:
@@ -128,7 +131,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
         )
         return
     if not tokens:
-        note("there are no API tokens; make one with: thaiyyal-node access create NAME --role viewer")
+        note("there are no API tokens; make one with: thaiyyal-node access tokens create NAME --role viewer")
         return
     is_any_bound = any(token.documents_only for token in tokens)
     print_table(
@@ -150,16 +153,16 @@ def list_command(addresses: list[str], as_json: bool) -> None:
         drops=("MADE", "BY"),
     )
     if any(token.suspended for token in tokens):
-        note("confirm a suspended token with: thaiyyal-node access confirm ID")
+        note("confirm a suspended token with: thaiyyal-node access reactivate ID")
 
 
-@command.command("confirm")
+@command.command("reactivate")
 @click.argument("ids", metavar="[ID]...", nargs=-1)
 @click.option(
     "--all",
     "confirm_all",
     is_flag=True,
-    help="Confirm everything that `access list` and `access grants` show as suspended.",
+    help="Confirm everything that `access tokens list` and `access grants` show as suspended.",
 )
 @change_request_options
 @node_option
@@ -199,6 +202,9 @@ def revoke_command(token_id: str, addresses: list[str]) -> None:
     note(f"{token_id} is good for nothing any more")
 
 
+tokens.add_command(revoke_command, "delete")
+
+
 @command.command("whoami")
 @node_option
 @json_option
@@ -214,7 +220,7 @@ def whoami_command(addresses: list[str], as_json: bool) -> None:
     login = EndpointResolver(None, None, None).to(addresses[0]).login
     if login is not None and login.subject == who["subject"]:
         how = "renewed by itself" if login.refresh_token else "not renewed when it is over"
-        click.echo(f"by: thaiyyal-node login, {how}; end it with thaiyyal-node logout")
+        click.echo(f"by: thaiyyal-node access login, {how}; end it with thaiyyal-node access logout")
 
 
 @command.command("header")
@@ -240,7 +246,7 @@ def header_command(addresses: list[str]) -> None:
         click.echo(f"{name}: {value}")
 
 
-@command.command("recover")
+@tokens.command("recover")
 @click.option(
     "--data-dir",
     type=click.Path(file_okay=False, exists=True, path_type=Path),

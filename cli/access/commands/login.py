@@ -12,8 +12,7 @@ from cli.common.options import node_argument
 from cli.ui.output import note
 from thaiyyal.api.access.sso import LoginCode
 
-SECTION = "Look after security"
-ORDER = 1
+PARENT = "access"
 
 
 @click.command()
@@ -32,7 +31,7 @@ def command(addresses: list[str], fresh: bool) -> None:
         addresses, lambda client: client.logins.log_in(_show, fresh=fresh), retry=WAIT_FOR_DIAGNOSIS
     )
     note(
-        f"{who} is logged in at {' and '.join(addresses)}; end it with: thaiyyal-node logout {','.join(addresses)}"
+        f"{who} is logged in at {' and '.join(addresses)}; end it with: thaiyyal-node access logout {','.join(addresses)}"
     )
 
 

@@ -9,8 +9,7 @@ from cli.common.node_calls import FAIL_FAST, call_node
 from cli.common.options import node_argument
 from cli.ui.output import note
 
-SECTION = "Look after security"
-ORDER = 2
+PARENT = "access"
 
 
 @click.command()

@@ -11,10 +11,10 @@ Results go to standard output. Notes about stale or missing data go to standard 
 from __future__ import annotations
 
 from cli.analytics import comparison, exchange, insights, saved_queries, slos, sql, status
-from cli.common.options import CommandGroup
+from cli.command_registry import CommandGroup
 
-SECTION = "Look at executions"
-ORDER = 155
+SECTION = "Operate"
+ORDER = 50
 
 command = CommandGroup(
     commands=[

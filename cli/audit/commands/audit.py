@@ -21,17 +21,18 @@ from cli.audit.segments import prove_command, seal_command, status_command
 from cli.audit.streams import stream_command
 from cli.audit.time_options import datetime_from_ms, since_option, until_option
 from cli.audit.verification import verify_command, verify_export_file
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, cursor_option, json_option, node_option
+from cli.common.options import cursor_option, json_option, node_option
 from cli.ui.hints import repeat_command_with
 from cli.ui.output import note, print_json, print_table
 from cli.ui.wait_notices import explained_waits
 from thaiyyal.api.audit.log import Record
 from thaiyyal.client import ApiError, Client
 
-SECTION = "Look after security"
-ORDER = 10
+SECTION = "Administer"
+ORDER = 30
 
 _PROGRESS_INTERVAL_S: Final = 5.0
 

@@ -20,13 +20,13 @@ import click
 
 from cli.audit.ca_certificates import ca_option, read_authorities
 from cli.audit.time_options import datetime_from_ms
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, json_option, node_option
+from cli.common.options import json_option, node_option
 from cli.ui.output import note, one_line, print_json, print_table
 
-SECTION = "Look after security"
-ORDER = 20
+PARENT = "audit"
 
 _STANDARD: Final = click.Choice(["soc2", "iso27001", "hipaa", "pci", "gdpr"], case_sensitive=False)
 _DAY: Final = click.DateTime(["%Y-%m-%d"])
@@ -46,7 +46,9 @@ command = CommandGroup()
     "--to", "last", required=True, type=_DAY, metavar="DAY", help="The last day; it is in the period."
 )
 @click.option(
-    "--out",
+    "--output",
+    "-o",
+    "out",
     type=click.Path(file_okay=False, path_type=Path),
     metavar="FOLDER",
     help="Write the signed report there: index.html, tables as CSV, oscal.json.",
@@ -76,7 +78,7 @@ def report_command(
     """Check a period, and show the checks that have exceptions.
 
     \b
-      thaiyyal-node compliance report soc2 \\
+      thaiyyal-node audit compliance report soc2 \\
           --from 2026-01-01 --to 2026-03-31 --out q1/
 
     Reports of a past period with the same author and organization are identical, except for the signature, because
@@ -152,7 +154,7 @@ def _print(report: Mapping[str, Any], out: Path | None) -> None:
         note("--out FOLDER writes all of it, signed")
         return
     note(
-        f"open {out / 'index.html'}; check it with: thaiyyal-node compliance verify {shlex.quote(str(out))} --ca CA.CRT"
+        f"open {out / 'index.html'}; check it with: thaiyyal-node audit compliance verify {shlex.quote(str(out))} --ca CA.CRT"
     )
 
 

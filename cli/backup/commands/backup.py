@@ -33,8 +33,7 @@ from cli.ui.wait_notices import explained_waits
 from node.disk import sync_path
 from thaiyyal.client import Client
 
-SECTION = "Keep copies"
-ORDER = 10
+PARENT = "cluster"
 
 
 @click.command()
@@ -83,7 +82,7 @@ def command(
         note(
             "delete key files after 30 days: the newest opens older backups too, but for whoever was erased since"
         )
-    note(f"make a cluster of it with: thaiyyal-node restore {shlex.quote(str(file))} --data-dir DIR")
+    note(f"make a cluster of it with: thaiyyal-node cluster restore {shlex.quote(str(file))} --data-dir DIR")
 
 
 async def _download(

@@ -19,8 +19,7 @@ from cli.common import exits
 from cli.common.options import yes_option
 from cli.ui.output import note
 
-SECTION = "Keep copies"
-ORDER = 30
+PARENT = "cluster"
 
 # The user must type this before the old cluster's log is abandoned.
 _CONFIRMATION_WORD: Final = "recover"

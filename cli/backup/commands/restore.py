@@ -1,7 +1,7 @@
 """Make a data directory of a new cluster from a backup. FILE is verified before anything is written.
 
 The command lists what it restored and what it did not. API tokens and temporary grants are suspended until an admin
-runs `access confirm`. Start the cluster with `start --data-dir DIR`, and join the other nodes with new join tokens.
+runs `access reactivate`. Start the cluster with `start --data-dir DIR`, and join the other nodes with new join tokens.
 Personal data needs a key file. Use the newest one, so that erased data does not come back.
 """
 
@@ -23,8 +23,7 @@ if TYPE_CHECKING:
     from node.features.backup.inventory import InventoryItem
     from node.features.backup.restore import CheckedBackup
 
-SECTION = "Keep copies"
-ORDER = 20
+PARENT = "cluster"
 
 _HEADINGS: Final = {
     "restored": "restored",
@@ -48,7 +47,7 @@ _HEADINGS: Final = {
     "--keep-tokens", is_flag=True,
     help="Keep API tokens and temporary grants active, including those that were revoked after the backup.",
 )  # fmt: skip
-@click.option("--check", is_flag=True, help="Only read FILE and verify it; nothing is written.")
+@click.option("--dry-run", "check", is_flag=True, help="Only read FILE and verify it; nothing is written.")
 @json_option
 def command(
     file: Path, data_dir: Path | None, keys: Path | None, keep_tokens: bool, check: bool, as_json: bool
@@ -80,8 +79,8 @@ def command(
         note(f"restored; start it with: thaiyyal-node start --data-dir {shlex.quote(str(data_dir))}")
         if any(item.status == "suspended" for item in items):
             note(
-                "then, as the user that runs the node, review `thaiyyal-node access list` and `access grants`, "
-                "and run: thaiyyal-node access confirm ID..."
+                "then, as the user that runs the node, review `thaiyyal-node access tokens list` and `access grants`, "
+                "and run: thaiyyal-node access reactivate ID..."
             )
 
 

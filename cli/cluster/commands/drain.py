@@ -27,8 +27,7 @@ from node.addresses import is_loopback, parse_address
 from thaiyyal.api.cluster import Member
 from thaiyyal.client import Client
 
-SECTION = "Operate a cluster"
-ORDER = 130
+PARENT = "cluster"
 
 # The polling interval for --wait.
 _poll_s: Final = 0.5
@@ -79,7 +78,7 @@ def command(
              "will not end by then goes to others, but for writes that have begun")  # fmt: skip
     else:
         note(f"{member.id} at {member.address} drains: {_running(member)}; take it back with: "
-             f"thaiyyal-node drain {member.id} --off")  # fmt: skip
+             f"thaiyyal-node cluster drain {member.id} --off")  # fmt: skip
     if not as_json and not off and is_regional_voter(member):
         note(one_line(member.detail))
 
@@ -95,7 +94,7 @@ def leave_command_hint(member: Member) -> str:
     api = member.api_address
     is_elsewhere = is_loopback(parse_address(api)[0]) and not is_loopback(parse_address(member.address)[0])
     option = "" if api == "127.0.0.1:7410" else f" --node {api}"
-    return f"{', on that host' if is_elsewhere else ''}: thaiyyal-node leave{option}"
+    return f"{', on that host' if is_elsewhere else ''}: thaiyyal-node cluster leave{option}"
 
 
 async def _wait_drained(client: Client, member: Member, timeout_s: float) -> Member:

@@ -17,8 +17,7 @@ from cli.ui.output import note, print_json
 from thaiyyal.api.cluster import Cluster, Member
 from thaiyyal.client import Client
 
-SECTION = "Operate a cluster"
-ORDER = 140
+PARENT = "cluster"
 
 
 @click.command()

@@ -30,8 +30,7 @@ from cli.ui.output import note, one_line, print_json, print_table
 from thaiyyal.api.cluster import Cluster, Member
 from thaiyyal.client import Client
 
-SECTION = "Operate a cluster"
-ORDER = 20
+PARENT = "cluster"
 
 
 @click.command()

@@ -1,6 +1,6 @@
 """Permanently remove a dead node from the cluster.
 
-If the node is still running, drain it first (`drain NODE --wait`) or use `leave`.
+If the node is still running, drain it first (`cluster drain NODE --wait`) or use `leave`.
 """
 
 from __future__ import annotations
@@ -20,8 +20,7 @@ from cli.regions.output import remarks
 from cli.ui.output import note, one_line, print_json
 from thaiyyal.errors import ApiError, Unreachable
 
-SECTION = "Operate a cluster"
-ORDER = 160
+PARENT = "cluster"
 
 _view_timeout_s: Final = 5.0
 

@@ -14,8 +14,7 @@ from cli.common.node_calls import call_node
 from cli.common.options import confirm, json_option, node_option, yes_option
 from cli.ui.output import note, print_json
 
-SECTION = "Operate a cluster"
-ORDER = 170
+PARENT = "cluster"
 
 
 @click.command()
@@ -36,4 +35,4 @@ def command(name: str, yes: bool, addresses: list[str], as_json: bool) -> None:
     if as_json:
         print_json({"revoked": name})
     else:
-        note(f"{name} is cut off; what it knew is being replaced: thaiyyal-node cert list")
+        note(f"{name} is cut off; what it knew is being replaced: thaiyyal-node cluster certificates list")

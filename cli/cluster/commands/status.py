@@ -17,8 +17,8 @@ from cli.ui.output import note, out_console, print_json, print_table, value_text
 from thaiyyal.api.cluster import Cluster
 from thaiyyal.client import ApiError, Unreachable
 
-SECTION = "Operate a cluster"
-ORDER = 10
+SECTION = "Everyday commands"
+ORDER = 100
 
 
 @click.command()

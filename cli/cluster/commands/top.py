@@ -30,12 +30,11 @@ from cli.ui.wait_notices import explained_waits
 from thaiyyal.api.cluster import Cluster, Member
 from thaiyyal.client import ApiError, Client, ClientError
 
-SECTION = "Operate a cluster"
-ORDER = 30
+PARENT = "cluster"
 
 _bar_width: Final = 30
 queues_max: Final = 10
-"""The most queues to show. `thaiyyal-node queues list` shows all of them."""
+"""The most queues to show. `thaiyyal-node cluster queues list` shows all of them."""
 
 
 @dataclass(frozen=True, slots=True)

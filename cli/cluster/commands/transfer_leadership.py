@@ -9,8 +9,7 @@ from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.ui.output import print_json
 
-SECTION = "Operate a cluster"
-ORDER = 150
+PARENT = "cluster"
 
 
 @click.command()

@@ -22,8 +22,8 @@ from thaiyyal._transport.endpoints import EndpointResolver
 from thaiyyal.api.access.control import ApiToken
 from thaiyyal.client import ApiError, Client, Unreachable, Untrusted, WaitsForAgreement
 
-SECTION = "Look at executions"
-ORDER = 10
+SECTION = "Everyday commands"
+ORDER = 120
 
 PROXY_TOKEN_S: Final = 12 * 3600.0
 """The lifetime of the token in a link that goes through a proxy: one working day."""

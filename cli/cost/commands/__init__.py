@@ -1,1 +1,1 @@
-"""The `thaiyyal-node cost` command, in cost.py."""
+"""The `thaiyyal-node cost report` command, in cost.py."""

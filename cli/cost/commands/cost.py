@@ -2,8 +2,8 @@
 
 \b
   thaiyyal-node cost prices set prices.toml
-  thaiyyal-node cost --by workflow --last 30d
-  thaiyyal-node cost --by tag:team --month 2026-12
+  thaiyyal-node cost report --by workflow --last 30d
+  thaiyyal-node cost report --by tag:team --month 2026-12
 
 If your role covers all tenants, the report includes all of them and the cost of idle nodes.
 """
@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from cli.cost import budgets, export, prices, report, sizes
 
-SECTION = "Operate a cluster"
-ORDER = 91
+SECTION = "Operate"
+ORDER = 60
 
 command = report.group
 for _each in (*prices.COMMANDS, *budgets.COMMANDS, *sizes.COMMANDS, *export.COMMANDS):

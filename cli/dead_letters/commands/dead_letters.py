@@ -11,12 +11,12 @@ from typing import Any, Final
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
 from cli.common.files import json_value
 from cli.common.node_calls import call_node
 from cli.common.options import (
     Command,
-    CommandGroup,
     DurationParam,
     confirm,
     cursor_option,
@@ -42,8 +42,8 @@ from cli.ui.output import (
 from thaiyyal.api.dead_letters import DeadLetter, DeadLetterBulkResult, DeadLetterGroup
 from thaiyyal.client import Client, Execution
 
-SECTION = "Decide about failures"
-ORDER = 10
+SECTION = "Operate"
+ORDER = 30
 
 
 _FILTERS: Final = (
@@ -301,7 +301,7 @@ def resolve_command(letter_id: str, text: str, addresses: list[str], as_json: bo
     _change_each(addresses, (letter_id,), lambda client, id: client.dead_letters.resolve(id, value), as_json)
 
 
-@command.command("purge")
+@command.command("delete")
 @_ids
 @filter_options
 @_all_option

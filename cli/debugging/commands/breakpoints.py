@@ -1,7 +1,7 @@
 """Pause running executions before a step, to inspect them.
 
 A breakpoint expires after a set time, and pauses only a limited number of executions at once. Inspect a paused
-execution with `thaiyyal-node debug ID`.
+execution with `thaiyyal-node debug inspect ID`.
 """
 
 from __future__ import annotations
@@ -11,11 +11,12 @@ from typing import Any
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.files import json_value
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, DurationParam, json_option, node_option, yes_option
+from cli.common.options import DurationParam, json_option, node_option, yes_option
 from cli.common.read_options import why_option
 from cli.debugging.paused_steps import clock_text
 from cli.debugging.time_travel.formatting import caret_lines, escape_unprintable, format_step
@@ -26,15 +27,14 @@ from cli.ui.output import note, out_console, print_json, print_table
 from thaiyyal.api.debugging.breakpoints import Breakpoint
 from thaiyyal.client import ApiError
 
-SECTION = "Look at executions"
-ORDER = 67
+PARENT = "debug"
 
 command = CommandGroup()
 
 _id_argument = click.argument("breakpoint_id", metavar="ID")
 
 
-@command.command("add")
+@command.command("create")
 @click.argument("workflow_id", metavar="WORKFLOW")
 @click.argument("step")
 @click.option("--when", metavar="EXPR", help="Only where this holds, as the step would see it.")
@@ -76,7 +76,7 @@ def add_command(
         raise exits.Stop("\n".join(lines), exits.REFUSED) from None
     _print_breakpoint(point, as_json=as_json)
     if not as_json:
-        note(f"what it holds: thaiyyal-node breakpoints show {point.id}")
+        note(f"what it holds: thaiyyal-node debug breakpoints show {point.id}")
 
 
 @command.command("list")
@@ -90,7 +90,7 @@ def list_command(workflow_id: str | None, addresses: list[str], as_json: bool) -
     if as_json:
         print_json({"breakpoints": [dict(point.raw) for point in points]})
     elif not points:
-        note("no breakpoints; set one: thaiyyal-node breakpoints add WORKFLOW STEP")
+        note("no breakpoints; set one: thaiyyal-node debug breakpoints create WORKFLOW STEP")
     else:
         print_table(
             ("ID", "WORKFLOW", "STEP", "HOLDS", "UNTIL", "BY", "DETAIL"),
@@ -138,8 +138,8 @@ def show_command(breakpoint_id: str, addresses: list[str], as_json: bool) -> Non
     for name, text in rows:
         click.echo(f"{name:<10}{escape_unprintable(text)}")
     if point.held:
-        note(f"look at one: thaiyyal-node debug {point.held[0].execution_id}")
-        note(f"let it go on: thaiyyal-node breakpoints continue {point.held[0].execution_id}")
+        note(f"look at one: thaiyyal-node debug inspect {point.held[0].execution_id}")
+        note(f"let it go on: thaiyyal-node debug breakpoints continue {point.held[0].execution_id}")
 
 
 @command.command("extend")
@@ -159,7 +159,7 @@ def extend_command(breakpoint_id: str, for_s: float, addresses: list[str], as_js
     )
 
 
-@command.command("remove")
+@command.command("delete")
 @_id_argument
 @change_request_options
 @node_option

@@ -16,8 +16,7 @@ import click
 from cli.common import exits
 from cli.common.options import node_option
 
-SECTION = "Look at executions"
-ORDER = 68
+PARENT = "debug"
 
 
 @click.command()

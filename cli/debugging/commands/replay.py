@@ -1,11 +1,11 @@
 """Test a change against recorded executions, without side effects.
 
 Steps that only compute run locally, with the current definition and code and no network. Steps that read, write or wait
-get their recorded results, as long as their requests are unchanged. A bundle from `debug --export` needs no node.
+get their recorded results, as long as their requests are unchanged. A bundle from `debug inspect --export` needs no node.
 
 \b
-  thaiyyal-node replay --workflow order --last 1000 --with order.json
-  thaiyyal-node replay tests/*.tnx --with order.json --load mysteps
+  thaiyyal-node debug replay --workflow order --last 1000 --with order.json
+  thaiyyal-node debug replay tests/*.tnx --with order.json --load mysteps
 
 The exit status is 1 if anything differs, a replay fails, or there is no execution to test the change on.
 """
@@ -26,8 +26,7 @@ from cli.debugging.replay.options import DEFAULT_LAST, ReplayOptions
 from node.features.debugging.replay.runners.limits import replay_s_max
 from thaiyyal.client import Status
 
-SECTION = "Look at executions"
-ORDER = 66
+PARENT = "debug"
 
 
 @click.command()

@@ -31,7 +31,7 @@ class AdapterDefaults:
         for name in sorted(request.raw_arguments.keys() - set(names)):
             if name == "token":
                 raise DapRequestError(
-                    "a configuration has no `token`: use `thaiyyal-node login`, or THAIYYAL_API_TOKEN"
+                    "a configuration has no `token`: use `thaiyyal-node access login`, or THAIYYAL_API_TOKEN"
                 )
             if near := get_close_matches(name[:100], names, n=1, cutoff=0.8):
                 raise DapRequestError(f"{request.command}: there is no `{name}`; did you mean `{near[0]}`?")

@@ -218,7 +218,7 @@ class AttachMode:
             if held.pop(paused.held, None) is None:
                 lost = "" if paused.edited is None else ", without the input that was changed here"
                 if paused.change_request:
-                    lost = f"; `thaiyyal-node decisions show {paused.change_request}` shows whether it was approved"
+                    lost = f"; `thaiyyal-node approvals show {paused.change_request}` shows whether it was approved"
                 self._editor.write_console(f"{_name(paused)} is held no more{lost}")
                 self._end(id)
         for each, by in held.items():

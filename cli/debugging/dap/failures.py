@@ -24,7 +24,7 @@ def describe_error(error: Exception) -> str:
                 filter(None, [f"{error.detail or error.title} ({error.code}).", error.what_to_do])
             )
         case WaitsForAgreement():
-            return f"{error}; see `thaiyyal-node decisions`"
+            return f"{error}; see `thaiyyal-node approvals list`"
         case Untrusted():
             return f"{error}; name its CA by THAIYYAL_CA=FILE where the editor is started"
         case Unreachable():

@@ -1,4 +1,4 @@
-"""The implementation of `thaiyyal-node replay`. The user's modules are never imported in this process.
+"""The implementation of `thaiyyal-node debug replay`. The user's modules are never imported in this process.
 
 Start with `batch.py`. `options.py` holds the options, `bundle_sources.py` fetches bundles, `tally.py` counts the
 results, and `summary.py` and `live_output.py` print them.

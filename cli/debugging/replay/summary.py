@@ -132,7 +132,7 @@ def _remarks(tally: ReplayTally) -> Iterator[str]:
     if tally.partial:
         yield f"{tally.partial:,} had not ended, and went as far as recorded"
     if tally.with_placeholders:
-        yield f"{tally.with_placeholders:,} with stand-ins for values: `debug --export` takes real ones with --values"
+        yield f"{tally.with_placeholders:,} with stand-ins for values: `debug inspect --export` takes real ones with --values"
     if tally.masks:
         yield f"masks stood for values that were not shown: {abbreviate_list(sorted(tally.masks))}"
 

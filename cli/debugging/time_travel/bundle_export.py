@@ -1,4 +1,4 @@
-"""`debug --export`: exports an execution from a cluster to a file."""
+"""`debug inspect --export`: exports an execution from a cluster to a file."""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ HELP: Final = {
     "origin": ("origin EXPR", "where this value came from"),
     "show": ("show [STEP[2]]", "everything at this event, or what one step got and gave"),
     "print": ("print EXPR", "the whole value; also for names like `next`"),
-    "fork": ("fork [OPTIONS]", "a new execution from this event; see `fork --help`"),
+    "fork": ("fork [OPTIONS]", "a new execution from this event; see `executions fork --help`"),
     "continue": ("continue [STEP[2]]", "let what is held run; --input VALUE is what it gets"),
     "skip": ("skip [STEP[2]]", "leave a held step out; --value VALUE is its result"),
     "help": ("help", "this list"),

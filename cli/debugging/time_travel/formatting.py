@@ -172,7 +172,7 @@ def help_lines() -> list[str]:
 def api_error_lines(error: ApiError, expression: str | None, width: int | None) -> list[str]:
     """Format an API error. An invalid expression gets a caret at the error's position."""
     if isinstance(error, NotRecorded):
-        instead = "`thaiyyal-node history ID` and `thaiyyal-node get ID` show what is kept of every execution"
+        instead = "`thaiyyal-node executions history ID` and `thaiyyal-node executions show ID` show what is kept of every execution"
         if error.last_event:
             return [recording_limit_text(error.last_event, error.exact_until)]
         return [escape_unprintable(error.detail) or recording_limit_text(0, error.exact_until), instead]

@@ -102,7 +102,7 @@ async def paused_source_warning(client: Client, origin: str) -> str:
         return ""
     return formatting.escape_unprintable(
         f"the origin stays as it is, and runs {_names(paused)} too when the breakpoint ends; "
-        f"if it should not: thaiyyal-node cancel {origin}"
+        f"if it should not: thaiyyal-node executions cancel {origin}"
     )
 
 

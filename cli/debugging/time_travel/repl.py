@@ -207,7 +207,7 @@ class DebugRepl:
 
     def _require_cluster(self, debug_command: str) -> None:
         if self._bundle is not None:
-            there = f"`thaiyyal-node debug {self._stepper.position.execution}`"
+            there = f"`thaiyyal-node debug inspect {self._stepper.position.execution}`"
             raise DebugCommandError(
                 f"{debug_command} needs a cluster, and this is a file: use {there} at the one that ran it"
             )
@@ -232,7 +232,9 @@ class DebugRepl:
                 )
             except KeyboardInterrupt:
                 if not fork_request.dry_run:
-                    click.echo(with_node("\nit may have started: `thaiyyal-node list` shows it"), err=True)
+                    click.echo(
+                        with_node("\nit may have started: `thaiyyal-node executions list` shows it"), err=True
+                    )
                 raise
             if not fork_request.dry_run:
                 self._warn_if_paused()

@@ -20,8 +20,8 @@ from cli.doctor.findings import HealthFinding
 from cli.ui.hints import with_program_name
 from cli.ui.output import out_console, plain_table, print_json
 
-SECTION = "Operate a cluster"
-ORDER = 40
+SECTION = "Everyday commands"
+ORDER = 110
 
 _VERDICT_SYMBOLS: Final = {
     "ok": ("✓", "green"),

@@ -7,13 +7,13 @@ from typing import Any
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, json_option, node_option
+from cli.common.options import json_option, node_option
 from cli.ui.output import age_text, note, print_json, print_table
 from thaiyyal.api.editor.drafts import Draft
 
-SECTION = "Run workflows"
-ORDER = 45
+PARENT = "workflows"
 
 command = CommandGroup()
 
@@ -53,7 +53,7 @@ def show_command(draft_id: str, addresses: list[str], as_json: bool) -> None:
     print_json(draft.workflow)
 
 
-@command.command("discard")
+@command.command("delete")
 @click.argument("draft_id", metavar="ID")
 @node_option
 def discard_command(draft_id: str, addresses: list[str]) -> None:

@@ -13,8 +13,7 @@ from cli.common.options import json_option, node_option
 from cli.executions.batch_changes import change_each, ids_argument, reason_option, show_changed
 from cli.executions.write_advice import note_in_doubt
 
-SECTION = "Look at executions"
-ORDER = 70
+PARENT = "executions"
 
 
 @click.command()

@@ -14,8 +14,7 @@ from cli.common.options import json_option, node_option
 from cli.common.read_options import why_option
 from cli.executions.forks import ForkArguments, fork, fork_options
 
-SECTION = "Look at executions"
-ORDER = 150
+PARENT = "executions"
 
 
 @click.command()

@@ -10,8 +10,7 @@ from cli.common.read_options import strong_option, why_option
 from cli.ui.output import event_detail_text, event_line, event_object, out_console, print_json, print_table
 from thaiyyal.client import Event
 
-SECTION = "Look at executions"
-ORDER = 60
+PARENT = "executions"
 
 
 @click.command()

@@ -14,8 +14,7 @@ from cli.ui.hints import repeat_command_with
 from cli.ui.output import age_text, execution_duration_text, note, print_json, print_table, status_text
 from thaiyyal.client import Status
 
-SECTION = "Look at executions"
-ORDER = 20
+PARENT = "executions"
 
 
 @click.command()

@@ -16,8 +16,8 @@ from cli.common.read_options import open_client, why_option
 from cli.ui.output import note, out_console, print_json_line
 from thaiyyal.api.executions.step_logs import StepLine, StepLines
 
-SECTION = "Look at executions"
-ORDER = 50
+SECTION = "Everyday commands"
+ORDER = 80
 
 _STYLES = {"stdout": "", "stderr": "yellow", "log": ""}
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from cli.executions.batch_changes import change_command
 from thaiyyal.client import Client
 
-SECTION = "Look at executions"
-ORDER = 110
+PARENT = "executions"
 
 command = change_command(Client.resume)

@@ -38,8 +38,8 @@ from thaiyyal.files import File
 if TYPE_CHECKING:
     from thaiyyal.api.editor.test_runs import SampleVerdict
 
-SECTION = "Run workflows"
-ORDER = 10
+SECTION = "Everyday commands"
+ORDER = 40
 
 
 @click.command()

@@ -4,7 +4,7 @@ The signal is durable when the command returns.
 
 For an approval, send '{"approved": true}' or '{"approved": false}', or '{"choice": "voucher"}' if it has choices. Add
 its form fields and an optional "comment" to the same object. The answer is recorded under your login, as with
-`decisions answer`.
+`approvals answer`.
 
 An approval in a loop needs --path unless only its first iteration is waiting, so a repeated command cannot decide the
 next item. `thaiyyal-node why ID` shows the command for each waiting iteration.
@@ -22,8 +22,7 @@ from cli.common.read_options import why_option
 from cli.executions.forks import iteration_option
 from cli.ui.output import note, out_console, print_json, status_text
 
-SECTION = "Look at executions"
-ORDER = 80
+PARENT = "executions"
 
 
 @click.command()

@@ -13,8 +13,7 @@ from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.executions.batch_changes import by_option, reason_option, show_changed
 
-SECTION = "Look at executions"
-ORDER = 140
+PARENT = "executions"
 
 
 @click.command()

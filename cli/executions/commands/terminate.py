@@ -10,7 +10,6 @@ from cli.executions.batch_changes import change_command
 from cli.executions.write_advice import note_in_doubt
 from thaiyyal.client import Client
 
-SECTION = "Look at executions"
-ORDER = 120
+PARENT = "executions"
 
 command = change_command(Client.terminate, after=note_in_doubt)

@@ -11,8 +11,7 @@ from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.ui.output import print_json, print_table, size_text
 
-SECTION = "Operate a cluster"
-ORDER = 90
+PARENT = "cost"
 
 
 @click.command()

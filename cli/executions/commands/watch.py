@@ -15,8 +15,7 @@ from cli.executions.progress import exit_unless_completed, finish, follow
 from cli.ui.output import StepCount
 from thaiyyal.client import Execution
 
-SECTION = "Look at executions"
-ORDER = 40
+PARENT = "executions"
 
 
 @click.command()

@@ -17,7 +17,7 @@ from cli.ui.hints import with_node
 from cli.ui.output import one_line, out_console, print_json, status_text, strip_control_chars
 from thaiyyal.models import parse_writes
 
-SECTION = "Look at executions"
+SECTION = "Everyday commands"
 ORDER = 90
 
 
@@ -58,9 +58,13 @@ def command(execution_id: str, addresses: list[str], as_json: bool) -> None:
         click.echo(line)
     if any(reason["code"] == BREAKPOINT for reason in why["reasons"]):
         click.echo(
-            with_node(f"to look, and to continue, skip or fork: thaiyyal-node debug {why['execution_id']}")
+            with_node(
+                f"to look, and to continue, skip or fork: thaiyyal-node debug inspect {why['execution_id']}"
+            )
         )
-        click.echo(with_node(f"to let it go on: thaiyyal-node breakpoints continue {why['execution_id']}"))
+        click.echo(
+            with_node(f"to let it go on: thaiyyal-node debug breakpoints continue {why['execution_id']}")
+        )
     for refusal in why.get("refused", ()):
         click.echo(f"refused: {one_line(refusal['text'])}")
         # Suggested rule text has user content, so it must not be rewritten as a command.

@@ -40,8 +40,8 @@ from thaiyyal.api.graphql.documents import Operation, find_operation
 from thaiyyal.client import Client, GraphQLAnswer, GraphQLError, WaitsForAgreement
 from thaiyyal.files import File
 
-SECTION = "Look at executions"
-ORDER = 160
+SECTION = "Operate"
+ORDER = 70
 
 _SCHEMA: Final = "{ _service { sdl } }"
 _errors_shown_max: Final = 20

@@ -1,1 +1,1 @@
-"""The `thaiyyal-node import` command, in import.py."""
+"""The `thaiyyal-node workflows import` command, in import.py."""

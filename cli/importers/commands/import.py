@@ -18,8 +18,7 @@ from cli.common import exits
 from cli.common.options import json_option
 from node.features.importers.converters.engines import ENGINES
 
-SECTION = "Run workflows"
-ORDER = 35
+PARENT = "workflows"
 
 
 @click.command()

@@ -8,10 +8,11 @@ from typing import Any, TypeVar
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, json_option, node_option
+from cli.common.options import json_option, node_option
 from cli.integrations.connection_fields import is_secret, json_types_of, read_connection_fields
 from cli.ui.output import (
     abbreviate_list,
@@ -26,8 +27,8 @@ from cli.ui.output import (
 from thaiyyal.api.integrations.connections import ConnectionType, StoredConnection
 from thaiyyal.errors import ApiError
 
-SECTION = "Run workflows"
-ORDER = 58
+SECTION = "Build"
+ORDER = 40
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -101,7 +102,7 @@ def test_command(
     if as_json:
         print_json(asdict(found))
     elif not found.nodes:
-        note("no node that runs steps is up: thaiyyal-node members")
+        note("no node that runs steps is up: thaiyyal-node cluster members")
     else:
         for each in found.nodes:
             failed = f"failed at {each.field}" if each.field else "failed"
@@ -181,7 +182,7 @@ def allow_command(
     )
 
 
-@command.command("remove")
+@command.command("delete")
 @click.argument("name")
 @click.option("--force", is_flag=True, help="Also if a workflow or schedule uses it.")
 @change_request_options
@@ -248,7 +249,7 @@ def _type_for(addresses: list[str], name: str, type: str | None) -> ConnectionTy
 def _type_named(addresses: list[str], name: str) -> ConnectionType:
     types = {each.name: each for each in call_node(addresses, lambda client: client.connections.types())}
     if name not in types:
-        advice = f"take one of {', '.join(types)}, or add its package by `thaiyyal-node packages add`"
+        advice = f"take one of {', '.join(types)}, or add its package by `thaiyyal-node integrations add`"
         raise exits.Stop(f"no package has the type {name}; {advice}", exits.REFUSED)
     return types[name]
 

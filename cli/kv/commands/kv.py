@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
 from cli.common.files import json_or_text
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, json_option, node_option
+from cli.common.options import json_option, node_option
 from cli.common.read_options import why_option
 from cli.ui.hints import repeat_command_with
 from cli.ui.output import json_text, note, print_json, print_table
 from thaiyyal.api.kv import Value
 
-SECTION = "Run workflows"
-ORDER = 50
+SECTION = "Build"
+ORDER = 70
 
 command = CommandGroup()
 
@@ -23,7 +24,7 @@ _stale_option = click.option(
 )
 
 
-@command.command("get")
+@command.command("show")
 @click.argument("key")
 @_stale_option
 @why_option
@@ -53,7 +54,7 @@ def get_command(key: str, stale: bool, addresses: list[str], as_json: bool) -> N
     "subjects",
     multiple=True,
     metavar="NAME",
-    help="Whom it is about, for `data find` and `data erase`; '' for nobody.",
+    help="Whom it is about, for `privacy find` and `privacy erase`; '' for nobody.",
 )
 @change_request_options
 @node_option

@@ -1,1 +1,1 @@
-"""The `thaiyyal-node optimize` command, in optimize.py."""
+"""The `thaiyyal-node workflows optimizations` command, in optimize.py."""

@@ -48,8 +48,7 @@ if TYPE_CHECKING:
 
     _Scaling = tuple[Autoscaler | PoolScaler, list[Fleet]]
 
-SECTION = "Operate a cluster"
-ORDER = 120
+PARENT = "cluster"
 
 WORKERS_MAX: Final = 1000
 
@@ -173,7 +172,7 @@ def command(
     stated = read_pools(pools, pool_labels, pool_resources, WORKERS_MAX)
     if any(option.partition("=")[0] == "--region" for option in options):
         raise click.UsageError(
-            "give --region to `autoscale` itself, before --: it has to know where its workers stand"
+            "give --region to `cluster autoscale` itself, before --: it has to know where its workers stand"
         )
 
     def create_scaler(members: Sequence[Member]) -> _Scaling:

@@ -7,23 +7,25 @@ from typing import Any
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, json_option, node_option
+from cli.common.options import json_option, node_option
 from cli.executions.batch_changes import by_option, reason_option
 from cli.ui.output import note, print_json, print_table
 
-SECTION = "Operate a cluster"
-ORDER = 80
+PARENT = "cluster"
 
 
-@click.group(cls=CommandGroup, invoke_without_command=True)
+command = CommandGroup()
+
+
+@command.command("list")
 @node_option
 @json_option
-@click.pass_context
-def command(context: click.Context, addresses: list[str], as_json: bool) -> None:
-    if context.invoked_subcommand is None:
-        _show_breakers(call_node(addresses, lambda client: client.breakers()), as_json=as_json)
+def list_command(addresses: list[str], as_json: bool) -> None:
+    """List the circuit breakers and their states."""
+    _show_breakers(call_node(addresses, lambda client: client.breakers()), as_json=as_json)
 
 
 @command.command("force")

@@ -7,14 +7,14 @@ from typing import Any
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, json_option, node_option
+from cli.common.options import json_option, node_option
 from cli.executions.batch_changes import by_option, reason_option
 from cli.ui.output import note, print_json, print_table
 
-SECTION = "Operate a cluster"
-ORDER = 70
+PARENT = "cluster"
 
 command = CommandGroup()
 

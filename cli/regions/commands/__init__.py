@@ -1,1 +1,1 @@
-"""The `thaiyyal-node regions` command, in regions.py."""
+"""The `thaiyyal-node cluster regions list` command, in regions.py."""

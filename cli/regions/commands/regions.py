@@ -14,6 +14,7 @@ from typing import Final
 import click
 from rich.text import Text
 
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import (
     change_request_options,
@@ -21,7 +22,7 @@ from cli.common.approval_options import (
     current_approval_settings,
 )
 from cli.common.node_calls import WAIT_FOR_DIAGNOSIS, call_node
-from cli.common.options import CommandGroup, DurationParam, confirm, json_option, node_option, yes_option
+from cli.common.options import DurationParam, confirm, json_option, node_option, yes_option
 from cli.regions import output as lines
 from cli.server.region_options import read_region
 from cli.ui.hints import with_node
@@ -29,8 +30,7 @@ from cli.ui.output import note, one_line, out_console, print_json, report_result
 from thaiyyal.api.regions import Drill, RegionDrain, RegionsOverview
 from thaiyyal.client import ApiError, Client
 
-SECTION = "Operate a cluster"
-ORDER = 25
+PARENT = "cluster"
 
 _poll_s: Final = 0.5
 _default_drill_s: Final = 60.0
@@ -40,23 +40,21 @@ _drill_s_max: Final = 3600.0
 
 def _require_region(context: click.Context, parameter: click.Parameter, name: str) -> str:
     if not name:
-        raise click.BadParameter("it is empty; `thaiyyal-node regions` shows the names")
+        raise click.BadParameter("it is empty; `thaiyyal-node cluster regions list` shows the names")
     return read_region(context, parameter, name)
 
 
 _region_argument = click.argument("region", callback=_require_region)
 
 
-@click.group(cls=CommandGroup, invoke_without_command=True, subcommand_metavar="[COMMAND [ARGS]...]")
+command = CommandGroup()
+
+
+@command.command("list")
 @node_option
 @json_option
-@click.pass_context
-def command(context: click.Context, addresses: list[str], as_json: bool) -> None:
-    if context.invoked_subcommand is not None:
-        typed = click.core.ParameterSource.COMMANDLINE
-        if any(context.get_parameter_source(name) is typed for name in context.params):
-            raise click.UsageError(f"options stand behind `{context.invoked_subcommand}`")
-        return
+def list_command(addresses: list[str], as_json: bool) -> None:
+    """List the regions and their fault tolerance."""
     view = call_node(addresses, lambda client: client.regions.view(), retry=WAIT_FOR_DIAGNOSIS)
     if as_json:
         print_json(dict(view.raw))
@@ -223,7 +221,7 @@ async def _end_drill(client: Client, region: str) -> Drill:
     others = [each.api_address for each in members if each.region != region and each.api_address]
     raise exits.Stop(
         f"the node that is asked is silent in this drill, and reaches no leader; ask one of another region: "
-        f"thaiyyal-node regions drill {region} --end --node {one_line(others[0]) if others else 'ADDRESS'}",
+        f"thaiyyal-node cluster regions drill {region} --end --node {one_line(others[0]) if others else 'ADDRESS'}",
         exits.REFUSED,
     )
 

@@ -8,23 +8,23 @@ from typing import Any
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, json_option, node_option
+from cli.common.options import json_option, node_option
 from cli.ui.output import note, print_json, print_table
 
-SECTION = "Operate a cluster"
-ORDER = 110
+PARENT = "cluster"
 
 command = CommandGroup()
 
 
-@command.command("new-key")
+@command.command("create-key")
 def new_key_command() -> None:
     """Generate and print a new master key, without contacting a node.
 
     \b
-      (umask 077; thaiyyal-node encryption new-key > master.key)
+      (umask 077; thaiyyal-node cluster encryption create-key > master.key)
     """
     from node.identity.master_keys import KEY_BYTES, new_key_text
 
@@ -54,7 +54,7 @@ def rewrap_command(addresses: list[str], as_json: bool) -> None:
         note(f"{found['rewrapped']} sealed anew")
 
 
-@command.command("new-data-key")
+@command.command("rotate-data-key")
 @click.option("--tenant", help="Whose; without it your own.")
 @change_request_options
 @node_option
@@ -67,7 +67,7 @@ def new_data_key_command(tenant: str | None, addresses: list[str], as_json: bool
     _show(call_node(addresses, lambda client: client.cluster.new_data_key(tenant)), as_json=as_json)
 
 
-@command.command("new-link-key")
+@command.command("rotate-link-key")
 @change_request_options
 @node_option
 @json_option

@@ -12,16 +12,16 @@ from typing import Any, Final, NamedTuple
 import click
 from rich.text import Text
 
+from cli.command_registry import CommandGroup
 from cli.common import exits
-from cli.common.options import CommandGroup, json_option
+from cli.common.options import json_option
 from cli.server.config_file import key_of
 from cli.server.reload import RELOADABLE_SETTINGS
 from cli.server.settings import default_config_paths, file_of, settings_of
 from cli.server.start_options import node_settings, start_settings
 from cli.ui.output import note, out_console, plain_table, print_json
 
-SECTION = "Operate a cluster"
-ORDER = 190
+PARENT = "cluster"
 
 _DEFAULT: Final = re.compile(r"\s*\[default: ([^;\]]+)(?:; )?([^\]]*)\]")
 
@@ -40,7 +40,7 @@ def _parsed(arguments: list[str]) -> click.Context:
 def show_command(changed: bool, as_json: bool, arguments: tuple[str, ...]) -> None:
     """Show the value and source of every setting that `start` would use.
 
-    Secrets are hidden. You can add any option of `start`: `thaiyyal-node config show --config FILE --slots 4`.
+    Secrets are hidden. You can add any option of `start`: `thaiyyal-node cluster config show --config FILE --slots 4`.
     """
     context = _parsed(list(arguments))
     settings = [each for each in settings_of(context) if not changed or each.origin != "default"]
@@ -104,7 +104,7 @@ def example() -> str:
     """Return a TOML file with every setting commented out."""
     lines = [
         "# Settings of a node. A flag of `thaiyyal-node start` goes before a variable such as THAIYYAL_DATA_DIR, a",
-        "# variable before this file. `thaiyyal-node config check FILE` checks it, `config show` tells where each",
+        "# variable before this file. `thaiyyal-node cluster config check FILE` checks it, `cluster config show` tells where each",
         "# value is from. Relative paths are relative to the directory of this file.",
     ]
     for title, rows in reference().items():

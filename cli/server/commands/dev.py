@@ -20,7 +20,7 @@ from cli.ui.output import note
 from node.language.policies.regions import regions_max
 from node.site_file import SiteDamaged
 
-SECTION = "Run nodes"
+SECTION = "Everyday commands"
 ORDER = 20
 
 

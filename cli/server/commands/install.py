@@ -17,8 +17,7 @@ from cli.common import exits
 from cli.single_file import owners, packages, versions
 from node.interpreter import single_file
 
-SECTION = "About"
-ORDER = 40
+PARENT = "self"
 
 
 @click.command()

@@ -1,7 +1,7 @@
 """Run this program's Python, as in `python -m pip install pandas`.
 
 All arguments are passed to Python. Packages that pip installs are available to the steps on nodes that this program
-starts. With the single-file executable, they survive updates, in the folder that `thaiyyal-node version` shows.
+starts. With the single-file executable, they survive updates, in the folder that `thaiyyal-node self version` shows.
 """
 
 from __future__ import annotations
@@ -19,8 +19,7 @@ from cli.single_file.packages import is_foreign, stale_packages_warning
 from cli.ui.hints import program_name
 from node.interpreter import single_file
 
-SECTION = "About"
-ORDER = 30
+PARENT = "self"
 
 
 class _Verbatim(click.Command):

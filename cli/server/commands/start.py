@@ -6,7 +6,7 @@ Ctrl-C or SIGTERM stops it gracefully. Even kill -9 loses no data.
 Start a single node, or the first node of a cluster:
   thaiyyal-node start
   thaiyyal-node start --advertise hostA
-Add a node (`thaiyyal-node token create` prints this line):
+Add a node (`thaiyyal-node cluster tokens create` prints this line):
   thaiyyal-node start --join hostA:7411 --token …
 """
 
@@ -31,8 +31,8 @@ from cli.server.start_options import StartOptionsCommand, node_settings, start_s
 from cli.ui.hints import program_name
 from node.startup import permanent_objects
 
-SECTION = "Run nodes"
-ORDER = 10
+SECTION = "Everyday commands"
+ORDER = 30
 
 log = logging.getLogger(__name__)
 

@@ -1,7 +1,7 @@
 """Manage the catalogues that templates come from.
 
 A catalogue is a folder on this disk, in a Git repository, or at an HTTP URL. Add one with `add NAME SOURCE --key FILE`,
-or prepare your own with `seal FOLDER`. `templates search` covers all catalogues.
+or prepare your own with `seal FOLDER`. `templates list` covers all catalogues.
 """
 
 from __future__ import annotations
@@ -13,16 +13,16 @@ from typing import Final
 import click
 
 from cli.access.signing_keys import read_key_or_signature
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, DurationParam, json_option, node_option
+from cli.common.options import DurationParam, json_option, node_option
 from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result, size_text
 from thaiyyal.api.access.signing import public_key_text
 from thaiyyal.api.templates.catalogues import Catalogue
 
-SECTION = "Run workflows"
-ORDER = 23
+PARENT = "templates"
 
 command = CommandGroup()
 
@@ -30,7 +30,7 @@ _FOLDER: Final = click.Path(exists=True, file_okay=False, path_type=Path)
 _REASONS_MAX: Final = 10  # Printed after a change. `show` lists more.
 
 
-@command.command("add")
+@command.command("create")
 @click.argument("name")
 @click.argument("source")
 @click.option(
@@ -90,7 +90,7 @@ def add_command(
     )
     _print_catalogue(added, as_json=as_json)
     if not as_json:
-        note(f"see them: thaiyyal-node templates search --catalogue {name}")
+        note(f"see them: thaiyyal-node templates list --catalogue {name}")
 
 
 @command.command("list")
@@ -120,7 +120,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
             click.echo(f"{each.name} stays as it was: {one_line(each.problem)}")
         if each.left_out:
             note(
-                f"why {each.left_out} of {each.name} are left out: thaiyyal-node catalogues show {each.name}"
+                f"why {each.left_out} of {each.name} are left out: thaiyyal-node templates catalogues show {each.name}"
             )
 
 
@@ -176,7 +176,7 @@ def refresh_command(name: str, folder: Path | None, addresses: list[str], as_jso
     )
 
 
-@command.command("remove")
+@command.command("delete")
 @click.argument("name")
 @change_request_options
 @node_option
@@ -189,7 +189,7 @@ def remove_command(name: str, addresses: list[str]) -> None:
     note(f"{name} is removed; workflows that were made from it stay")
 
 
-@command.command("seal")
+@command.command("index")
 @click.argument("folder", type=_FOLDER)
 @click.option(
     "--sign",
@@ -237,7 +237,9 @@ def _print_catalogue(catalogue: Catalogue, *, as_json: bool) -> None:
     for each in () if as_json else catalogue.invalid[:_REASONS_MAX]:
         note(f"left out: {one_line(each['reason'])}")
     if catalogue.left_out > _REASONS_MAX and not as_json:
-        note(f"and {catalogue.left_out - _REASONS_MAX} more: thaiyyal-node catalogues show {catalogue.name}")
+        note(
+            f"and {catalogue.left_out - _REASONS_MAX} more: thaiyyal-node templates catalogues show {catalogue.name}"
+        )
 
 
 def _templates(count: int) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cli.common.options import CommandGroup
+from cli.command_registry import CommandGroup
 from cli.templates.browse import search_command, show_command
 from cli.templates.check_command import check_command
 from cli.templates.packages import add_packages_command
@@ -11,8 +11,8 @@ from cli.templates.try_command import try_command
 from cli.templates.update_command import update_command
 from cli.templates.use_command import use_command
 
-SECTION = "Run workflows"
-ORDER = 22
+SECTION = "Build"
+ORDER = 60
 
 command = CommandGroup()
 for each in (

@@ -11,16 +11,16 @@ from typing import Any, Final
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
-from cli.common.options import CommandGroup, complete_file_path, json_option, node_option
+from cli.common.options import complete_file_path, json_option, node_option
 from cli.triggers.arguments import calendar_argument, call_with_advice
 from cli.triggers.calendar_builder import make_calendar
 from cli.ui.output import abbreviate_list, age_text, note, print_json, print_table
 from node.features.triggers.recurrence.calendar import parse_calendar
 from thaiyyal.api.triggers.schedules import Calendar
 
-SECTION = "Run workflows"
-ORDER = 44
+PARENT = "schedules"
 
 command = CommandGroup()
 
@@ -29,7 +29,7 @@ _WEEK: Final = ("MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN")
 _shown_max: Final = 10
 
 
-@command.command("put")
+@command.command("set")
 @calendar_argument
 @click.option(
     "--open", "open_days", metavar="DAYS", help="Open weekdays: MON-FRI, or MON,WED.  [default: all]"
@@ -81,7 +81,7 @@ def put_command(name: str, add: bool, addresses: list[str], as_json: bool, **giv
     if rows:
         print_table(("CLOSED", "ABOUT"), rows[:_shown_max])
     if len(rows) > _shown_max:
-        note(f"and {len(rows) - _shown_max} more: thaiyyal-node calendars show {name}")
+        note(f"and {len(rows) - _shown_max} more: thaiyyal-node schedules calendars show {name}")
     if calendar.schedules:
         note(f"schedules that go by it: {abbreviate_list(calendar.schedules)}")
     else:
@@ -143,7 +143,9 @@ def list_command(addresses: list[str], as_json: bool) -> None:
         print_json([each.raw for each in found])
         return
     if not found:
-        note("no calendars yet; make one with: thaiyyal-node calendars put NAME --open MON-FRI --country DE")
+        note(
+            "no calendars yet; make one with: thaiyyal-node schedules calendars set NAME --open MON-FRI --country DE"
+        )
         return
     print_table(
         ("CALENDAR", "OPEN", "CLOSED", "UNTIL", "CHANGED", "SCHEDULES"),

@@ -2,7 +2,7 @@
 
 \b
 You can create a schedule without a file, and then export it as one:
-  thaiyyal-node schedules put nightly --workflow report --cron "0 2 * * *"
+  thaiyyal-node schedules set nightly --workflow report --cron "0 2 * * *"
   thaiyyal-node schedules show nightly > nightly.json
 
 All dates and times, in arguments and in output, are in the schedule's time zone.
@@ -17,11 +17,11 @@ from typing import Any
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options, run_options
 from cli.common.files import print_source_warnings, read_object
 from cli.common.options import (
-    CommandGroup,
     InputPairs,
     apply_registered_types,
     complete_file_path,
@@ -60,17 +60,17 @@ from thaiyyal.api.triggers.schedules import Schedule, ScheduledTime, ScheduleLog
 from thaiyyal.api.workflows.names import format_pinned_name
 from thaiyyal.client import ApiError, Client, Execution
 
-SECTION = "Run workflows"
-ORDER = 42
+SECTION = "Build"
+ORDER = 20
 
 command = CommandGroup()
-command.add_command(backfill_command, "backfill")
+backfills.add_command(backfill_command, "create")
 command.add_command(backfills)
-command.add_command(begin_command, "begin")
+command.add_command(begin_command, "seek")
 command.add_command(import_command, "import")
 
 
-@command.command("put")
+@command.command("set")
 @name_argument
 @click.argument("files", metavar="[FILE]", nargs=-1, shell_complete=complete_file_path)
 @click.option(
@@ -198,7 +198,7 @@ def _read(name: str, file: str) -> WorkflowSource:
     if "nodes" in source.value:
         raise exits.Stop(
             f"{file} is a workflow, not a schedule. Register it with `thaiyyal-node workflows register {file}`, then "
-            f'`thaiyyal-node schedules put {name} --workflow ID --cron "0 2 * * *"`',
+            f'`thaiyyal-node schedules set {name} --workflow ID --cron "0 2 * * *"`',
             exits.NOT_OK,
         )
     return source
@@ -249,7 +249,7 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
         return
     if not found:
         note(
-            'no schedules yet; make one with: thaiyyal-node schedules put NAME --workflow ID --cron "0 2 * * *"'
+            'no schedules yet; make one with: thaiyyal-node schedules set NAME --workflow ID --cron "0 2 * * *"'
         )
         return
     now = datetime.now(UTC)
@@ -423,7 +423,7 @@ def resume_command(name: str, addresses: list[str], as_json: bool) -> None:
     report_result(text, schedule.raw, as_json=as_json)
 
 
-@command.command("new-address")
+@command.command("rotate-url")
 @name_argument
 @change_request_options
 @node_option

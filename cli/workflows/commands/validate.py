@@ -22,8 +22,8 @@ from node.language.loading.json_positions import TextPosition
 if TYPE_CHECKING:
     from node.language.loading.source import WorkflowSource
 
-SECTION = "Run workflows"
-ORDER = 30
+SECTION = "Everyday commands"
+ORDER = 50
 
 _CLUSTER_ADVICE = {"advice": "With --cluster a node checks it."}
 

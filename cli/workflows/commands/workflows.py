@@ -13,13 +13,13 @@ from typing import Any
 import click
 
 from cli.access.signing_keys import read_key_or_signature
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.files import file_bytes_max, print_source_warnings, read_bytes, read_workflow_file
 from cli.common.node_calls import call_node
 from cli.common.node_labels import on_option, with_node_labels
 from cli.common.options import (
-    CommandGroup,
     complete_file_path,
     confirm,
     cursor_option,
@@ -35,7 +35,7 @@ from cli.ui.output import age_text, note, one_line, out_console, print_json, pri
 from cli.workflows import releases
 from cli.workflows.data_flow import data_flow_lines, data_flow_warnings
 from cli.workflows.diff_and_merge import diff_command, merge_command
-from cli.workflows.folder_sync import apply_command, export_command, plan_command
+from cli.workflows.folder_sync import export_command
 from cli.workflows.migrations import migrate_command, migrations_command
 from cli.workflows.release_output import compatibility_lines, label_lines, release_lines, use_lines
 from node.language.loading.source import SourceInvalid, decode_text, read_source
@@ -44,11 +44,11 @@ from thaiyyal.api.privacy.classification import DataFlow
 from thaiyyal.api.workflows.releases import VersionUsage
 from thaiyyal.client import ApiError, Client, ClientError, Workflow
 
-SECTION = "Run workflows"
-ORDER = 40
+SECTION = "Build"
+ORDER = 10
 
 command = CommandGroup(commands=releases.COMMANDS)
-for each in (diff_command, merge_command, export_command, plan_command, apply_command):
+for each in (diff_command, merge_command, export_command):
     command.add_command(each)
 command.add_command(migrate_command)
 command.add_command(migrations_command)
@@ -71,7 +71,9 @@ command.add_command(migrations_command)
     multiple=True,
     help="As ssh-keygen -Y sign -n thaiyyal-workflow writes it; the id is the file's workflow_id. May be repeated.",
 )
-@click.option("--hold", is_flag=True, help="Leave live where it is: nothing starts with this version yet.")
+@click.option(
+    "--stage", "hold", is_flag=True, help="Leave live where it is: nothing starts with this version yet."
+)
 @on_option
 @releases.reason_option
 @releases.force_option
@@ -332,7 +334,7 @@ def _print_data_flow(flow: DataFlow, *, as_json: bool) -> None:
             out_console().print(strip_control_chars(line.replace("\n", " ")))
     else:
         note(
-            f"nothing is marked in {flow.workflow} version {flow.version}; see: thaiyyal-node data mark --help"
+            f"nothing is marked in {flow.workflow} version {flow.version}; see: thaiyyal-node privacy classify --help"
         )
     for text in data_flow_warnings(flow):
         note(f"warning: {one_line(text)}")

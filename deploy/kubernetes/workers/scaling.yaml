@@ -1,4 +1,4 @@
-# Scales the workers to `workers_desired`, which `thaiyyal-node autoscale` also uses. The value follows the backlog
+# Scales the workers to `workers_desired`, which `thaiyyal-node cluster autoscale` also uses. The value follows the backlog
 # without flapping. KEDA must trust the cluster's CA. See docs/operations/kubernetes.md.
 apiVersion: keda.sh/v1alpha1
 kind: TriggerAuthentication

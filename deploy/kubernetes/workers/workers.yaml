@@ -45,7 +45,7 @@ spec:
             # After `leave`, the node finishes its tasks, leaves the cluster and exits. The hook sleeps until then.
             # Otherwise, Kubernetes would send SIGTERM, which gives tasks only 5 s.
             preStop:
-              exec: {command: [sh, -c, thaiyyal-node leave --yes && sleep infinity]}
+              exec: {command: [sh, -c, thaiyyal-node cluster leave --yes && sleep infinity]}
           livenessProbe:
             httpGet: {path: /healthz, port: api, scheme: HTTPS}
             initialDelaySeconds: 10

@@ -44,7 +44,7 @@ class Unauthenticated(ThaiyyalError):
 class TokenSuspended(Unauthenticated):
     """The token is from before a restore or recovery, and no admin has confirmed it yet."""
 
-    what_to_do = "Ask an admin to confirm the token with `thaiyyal-node access confirm ID`."
+    what_to_do = "Ask an admin to confirm the token with `thaiyyal-node access reactivate ID`."
 
 
 class CredentialTooLong(ThaiyyalError):
@@ -313,6 +313,6 @@ def printable(text: str, chars_max: int = 200) -> str:
 
 WHAT_TO_DO: Final = (
     "Commands of the user that runs the node need no token; for curl: `thaiyyal-node access header | curl -H @- URL`. "
-    "Others ask an admin for a token (`thaiyyal-node access create NAME --role viewer`), and set THAIYYAL_API_TOKEN, "
+    "Others ask an admin for a token (`thaiyyal-node access tokens create NAME --role viewer`), and set THAIYYAL_API_TOKEN, "
     "or send `Authorization: Bearer TOKEN`."
 )

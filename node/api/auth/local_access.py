@@ -2,7 +2,7 @@
 
 It is written to two files with mode 0600. The same user's programs find one of them by the node's address
 (thaiyyal/_transport/credentials.py). The other is in the data directory, so anyone who can read that can always regain
-access (`thaiyyal-node access recover`).
+access (`thaiyyal-node access tokens recover`).
 """
 
 from __future__ import annotations
@@ -68,7 +68,10 @@ class LocalCredential:
             return
         log.warning(
             "no directory for the credential of this user's own commands: they need a token",
-            extra={"event": "api.local_credential_unwritten", "recover": "thaiyyal-node access recover"},
+            extra={
+                "event": "api.local_credential_unwritten",
+                "recover": "thaiyyal-node access tokens recover",
+            },
         )
 
     def _write(self, path: Path, content: bytes) -> None:

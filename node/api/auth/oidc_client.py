@@ -183,7 +183,7 @@ class OidcClient:
                 "not_implemented",
                 f"{self.address} has no device flow, by which commands log in",
                 what_to_do="Log in by the console; for commands an admin makes you a token "
-                "(`thaiyyal-node access create NAME`): set THAIYYAL_API_TOKEN.",
+                "(`thaiyyal-node access tokens create NAME`): set THAIYYAL_API_TOKEN.",
             )
         # RFC 8628 does not include PKCE, so the challenge is sent only if the issuer refuses a request without it.
         form, verifier = self._authorization_parameters(discovery, fresh), secrets.token_urlsafe(32)
@@ -229,7 +229,7 @@ class OidcClient:
             raise ApiError(
                 "login_refused",
                 f"the login is not fresh: {self.address} reused your browser session instead of authenticating you",
-                what_to_do="Run `thaiyyal-node login --fresh` again, and open its URL in a private browser window, or "
+                what_to_do="Run `thaiyyal-node access login --fresh` again, and open its URL in a private browser window, or "
                 "log out at the issuer first.",
             )
         return login

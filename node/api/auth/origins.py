@@ -94,7 +94,7 @@ class OriginPolicy:
             f"the request comes from {page[:200] or 'no page'}, and this node was called {host[:200] or 'nothing'}; "
             "only the console of this node can do that",
             what_to_do="If that is this node behind a proxy, start every node with `--public-url` and its address. "
-            "Programs and commands log in by `thaiyyal-node login`.",
+            "Programs and commands log in by `thaiyyal-node access login`.",
         )
 
     def _is_own(self, origin: str, host: str) -> bool:

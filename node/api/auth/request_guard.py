@@ -41,7 +41,7 @@ class DocumentsOnly(Forbidden):
     """Raised if a token that is limited to trusted GraphQL documents is used for anything else."""
 
     what_to_do = (
-        "Send a `documentId` to /v1/graphql. An admin trusts another document by `thaiyyal-node access documents put "
+        "Send a `documentId` to /v1/graphql. An admin trusts another document by `thaiyyal-node access documents set "
         "FILE`."
     )
 

@@ -123,7 +123,7 @@ def build_openapi_document(
                 "token": {
                     "type": "http",
                     "scheme": "bearer",
-                    "description": "`thaiyyal-node access create NAME`, or `access header` on the node's machine.",
+                    "description": "`thaiyyal-node access tokens create NAME`, or `access header` on the node's machine.",
                 }
             },
         },

@@ -60,7 +60,7 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
     "not_recorded": ProblemKind(
         409,
         "This moment is not recorded",
-        "Ask for an event up to `last_event`, if that is not 0; `thaiyyal-node history` shows all events.",
+        "Ask for an event up to `last_event`, if that is not 0; `thaiyyal-node executions history` shows all events.",
     ),
     "not_an_approver": ProblemKind(
         403,
@@ -72,7 +72,9 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
     ),
     "unauthenticated": ProblemKind(401, "Nobody is logged in", WHAT_TO_DO),
     "login_too_old": ProblemKind(
-        401, "This needs a fresh login", "Log in again, with `thaiyyal-node login --fresh`, and repeat it."
+        401,
+        "This needs a fresh login",
+        "Log in again, with `thaiyyal-node access login --fresh`, and repeat it.",
     ),
     "signature_invalid": ProblemKind(
         401, "The signature does not fit", "Compare the secret here with the sender's."
@@ -81,7 +83,7 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
         403,
         "Not permitted",
         "`thaiyyal-node access whoami` (`GET /v1/whoami`) says what you may do. Where a role is missing, "
-        "`thaiyyal-node access ask ROLE --why REASON` asks an admin for it; against a rule only its change helps.",
+        "`thaiyyal-node access request ROLE --why REASON` asks an admin for it; against a rule only its change helps.",
     ),
     "unsigned": ProblemKind(
         403,
@@ -101,7 +103,7 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
     "signer_unknown": ProblemKind(
         422,
         "The key is nobody's here",
-        "Check the tenant; an admin says whose key it is by `thaiyyal-node access keys add NAME KEY.pub`.",
+        "Check the tenant; an admin says whose key it is by `thaiyyal-node access keys create NAME KEY.pub`.",
     ),
     "signature_mismatch": ProblemKind(
         422, "The file is not what was signed", "Send the file as it was signed, or have it signed again."
@@ -117,7 +119,7 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
     "agreement_needed": ProblemKind(
         403,
         "Others have to agree",
-        "This cannot wait for that: ask for a role (`thaiyyal-node access ask`), or those who write the rules.",
+        "This cannot wait for that: ask for a role (`thaiyyal-node access request`), or those who write the rules.",
     ),
     "nobody_could_agree": ProblemKind(
         403,
@@ -133,11 +135,11 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
     "not_found": ProblemKind(
         404,
         "Not found",
-        f"{_CHECK_NAME}; `thaiyyal-node list`, `workflows list` and `kv list` show what "
+        f"{_CHECK_NAME}; `thaiyyal-node executions list`, `workflows list` and `kv list` show what "
         "there is (`GET /v1/executions`, `/v1/workflows`, `/v1/kv`).",
     ),
     "document_unknown": ProblemKind(
-        404, "No such trusted document", "An admin trusts it by `thaiyyal-node access documents put FILE`."
+        404, "No such trusted document", "An admin trusts it by `thaiyyal-node access documents set FILE`."
     ),
     "no_such_route": ProblemKind(404, "No such route", "`GET /v1/openapi.json` lists the routes."),
     "method_not_allowed": ProblemKind(405, "Method not allowed", "Use a method that the Allow header names."),
@@ -153,7 +155,7 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
     "data_shared": ProblemKind(
         409,
         "Other people's data would be erased too",
-        '`thaiyyal-node data erase --dry-run` lists where; with `--shared` (`"shared": true`) it goes along.',
+        '`thaiyyal-node privacy erase --dry-run` lists where; with `--shared` (`"shared": true`) it goes along.',
     ),
     "not_waiting": ProblemKind(
         409,
@@ -163,7 +165,7 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
     "path_required": ProblemKind(
         409,
         "The decision must name its round",
-        "Read the request with `thaiyyal-node decisions show ID/STEP@PATH`. Then send the decision with `--path` "
+        "Read the request with `thaiyyal-node approvals show ID/STEP@PATH`. Then send the decision with `--path` "
         "(`step` and `path` in the API).",
     ),
     "would_write": ProblemKind(
@@ -182,7 +184,7 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
         415, "Unsupported media type", "Send `Content-Type: application/json`, not compressed."
     ),
     "class_unknown": ProblemKind(
-        422, "The tenant has no such class of data", "Make it by `thaiyyal-node data class put`."
+        422, "The tenant has no such class of data", "Make it by `thaiyyal-node privacy classes set`."
     ),
     "subject_invalid": ProblemKind(
         422, "A subject names nobody, or too many", "It is a text or a number, or a list of up to 16."

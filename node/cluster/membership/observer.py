@@ -185,7 +185,7 @@ class ClusterObserver:
         return self._policy.recovery_advice(
             self._node_id,
             f"Start those again that it does not see ({missing}); if they are lost for ever, see "
-            "`thaiyyal-node recover`; if they have other addresses now, start one with --join HOST:PORT of another",
+            "`thaiyyal-node cluster recover`; if they have other addresses now, start one with --join HOST:PORT of another",
         )
 
     def _view(

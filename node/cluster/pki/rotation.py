@@ -118,5 +118,5 @@ def explain(trust: Trust, members: Sequence[MemberTrustState]) -> str:
     text += f"; {', '.join(lacking[:5])}{f' and {len(lacking) - 5} more' if len(lacking) > 5 else ''} "
     text += f"{'lacks' if len(lacking) == 1 else 'lack'} {what}"
     if any(id in away for id in without_authority(trust, members)):
-        text += ": start or remove who is away, or go on without with `thaiyyal-node cert rotate-ca --finish`"
+        text += ": start or remove who is away, or go on without with `thaiyyal-node cluster certificates rotate-ca --finish`"
     return text

@@ -225,7 +225,9 @@ class RotationController:
             if finish and not trust.hurry:
                 await self._commit_step(replace(trust, revision=trust.revision + 1, hurry=True))
         elif finish:
-            raise Conflict("no CA is being replaced; `thaiyyal-node cert rotate-ca` begins it")
+            raise Conflict(
+                "no CA is being replaced; `thaiyyal-node cluster certificates rotate-ca` begins it"
+            )
         else:
             ring = self._next_authority(ring)
             await self._commit_step(replace(trust, revision=trust.revision + 1, authority=ring, hurry=False))

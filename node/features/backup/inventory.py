@@ -35,12 +35,12 @@ _COUNTED: Final = (
     ("live.data_holds", "legal_holds", "legal holds"),
 )
 _TO_REVIEW: Final = (
-    ("live.access_rules", "access_rules", "access rules", "put the current ones with `access rules put`"),
+    ("live.access_rules", "access_rules", "access rules", "put the current ones with `access rules set`"),
     ("live.access_requests", "change_requests", "change requests", "check `decisions`"),
     ("live.signers", "signing_keys", "workflow signing keys", "check `access keys list`"),
     ("live.documents", "trusted_documents", "trusted GraphQL documents", "check `access documents list`"),
-    ("live.schedules", "webhook_urls", "webhook URLs", "replace a leaked one with `schedules new-address`"),
-    ("live.vault", "signed_links", "signed links", "revoke all with `encryption new-link-key`"),
+    ("live.schedules", "webhook_urls", "webhook URLs", "replace a leaked one with `schedules rotate-url`"),
+    ("live.vault", "signed_links", "signed links", "revoke all with `cluster encryption rotate-link-key`"),
     ("live.vault", "secrets", "secrets and connection passwords", "set the rotated ones again"),
 )
 _NEVER_RESTORED: Final = (
@@ -70,7 +70,9 @@ def inventory(backup: CheckedBackup, *, keep_tokens: bool) -> list[InventoryItem
         items.append(InventoryItem("step_logs", "restored", "step logs"))
     else:
         items.append(
-            InventoryItem("step_logs", "not_restored", "step logs", note="`backup --with-logs` includes them")
+            InventoryItem(
+                "step_logs", "not_restored", "step logs", note="`cluster backup --with-logs` includes them"
+            )
         )
     if header.lineage:
         status: Status = "not_restored" if backup.keys is None else "restored"

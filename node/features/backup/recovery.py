@@ -94,7 +94,7 @@ class RecoveryReport:
             return []
         return [
             f"suspended: {self.credentials_suspended} API tokens and temporary grants, as revocations may be lost;",
-            "    confirm them with `thaiyyal-node access confirm`, or keep them active with --keep-tokens",
+            "    confirm them with `thaiyyal-node access reactivate`, or keep them active with --keep-tokens",
         ]
 
 

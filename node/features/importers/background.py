@@ -54,9 +54,7 @@ async def _run_in_subprocess(job: ImportJob) -> ImportResponse:
             await process.send(encode_frame(job))
             response = await process.receive(answer_bytes_max, what="the import")
     except TimeoutError:
-        text = (
-            f"the file was not imported within {import_s_max:g} s (import_s_max): use `thaiyyal-node import`"
-        )
+        text = f"the file was not imported within {import_s_max:g} s (import_s_max): use `thaiyyal-node workflows import`"
         raise TooLarge(text) from None
     except (EOFError, ConnectionError):
         raise Unavailable("the process that imported the file has ended; see the node's log") from None

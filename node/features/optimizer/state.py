@@ -59,7 +59,7 @@ def experiment_release(workflow: StoredWorkflow, experiment: Experiment) -> Cana
 def get_open_suggestion(state: State, key: str, number: int) -> Suggestion:
     """Return an open suggestion, or raise a `Refusal` that says what happened to it."""
     row, id, live = suggestions_row(state, key), name_of(key)[1], _registered(state, key).current.version
-    hint = f"`thaiyyal-node optimize {id}` lists the open ones"
+    hint = f"`thaiyyal-node workflows optimizations list {id}` lists the open ones"
     if (found := row.suggestion(number)) is None:
         if not 0 < number <= row.numbered:
             raise Refusal("not_found", f"{id} has no suggestion {number}; {hint}")
@@ -70,7 +70,9 @@ def get_open_suggestion(state: State, key: str, number: int) -> Suggestion:
         raise Refusal("not_found", f"suggestion {number} of {id} is not open any more ({why}); {hint}")
     if row.seen.version != live and number not in row.in_experiment:
         text = f"suggestion {number} is for version {row.seen.version} of {id}, and version {live} is live"
-        raise Refusal("conflict", f"{text}; `thaiyyal-node optimize {id}` looks at that one")
+        raise Refusal(
+            "conflict", f"{text}; `thaiyyal-node workflows optimizations list {id}` looks at that one"
+        )
     return found
 
 
@@ -167,7 +169,7 @@ def applied_from_folder_message(workflow_id: str) -> str:
     """Return the explanation of why a workflow that is applied from a folder cannot use auto mode."""
     return (
         f"{workflow_id} is applied from a folder, whose file would no longer be what runs: "
-        f"`thaiyyal-node optimize show {workflow_id} NUMBER --patch` gives a change for a commit"
+        f"`thaiyyal-node workflows optimizations show {workflow_id} NUMBER --patch` gives a change for a commit"
     )
 
 

@@ -1,6 +1,6 @@
 """The routes of queues, circuit breakers and autoscaling: /v1/queues, /v1/breakers and /v1/autoscale.
 
-An autoscaler (KEDA, `thaiyyal-node autoscale` or a script) reads `workers_desired`. The other numbers of /v1/autoscale
+An autoscaler (KEDA, `thaiyyal-node cluster autoscale` or a script) reads `workers_desired`. The other numbers of /v1/autoscale
 show how it was derived. It reflects only the current load, so an autoscaler should wait until a change persists, as
 KEDA does with its stabilization window.
 """

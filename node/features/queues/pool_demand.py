@@ -1,4 +1,4 @@
-"""Groups all work by its node requirements, so that `autoscale --pool` can choose which kinds of node to run.
+"""Groups all work by its node requirements, so that `cluster autoscale --pool` can choose which kinds of node to run.
 
 The summary is computed on request. Its cost grows with the number of lanes and running attempts, but not with the
 backlog.

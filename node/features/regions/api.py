@@ -124,5 +124,5 @@ def _with_region_advice() -> Iterator[None]:
     try:
         yield
     except NotFound as error:
-        advice = "`thaiyyal-node regions` shows the regions and the drill that runs (`GET /v1/regions`)."
+        advice = "`thaiyyal-node cluster regions list` shows the regions and the drill that runs (`GET /v1/regions`)."
         raise ApiError("not_found", error.message, what_to_do=advice) from error

@@ -277,7 +277,7 @@ def _is_active(state: State, member: ClusterMember) -> bool:
 def _drill_running_message(drill: Drill) -> str:
     return (
         f"the drill of {drill.region} runs. Wait for its end, or end it "
-        f"(thaiyyal-node regions drill {drill.region} --end)"
+        f"(thaiyyal-node cluster regions drill {drill.region} --end)"
     )
 
 

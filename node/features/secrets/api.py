@@ -125,7 +125,7 @@ def _check_level(call: Call) -> None:
     if UNANNOUNCED_LEVEL < call.node.level() < LINKED_SECRETS_LEVEL:
         raise Conflict(
             f"links to stores need feature level {LINKED_SECRETS_LEVEL} of the cluster: upgrade all its members first "
-            "(`thaiyyal-node members` shows their versions)"
+            "(`thaiyyal-node cluster members` shows their versions)"
         )
 
 

@@ -263,7 +263,7 @@ async def refresh_catalogue(call: Call, body: CatalogueRefreshBody) -> Catalogue
     listed = await _modifiable_catalogue(call)
     source = listed.row.source
     if source.kind == "folder" and not body.folder:
-        how = f"`thaiyyal-node catalogues refresh {listed.name} FOLDER` sends it again"
+        how = f"`thaiyyal-node templates catalogues refresh {listed.name} FOLDER` sends it again"
         raise invalid_value(
             "folder", f"{listed.name} came from the folder {source.address}, which no node reads: {how}"
         )
@@ -325,7 +325,7 @@ def _service_for_fetching(call: Call) -> TemplateService:
     """Return the template service if this node may fetch catalogues. Raises `RequestInvalid` or `Conflict`."""
     service = call.node.service(TemplateService)
     if service.node.coordinator is None:
-        text = "a worker fetches no catalogues: ask a node that may vote (`thaiyyal-node members` shows them)"
+        text = "a worker fetches no catalogues: ask a node that may vote (`thaiyyal-node cluster members` shows them)"
         raise RequestInvalid(text, code="role_forbidden", status=403)
     call.check_level(TEMPLATES_LEVEL, "catalogues")
     return service

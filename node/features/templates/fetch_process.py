@@ -170,7 +170,7 @@ def _read_verified_index(job: CatalogueFetchJob, files: CatalogueFileSource) -> 
     if content is None:
         if job.key:
             raise CatalogueRefused(
-                f"there is no {INDEX} at its top: check where it lies; `thaiyyal-node catalogues seal` writes one"
+                f"there is no {INDEX} at its top: check where it lies; `thaiyyal-node templates catalogues index` writes one"
             )
         return None
     if job.key:

@@ -144,7 +144,7 @@ async def list_added_catalogues(call: Call) -> list[CatalogueListing]:
 def catalogue_not_found(name: str) -> NotFound:
     """Return the error for an unknown catalogue. Another tenant's catalogue gives the same error."""
     return NotFound(
-        f"there is no catalogue {name[:100]!r}; `thaiyyal-node catalogues list` shows those there are"
+        f"there is no catalogue {name[:100]!r}; `thaiyyal-node templates catalogues list` shows those there are"
     )
 
 
@@ -159,6 +159,6 @@ def _template_not_found(catalogues: list[LoadedCatalogue], name: str) -> NotFoun
     ]
     similar = difflib.get_close_matches(name[:64], names[:_SUGGESTION_CANDIDATES_MAX], n=1)
     hint = (
-        f"did you mean {similar[0]}?" if similar else "`thaiyyal-node templates search` shows those there are"
+        f"did you mean {similar[0]}?" if similar else "`thaiyyal-node templates list` shows those there are"
     )
     return NotFound(f"there is no template {name[:100]!r}; {hint}")

@@ -50,7 +50,7 @@ def _validate_url(body: CatalogueBody) -> Kind:
     if not is_url or " " in body.source:
         raise invalid_value(
             "source",
-            "must begin with https:// or http://, also for Git; a folder is sent along, as `thaiyyal-node catalogues "
+            "must begin with https:// or http://, also for Git; a folder is sent along, as `thaiyyal-node templates catalogues "
             "add` does",
         )
     if "@" in parts.netloc or not set("?#").isdisjoint(body.source):

@@ -15,7 +15,7 @@ def trigger_text(name: str, schedule: Schedule | None) -> TriggerText:
     kind = "webhook" if schedule is not None and schedule.hook else "schedule"
     return TriggerText(
         f"{kind} {name}",
-        f"raise concurrency.max in the {kind}'s definition: thaiyyal-node schedules put {shlex.quote(name)} FILE",
+        f"raise concurrency.max in the {kind}'s definition: thaiyyal-node schedules set {shlex.quote(name)} FILE",
     )
 
 
@@ -40,7 +40,7 @@ def trigger_owners(state: State, key: Key, schedule: Schedule) -> list[TriggerOw
     title, backfills = trigger_text(name, schedule).title, BACKFILLS.of(state)
     owners = []
     if not schedule.event:  # An event starts a run on behalf of its sender.
-        advice = f"save it again as another user: thaiyyal-node schedules put {shlex.quote(name)} FILE"
+        advice = f"save it again as another user: thaiyyal-node schedules set {shlex.quote(name)} FILE"
         owners.append(TriggerOwner(tenant, schedule.workflow, schedule.changed_by, title, advice))
     for id in backfills.running:
         if id[:2] == key:

@@ -95,7 +95,7 @@ def _check_subjects(plan: Plan) -> Iterable[ValidationIssue]:
     classification, declared = plan.definition.classification, plan.definition.inputs
     if not classification.subjects and not classification.item_subjects:
         text = (
-            "the workflow has classes and no `subject`: `data find` and `data erase` do not find its executions, "
+            "the workflow has classes and no `subject`: `privacy find` and `privacy erase` do not find its executions, "
             'unless a workflow with a subject has started them. Say whom they are about: "subject": "inputs.email"'
         )
         yield ValidationIssue(classification.paths[0], text)
@@ -125,6 +125,6 @@ def _check_level1_tags(plan: Plan) -> Iterable[ValidationIssue]:
         whole = ", and all of `inputs` with it" if tag.path.startswith("inputs.") else ""
         text = (
             f'passed over at language level 1{whole}; write "language": 2, or keep marks beside the workflow '
-            "with `thaiyyal-node data mark`"
+            "with `thaiyyal-node privacy classify`"
         )
         yield ValidationIssue(tag.path, text)

@@ -27,7 +27,9 @@ NO_PACKAGES: Final[Packages] = MappingProxyType({})
 
 KEY: Final = "packages"
 PINS_PREFIX: Final = '{ "packages":'
-PACKAGE_STEP_HINT: Final = "; a step of a package needs a cluster that has it (`thaiyyal-node packages list`)"
+PACKAGE_STEP_HINT: Final = (
+    "; a step of a package needs a cluster that has it (`thaiyyal-node integrations list`)"
+)
 _PINNED: Final = re.compile(rb'\{ "packages":\{((?:"[a-z0-9-]+":"[\w.!+-]+",?)+)\},')
 _VERSION: Final = re.compile(r"\d[\w.!+-]{0,99}")
 _PAIR: Final = re.compile(r'"([^"]+)":"([^"]+)"')
@@ -136,7 +138,7 @@ def package_step_hint(step_type: str) -> str:
 
 def missing_package_message(pin: str) -> str:
     """Return the error message for a package version that is not installed."""
-    return f"the cluster has no package {pin}; an admin adds it with `thaiyyal-node packages add {pin}`"
+    return f"the cluster has no package {pin}; an admin adds it with `thaiyyal-node integrations add {pin}`"
 
 
 def _select_version(

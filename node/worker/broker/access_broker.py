@@ -395,7 +395,7 @@ class AccessBroker:
         """Return a secret that the cluster stores. Raises `NotFound` or `KeyMissing`."""
         found = self._vault.secrets(session.tenant, [name])
         if name not in found:
-            raise NotFound(f"there is no secret {name}; set it with `thaiyyal-node secret set {name}`")
+            raise NotFound(f"there is no secret {name}; set it with `thaiyyal-node secrets set {name}`")
         return found[name]
 
 

@@ -194,7 +194,7 @@ def _store(
 def _vault(store: VaultStore, base_dir: Path) -> VaultStore:
     if find_spec("hvac") is None:
         raise SecretStoresInvalid(
-            "Vault needs hvac: thaiyyal-node python -m pip install 'thaiyyal-node[vault]'"
+            "Vault needs hvac: thaiyyal-node self python -m pip install 'thaiyyal-node[vault]'"
         )
     try:
         parts = urlsplit(store.address)

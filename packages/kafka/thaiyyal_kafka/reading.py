@@ -22,7 +22,7 @@ quiet_s_max: Final = 5.0  # After this idle time, the trigger checks that the to
 
 _POSITION: Final = re.compile(r"(\d{1,18})(?:@(\w+)\.(\w*))?")
 _YEAR_9999_MS: Final = 253_370_764_800_000
-_ELSEWHERE: Final = "say where to go on with `thaiyyal-node schedules begin`"
+_ELSEWHERE: Final = "say where to go on with `thaiyyal-node schedules seek`"
 
 
 async def partitions(*, connection: Kafka, topic: str) -> list[str]:

@@ -357,8 +357,6 @@ def test_steps_paused_at_breakpoints_are_shown_and_continued_and_a_workflow_offe
     page.goto("/#/workflows/~held")
     page.get_by_role("button", name="Try on recent executions").click()
     page.get_by_label("File with the changed workflow").fill("my order.json")
-    command = (
-        f"thaiyyal-node replay --workflow '~held' --last 1000 --with 'my order.json' --node {shop.address}"
-    )
+    command = f"thaiyyal-node debug replay --workflow '~held' --last 1000 --with 'my order.json' --node {shop.address}"
     expect(page.locator("dialog .command")).to_have_text(command)
     assert_accessible(page, "dialog")

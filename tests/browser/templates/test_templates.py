@@ -139,7 +139,7 @@ def test_a_template_is_tested_without_its_packages_and_the_wizard_shows_how_to_a
     page.set_viewport_size(PHONE)
     page.emulate_media(color_scheme="dark")
     press(page, "Use…")
-    line = "thaiyyal-node templates add-packages built-in/orders-to-sheet"
+    line = "thaiyyal-node templates add-integrations built-in/orders-to-sheet"
     expect(page.get_by_role("list", name="What lacks")).to_contain_text(line)
     check_page(page)
     press(page, "Register")

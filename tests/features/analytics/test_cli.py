@@ -205,7 +205,7 @@ def test_a_narrow_terminal_shows_whole_cells_without_escape_sequences(served):
         (["sql", "select $w"], 4, transcribed("--param NAME=VALUE")),
         (["sql", "select (chr(27) || '[2J')::int"], 4, transcribed("Could not convert")),
         (["sql", "from range(10001)"], 4, transcribed("answer_rows_max")),
-        (["sql", "--saved", "none"], 4, transcribed("thaiyyal-node analytics query list")),
+        (["sql", "--saved", "none"], 4, transcribed("thaiyyal-node analytics queries list")),
         (["tables", "step"], 2, transcribed("steps")),
         (["compare", "order", "--versions", "3"], 2, transcribed("3,4")),
         (["time", "order", "--last", "7"], 4, transcribed("--last")),
@@ -242,7 +242,7 @@ def test_a_burning_slo_is_listed_and_doctor_reports_it(analytics, command):
     assert re.search(rf"\b{2 * SIDE}\b", analytics("goal", "show", "order").out)
     [found] = checks(command, "goals")
     assert (found["verdict"], mask_numbers(found["text"])) == ("warn", transcribed("order"))
-    assert "thaiyyal-node analytics goal show order" in found["what_to_do"]
+    assert "thaiyyal-node analytics slos show order" in found["what_to_do"]
     assert analytics("goal", "delete", "order").status == 0
     assert analytics("goal", "list").err == transcribed()
 

@@ -1,4 +1,4 @@
-"""`graphql`, `access documents` and `access create --documents-only`, against a node."""
+"""`graphql`, `access documents` and `access tokens create --documents-only`, against a node."""
 
 from __future__ import annotations
 
@@ -249,5 +249,5 @@ def test_a_mutation_that_needs_approval_names_its_change_request(
     ran = command("graphql", 'mutation { startExecution(workflowId: "payout") { id } }')
     assert (ran.status, ran.data) == (7, {"startExecution": None}), ran.err
     assert re.sub(r"rq-\d+", "<request>", ran.err) == transcribed(
-        "document:1:12: startExecution", "payout", "thaiyyal-node decisions wait <request>"
+        "document:1:12: startExecution", "payout", "thaiyyal-node approvals wait <request>"
     )

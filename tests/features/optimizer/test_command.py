@@ -1,4 +1,4 @@
-"""`thaiyyal-node optimize`, against a node in this process."""
+"""`thaiyyal-node workflows optimizations`, against a node in this process."""
 
 import asyncio
 import json

@@ -47,7 +47,7 @@ def schedules(office: ScheduleServer, command: Command) -> Command:
 
 @pytest.fixture
 def calendars(office: ScheduleServer, command: Command) -> Command:
-    """`thaiyyal-node calendars ARGUMENTS`."""
+    """`thaiyyal-node schedules calendars ARGUMENTS`."""
 
     async def run(*arguments: str) -> Result:
         return await command("calendars", *arguments, "--node", office.address)
@@ -534,7 +534,7 @@ async def test_doctor_warns_before_a_calendar_in_use_ends(
     await schedules("put", "nightly", written(tmp_path / "s.json", {**NIGHTLY, "calendar": "office"}))
     _, out, _ = await command("doctor", "--node", office.address)
     assert [line for line in out.splitlines() if str(end) in line] == [transcribed("office", "nightly")]
-    assert "thaiyyal-node calendars put office" in out
+    assert "thaiyyal-node schedules calendars set office" in out
 
 
 def test_seconds_are_shown_where_there_are_some() -> None:

@@ -155,7 +155,7 @@ def test_an_interrupted_wait_prints_how_to_resume_it(office: Office) -> None:
         request = pending_request_id(waiting)
         waiting.send_signal(signal.SIGINT)
         status, _, err = ended(waiting)
-    assert (status, f"thaiyyal-node decisions wait {request}\n" in err) == (130, True), err
+    assert (status, f"thaiyyal-node approvals wait {request}\n" in err) == (130, True), err
     assert office.types("art", f"decisions withdraw {request}").status == 0
 
 

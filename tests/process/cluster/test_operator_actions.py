@@ -182,7 +182,7 @@ def test_the_commands_terminate_skip_and_fork_from_any_node(cluster: Cluster, si
         assert ended.returncode == 0, ended.stderr
         assert json.loads(ended.stdout)[0]["status"] == "terminated"
         why = run_cli("why", skipped, node=via).stdout
-        assert f"thaiyyal-node signal {skipped} go --payload JSON" in why
+        assert f"thaiyyal-node executions signal {skipped} go --payload JSON" in why
         assert run_cli("skip", skipped, "go", "--by", "ann", node=via).returncode == 0
         assert client.get(skipped, steps=True).steps is not None
         assert client.wait(skipped, timeout_s=60).final_output == 2

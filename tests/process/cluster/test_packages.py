@@ -220,7 +220,7 @@ def test_a_corrupt_stored_wheel_never_runs_and_adding_it_again_repairs_it(cluste
     late.start()
     eventually(lambda: "lacking" in states(voter, "harmed"), what="it is noticed")
     said = packages(voter, "show", "harmed")
-    assert re.search(rf"{cluster.ids['w1']}.*{re.escape(wheel.name)}.*thaiyyal-node packages add", said)
+    assert re.search(rf"{cluster.ids['w1']}.*{re.escape(wheel.name)}.*thaiyyal-node integrations add", said)
     assert not list(late.data_dir.glob("packages/harmed*"))
     assert "3 of 3" in packages(voter, "add", wheel, "--no-index")
     assert results(voter, workflow("harmed.say", on="w1")) == ["hello"]

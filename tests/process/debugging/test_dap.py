@@ -1,4 +1,4 @@
-"""`thaiyyal-node dap` as editors start it: driven by VS Code's test client, and attached to real nodes."""
+"""`thaiyyal-node debug dap` as editors start it: driven by VS Code's test client, and attached to real nodes."""
 
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ def test_vsce_packs_the_extension(tmp_path: Path) -> None:
 
 @contextmanager
 def adapter(address: str) -> Iterator[tuple[Editor, Any]]:
-    """Start `thaiyyal-node dap --node ADDRESS`, and yield a connected editor and the process."""
+    """Start `thaiyyal-node debug dap --node ADDRESS`, and yield a connected editor and the process."""
     ours, theirs = socket.socketpair()
     with ours:
         with theirs:

@@ -1,4 +1,4 @@
-"""`thaiyyal-node replay` and its processes, on the executions of one node."""
+"""`thaiyyal-node debug replay` and its processes, on the executions of one node."""
 
 from __future__ import annotations
 

@@ -114,7 +114,7 @@ def test_the_last_voter_reports_its_local_view(cluster: Cluster) -> None:
     assert waits["about"] == "voters"
     voters = [node for node in gone if node.data_dir.name.startswith("v")]
     assert all(cluster.cluster_address(node) in waits["msg"] for node in voters)
-    assert waits["what_to_type"] == f"thaiyyal-node recover --single --data-dir {left.data_dir}"
+    assert waits["what_to_type"] == f"thaiyyal-node cluster recover --single --data-dir {left.data_dir}"
     doctor = run_cli("doctor", "--json", node=left)
     assert doctor.returncode == 1
     findings = {finding["check"]: finding for finding in json.loads(doctor.stdout)["findings"]}

@@ -129,7 +129,7 @@ async def test_nodes_with_certificates_from_an_external_pki_form_a_cluster(tmp_p
         assert first._running is not None
         token = await first._running.node.control.create_token(role="any", ttl_s=600, uses=1, note="")
         through: dict[str, Any] = {"join": (first.cluster_address,), "token": token.text}
-        with pytest.raises(PeerFailed, match="thaiyyal-node cert request"):
+        with pytest.raises(PeerFailed, match="thaiyyal-node cluster certificates request"):
             await Peer(settings("b", own=False, **through)).start()
         second = Peer(settings("b", **through))  # The same directory, which has already used the token.
         await second.start()

@@ -19,7 +19,7 @@ def test_the_example_approval_is_requested_and_its_form_is_submitted(tmp_path: P
     (tmp_path / "refund.json").write_text(blocks[0][1])
     [commands] = [text for kind, text in blocks if kind == "bash"]
     # A reader types slowly enough for the approval to be pending, but a script has to wait.
-    asks = "until thaiyyal-node decisions 2>&1 | grep -q boss; do :; done"
+    asks = "until thaiyyal-node approvals list 2>&1 | grep -q boss; do :; done"
     with node(tmp_path / "data", "--slots", "1") as running:
         path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
         ran = subprocess.run(

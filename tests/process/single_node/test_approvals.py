@@ -144,7 +144,10 @@ def test_nobody_approves_under_another_login(
         told = reason(client, id)
         assert told is not None
         assert told["detail"] == {"signal": NAME, "approvers": ["ann", DEPUTY]}
-        assert told["to_change"] == f"""thaiyyal-node signal {id} {NAME} --payload '{{"approved": true}}'"""
+        assert (
+            told["to_change"]
+            == f"""thaiyyal-node executions signal {id} {NAME} --payload '{{"approved": true}}'"""
+        )
         assert way(node, ann, id, {"approved": True, "by": "the king"}) == (202, {"taken": True, "waits": []})
         ended = client.wait(id, timeout_s=30)
         login = f"token:{tokens['ann'].id} (ann)"

@@ -195,7 +195,7 @@ def test_a_file_is_uploaded_and_downloaded(running: NodeProcess, tmp_path: Path,
     ran = run_cli("run", str(workflow), "--file", f"logo={logo}", node=running)
     assert ran.returncode == 0
     assert len(ran.stdout) < 1000
-    found = re.search(r"thaiyyal-node get (\S+) --save DIR", ran.stderr)
+    found = re.search(r"thaiyyal-node executions show (\S+) --output DIR", ran.stderr)
     assert found is not None
     saved = run_cli("get", found[1], "--save", f"{tmp_path}/out/", node=running)
     assert (saved.returncode, saved.stdout) == (0, "")
@@ -221,7 +221,7 @@ def test_ctrl_c_on_run_leaves_the_execution_running_and_says_how_to_follow(runni
         running_command.send_signal(2)
         error = running_command.stderr.read().decode()
         assert running_command.wait(10) == 130
-    assert error == transcribed(f"thaiyyal-node watch {items[0]['id']}")
+    assert error == transcribed(f"thaiyyal-node executions watch {items[0]['id']}")
     run_cli("cancel", items[0]["id"], node=running)
 
 

@@ -199,7 +199,7 @@ async def test_computed_approvers_are_known_once_the_step_starts_waiting() -> No
         assert reason.text == transcribed("ann, group:finance")
         assert (
             reason.to_change
-            == f"""thaiyyal-node signal {id} approval:boss --payload '{{"approved": true}}'"""
+            == f"""thaiyyal-node executions signal {id} approval:boss --payload '{{"approved": true}}'"""
         )
         await send(it, id, "approval:boss", YES, BOB)
         assert output(await it.end(id)) == "approved by jwt:bob@example.org"

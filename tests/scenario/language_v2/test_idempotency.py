@@ -381,7 +381,7 @@ async def test_a_retry_after_504_uses_the_same_key(node, service):
     assert failed.error.code == "http_status"
     (write,) = (await explain_execution(node.engine, failed.id)).writes
     assert (write.in_doubt, write.key, write.retry_key) == (True, f"{failed.id}:pay", f"{failed.id}:pay")
-    assert write.resolve == f"thaiyyal-node skip {failed.id} pay --value JSON"
+    assert write.resolve == f"thaiyyal-node executions skip {failed.id} pay --value JSON"
     assert (await retry(node, failed.id)).status == "completed"
     assert (service.keys("/pay"), (await explain_execution(node.engine, failed.id)).writes) == (
         ["pay", "pay"],
@@ -617,6 +617,6 @@ async def test_an_old_while_loop_is_refused_before_anything_is_sent(old_node, se
     assert len(service.requests) == 3
     if not policy:
         why = await explain_execution(old_node.engine, started.id)
-        assert (why.writes, "thaiyyal-node fork" in why.to_change) == ([], True)
+        assert (why.writes, "thaiyyal-node executions fork" in why.to_change) == ([], True)
     forked = await operate(old_node.engine, started.id, ForkOperation("f" * 26, "send", path=(2,)))
     assert ((await old_node.end(forked.id)).status, service.keys("/send")[3:]) == ("completed", ["send:2"])

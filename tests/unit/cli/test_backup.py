@@ -1,4 +1,4 @@
-"""Tests the file handling and safety checks of `backup`, `restore` and `recover --single`."""
+"""Tests the file handling and safety checks of `backup`, `restore` and `cluster recover --single`."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ async def test_a_valid_backup_is_written_completely_and_described(command: Comma
     assert status == 0, err
     assert target.stat().st_mode & 0o777 == 0o600
     assert out.rpartition(": ")[2] == transcribed(3, 2, 1)
-    assert f"thaiyyal-node restore {target}" in err
+    assert f"thaiyyal-node cluster restore {target}" in err
     status, out, _ = await command("restore", str(target), "--check", "--json")
     assert (status, json.loads(out)["executions_ended"]) == (0, 2)
 

@@ -443,7 +443,9 @@ async def test_an_unknown_execution_is_exit_status_4(served: Served, command: Co
     for name in ("get", "watch", "history", "cancel"):
         status, _, err = await command(name, "nope", "--node", served.address)
         assert (status, "not_found" in err) == (4, True)
-        assert f"`THAIYYAL_NODE={served.address.removeprefix('http://')} thaiyyal-node list`" in err
+        assert (
+            f"`THAIYYAL_NODE={served.address.removeprefix('http://')} thaiyyal-node executions list`" in err
+        )
 
 
 async def test_overload_is_waited_out(served: Served, command: Command, number: str) -> None:

@@ -1,4 +1,4 @@
-"""Tests `thaiyyal-node decisions`, and how other commands report a pending change request."""
+"""Tests `thaiyyal-node approvals list`, and how other commands report a pending change request."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ async def create_change_request(asked_by: CommandAsUser, file: str, id: str = "p
     assert (status, out) == (7, "")
     found = re.match(rf"{id} waits for 1 of finance: (rq-\d+), until (tomorrow )?\d\d:\d\d\n", err)
     assert found is not None, err
-    assert f"thaiyyal-node decisions wait {found[1]}\n" in err
+    assert f"thaiyyal-node approvals wait {found[1]}\n" in err
     return found[1]
 
 

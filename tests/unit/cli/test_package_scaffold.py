@@ -1,4 +1,4 @@
-"""Tests `packages new`. tests/process/cluster/test_packages.py installs and runs the generated package."""
+"""Tests `integrations create`. tests/process/cluster/test_packages.py installs and runs the generated package."""
 
 import os
 import subprocess

@@ -158,7 +158,7 @@ def test_the_folder_that_blocks_the_runner_user_is_identified() -> None:
 def test_commands_in_messages_use_the_invoked_file_name(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    file, text = tmp_path / "node-x86_64", "`thaiyyal-node python -m pip install 'thaiyyal-node[otel]'`"
+    file, text = tmp_path / "node-x86_64", "`thaiyyal-node self python -m pip install 'thaiyyal-node[otel]'`"
     file.touch(0o755)
     monkeypatch.setattr(hints, "single_file", lambda: tmp_path)
     monkeypatch.setattr(sys, "argv", [str(file)])

@@ -195,7 +195,7 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
             "compared_executions_max": "Executions per version that are sampled to evaluate a tested suggestion"
         },
         "node.features.optimizer.experiments.delegation": {
-            "absent_s_max": "Time for which `optimize auto` acts for an SSO, certificate or anonymous login"
+            "absent_s_max": "Time for which `workflows optimizations auto` acts for an SSO, certificate or anonymous login"
         },
     },
     "suggestion_analysis": {
@@ -323,9 +323,9 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
     },
     "autoscaling": {
         "node.features.queues.pool_demand": {
-            "needs_max": "Groups of tasks with equal requirements that `autoscale --pool` reads, largest first"
+            "needs_max": "Groups of tasks with equal requirements that `cluster autoscale --pool` reads, largest first"
         },
-        "cli.queues.pool_options": {"pools_max": "Node pools per `autoscale` command"},
+        "cli.queues.pool_options": {"pools_max": "Node pools per `cluster autoscale` command"},
     },
     "signatures": {
         "node.features.workflows.registry.queries": {
@@ -680,7 +680,9 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
         },
     },
     "members": {
-        "node.features.cluster.members.api": {"within_s_max": "Longest deadline for `drain --within`"},
+        "node.features.cluster.members.api": {
+            "within_s_max": "Longest deadline for `cluster drain --within`"
+        },
         "node.cluster.rpc.leader_client": {
             "TRY_TIMEOUT_S": "Timeout of one attempt to send a membership request to the leader"
         },

@@ -183,7 +183,7 @@ def test_every_command_and_option_that_a_document_shows_exists(name: str) -> Non
 
 
 def test_commands_are_found_in_spans_and_blocks() -> None:
-    text = "`thaiyyal-node top` and\n```\nhostA$ thaiyyal-node drain b --wait    # or c\nx thaiyyal-node y\n```\n"
+    text = "`thaiyyal-node cluster top` and\n```\nhostA$ thaiyyal-node cluster drain b --wait    # or c\nx thaiyyal-node y\n```\n"
     assert shown_commands(text) == ["top", "drain b --wait"]
     assert len(shown_commands(OPERATIONS)) > 25
 

@@ -39,7 +39,7 @@ def test_a_removed_node_exits_and_explains_how_to_rejoin() -> None:
     assert advice.is_final
     assert advice.text == transcribed("n2")
     assert advice.commands == (
-        "thaiyyal-node token create",
+        "thaiyyal-node cluster tokens create",
         "mv '/var/my data' '/var/my data.n2'",
         "thaiyyal-node start --data-dir '/var/my data' --allow-http --join a:7411 --token TOKEN",
     )
@@ -81,7 +81,7 @@ def test_a_node_without_peers_continues_and_lists_the_addresses_it_tries() -> No
 
 @pytest.mark.parametrize(("api", "option"), [("", ""), ("127.0.0.1:7420", " --node 127.0.0.1:7420")])
 def test_a_suggested_command_targets_this_node(api: str, option: str) -> None:
-    assert advise(node_status(api=api)).commands == (f"thaiyyal-node members{option}",)
+    assert advise(node_status(api=api)).commands == (f"thaiyyal-node cluster members{option}",)
 
 
 @pytest.mark.parametrize(
@@ -94,7 +94,7 @@ def test_missing_voters_are_named_when_they_prevent_a_quorum(silent: int, voters
     assert (advice.topic, advice.is_final) == (about, False)
     if about == "voters":
         assert "v0 at host0:7411" in advice.text
-        assert advice.commands == ("thaiyyal-node recover --single --data-dir '/var/my data'",)
+        assert advice.commands == ("thaiyyal-node cluster recover --single --data-dir '/var/my data'",)
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,7 @@
     package = await client.packages.add(Path("wheels").glob("*.whl"))  # including its dependencies
     print(package.pin, package.steps, package.lacking)
 
-The client does not resolve dependencies from an index. Use `thaiyyal-node packages add` for that.
+The client does not resolve dependencies from an index. Use `thaiyyal-node integrations add` for that.
 """
 
 from __future__ import annotations

@@ -65,7 +65,7 @@ class ApproverChecks:
         if deciders.needed > 1:
             text = (
                 f"{deciders.needed} people decide approval {step}, and nobody does so alone: they agree or refuse "
-                "(`thaiyyal-node decisions`); or cancel the execution"
+                "(`thaiyyal-node approvals list`); or cancel the execution"
             )
             raise RequestInvalid(text, code="not_an_approver", status=403)
         self.check_vote(x, f"approval {step}", deciders, approvers or (), None)

@@ -98,7 +98,7 @@ def _above_quota(entry: LaneEntry, quotas: ResourceQuotas) -> UnschedulableReaso
         text += "; a new leader is finding out what of it is used"
     elif use.plus(used).is_within(limit):
         text += "; the rest is kept for a step that has waited longer"
-    change = f"thaiyyal-node access quota {shlex.quote(tenant)} --{name} …"
+    change = f"thaiyyal-node access quotas set {shlex.quote(tenant)} --{name} …"
     return UnschedulableReason("quota", text, change, {"tenant": tenant, "resource": name})
 
 

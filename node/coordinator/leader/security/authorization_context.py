@@ -246,9 +246,7 @@ def raise_denied(
     if verdict.rules:
         raise Forbidden(f"{who}: {named} forbids it, whatever role one has")
     limited = f" --workflow {thing.name}" if thing.kind == "Workflow" and thing != ANY else ""
-    command = (
-        f"thaiyyal-node access ask {PERMISSION_REQUIREMENTS[permission].role}{limited} --for 2h --why REASON"
-    )
+    command = f"thaiyyal-node access request {PERMISSION_REQUIREMENTS[permission].role}{limited} --for 2h --why REASON"
     raise Forbidden(
         f"{describe_missing_permission(caller, permission)}, "
         f"or a rule that permits it for {thing}; `{command}` asks for it"

@@ -1,4 +1,4 @@
-"""Moves work off nodes that will leave at a known time, because of `drain --within` or a shutdown.
+"""Moves work off nodes that will leave at a known time, because of `cluster drain --within` or a shutdown.
 
     not started, writes included       recalled, and dispatched again as the same attempt
     pure or read, will end in time     stays, but is handed over at `HANDOVER_MARGIN_S` before the deadline

@@ -42,7 +42,7 @@ class MembersLimits(Struct, array_like=True, frozen=True, kw_only=True):
     tokens_max: int = 1_000
     """Maximum valid join tokens, sized for manual use. Further tokens are rejected."""
     token_note_chars_max: int = 500
-    """Maximum length of a join token's note, which `token list` shows. Longer notes are rejected."""
+    """Maximum length of a join token's note, which `cluster tokens list` shows. Longer notes are rejected."""
     removed_max: int = 100_000
     """Maximum IDs of removed nodes that are remembered, about 100 bytes each. The oldest is forgotten."""
     named_clients_max: int = 1_000

@@ -452,7 +452,7 @@ class AuthorizationExplanation(Struct, frozen=True, array_like=True):
 
 
 def _suspension_note(kind: str, id: str) -> str:
-    return f"{kind} {id} is suspended after a restore or recovery; an admin can run: thaiyyal-node access confirm {id}"
+    return f"{kind} {id} is suspended after a restore or recovery; an admin can run: thaiyyal-node access reactivate {id}"
 
 
 class ExplainAuthorization(Query[AuthorizationExplanation], frozen=True, tag=5):

@@ -176,7 +176,7 @@ def _issuer(call: Call) -> OidcClient:
             "not_found",
             "this node knows no issuer at which people log in",
             what_to_do="An operator starts every node with `--oidc-issuer` and `--oidc-client-id`. Until then an admin "
-            "makes you a token (`thaiyyal-node access create NAME`): set THAIYYAL_API_TOKEN.",
+            "makes you a token (`thaiyyal-node access tokens create NAME`): set THAIYYAL_API_TOKEN.",
         )
     _origins(call).check_origin(call.request.headers)
     call.server.rate_limiter.take(

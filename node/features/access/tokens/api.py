@@ -160,7 +160,7 @@ async def recover(call: Call) -> NewApiToken:
     if call.request.body_exists:
         await call.body()
     if call.caller.method != "local":
-        text = "this is for the user that runs the node: `thaiyyal-node access recover --data-dir DIR`"
+        text = "this is for the user that runs the node: `thaiyyal-node access tokens recover --data-dir DIR`"
         raise NotFound(text)
     token, text = await call.node.service(ApiAccess).create(
         name="recovered admin",

@@ -25,7 +25,9 @@ class ConfirmApiTokenRequest(Mutation[None], frozen=True, tag=481):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         token = leader.state.access.tokens.get(self.id)
         if token is None or not may_see(current_caller(), token):
-            raise NotFound(f"there is no API token {self.id!r}; `thaiyyal-node access list` shows the IDs")
+            raise NotFound(
+                f"there is no API token {self.id!r}; `thaiyyal-node access tokens list` shows the IDs"
+            )
         _require_permanent_admin(leader, of_cluster=False)
         if token.suspended:
             await leader.commands.propose(commands.ConfirmApiToken(self.id))

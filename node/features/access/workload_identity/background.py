@@ -110,7 +110,7 @@ class WorkloadIdentityService(BackgroundService):
             raise Conflict(
                 f"names for steps need feature level {WORKLOAD_IDENTITY_LEVEL} of the cluster: "
                 "upgrade all its members first "
-                "(`thaiyyal-node members` shows their versions)"
+                "(`thaiyyal-node cluster members` shows their versions)"
             )
         try:
             return await self._leader_client.call(method, payload, patience_s=timeout_s, repeatable=True)

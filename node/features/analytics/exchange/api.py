@@ -447,5 +447,5 @@ async def get_file(
 
 async def _voter(call: Call, voter: str) -> str:
     if voter and voter not in await tables_of(call).voters():
-        raise NotFound(f"{voter[:100]!r} is no voter; `thaiyyal-node members` shows them")
+        raise NotFound(f"{voter[:100]!r} is no voter; `thaiyyal-node cluster members` shows them")
     return voter

@@ -45,7 +45,7 @@ class FactClassifier:
         """Return those of the execution's encrypted facts that are classified for the whole workflow."""
         if not encrypted or (self._control.marks is None and not is_reencrypted):
             return ()
-        # `data reseal` also applies the classes from `data mark`, which the definition does not contain.
+        # `privacy reclassify` also applies the classes from `privacy classify`, which the definition does not contain.
         if (is_reencrypted or self._plan is None) and not has_operator_values(x):
             return encrypted
         declared = self._facts_reading(_classified_inputs(x) if _is_top_level(x) else frozenset())

@@ -118,7 +118,7 @@ async def get_report(call: Call) -> AnyReply:
 async def export_report(call: Call) -> AnyReply:
     """Export a compliance report as signed files.
 
-    While `files` is null, repeat the request. Use `thaiyyal-node compliance verify` to verify the folder of files
+    While `files` is null, repeat the request. Use `thaiyyal-node audit compliance verify` to verify the folder of files
     offline.
     """
     return await _report_reply(call, "files", as_files=True)

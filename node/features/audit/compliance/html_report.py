@@ -107,7 +107,7 @@ def _facts(report: ComplianceReport) -> str:
             f"{coverage.first} to {coverage.last}; the chain's hash there is <code>{coverage.hash}</code>"
         )
     facts["Signature"] = (
-        "<code>thaiyyal-node compliance verify FOLDER --ca ca.crt</code> checks it, and all files"
+        "<code>thaiyyal-node audit compliance verify FOLDER --ca ca.crt</code> checks it, and all files"
     )
     return _definitions(facts)
 

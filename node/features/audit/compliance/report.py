@@ -145,7 +145,7 @@ def _as_result_counts(counts: dict[CheckStatus, int]) -> ResultCounts:
 class ComplianceReport(Struct, frozen=True, kw_only=True, rename={"first_day": "from", "last_day": "to"}):
     """A compliance report. `state_of` is the day on which the state was examined. Only GDPR reports have `processing`.
 
-    The fields with defaults are missing in the reports of releases up to 0.22, which `compliance verify` still reads.
+    The fields with defaults are missing in the reports of releases up to 0.22, which `audit compliance verify` still reads.
     """
 
     organization: Annotated[str | None, Doc("The name that the request gave, or null.")] = None

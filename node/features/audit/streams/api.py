@@ -172,7 +172,7 @@ def _key(call: Call, of: str | None) -> StreamKey:
     if _is_level_too_low(call):
         raise Conflict(
             f"streams need feature level {AUDIT_LOG_LEVEL} of the cluster: upgrade all its members first "
-            "(`thaiyyal-node members` shows their versions)"
+            "(`thaiyyal-node cluster members` shows their versions)"
         )
     return _owner(call, of), call.parameters["name"]
 

@@ -207,7 +207,7 @@ class AuditStreamManager(BackgroundService):
             raise SinkUnavailable(error.message) from None
         if found is None:
             text = f"tenant {spec.secrets_of} keeps no secret {name} (a linked one will not do)"
-            raise SinkUnavailable(f"{text}: thaiyyal-node secret set {name}")
+            raise SinkUnavailable(f"{text}: thaiyyal-node secrets set {name}")
         return found
 
     def _sink_factory(self, spec: AuditStreamSpec) -> Callable[[], AuditSink]:

@@ -78,7 +78,7 @@ def stream_label(key: StreamKey) -> str:
 def unknown_stream_message(key: StreamKey) -> str:
     """Return the error message for a stream that does not exist."""
     return (
-        f"there is no stream {stream_label(key)}; `thaiyyal-node audit stream list` has those that there are"
+        f"there is no stream {stream_label(key)}; `thaiyyal-node audit streams list` has those that there are"
     )
 
 

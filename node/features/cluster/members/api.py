@@ -250,9 +250,9 @@ async def revoke_token(call: Call) -> None:
         await call.node.admin.revoke_token(token_id)
 
 
-_MEMBERS_LIST: Final = "`thaiyyal-node members` shows the nodes (`GET /v1/cluster/members`)."
+_MEMBERS_LIST: Final = "`thaiyyal-node cluster members` shows the nodes (`GET /v1/cluster/members`)."
 _TOKENS_LIST: Final = (
-    "`thaiyyal-node token list` shows those that can still be used (`GET /v1/cluster/tokens`)."
+    "`thaiyyal-node cluster tokens list` shows those that can still be used (`GET /v1/cluster/tokens`)."
 )
 
 

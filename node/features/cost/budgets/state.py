@@ -184,7 +184,7 @@ class ReleaseBlockedExecutions(InternalCommand, frozen=True, tag=389):
 
 def budget_not_found_message(key: BudgetKey) -> str:
     """Return the error message for a budget that is missing or hidden."""
-    return f"there is no budget {budget_id(key)}; `thaiyyal-node cost budgets` lists them"
+    return f"there is no budget {budget_id(key)}; `thaiyyal-node cost budgets list` lists them"
 
 
 def may_leave_budget(state: State, x: Execution, now: float) -> bool:

@@ -203,7 +203,7 @@ def budget_key(id: str) -> BudgetKey:
 def raise_budget_command(key: BudgetKey) -> str:
     """Return the CLI command that raises the budget."""
     tenant, workflow, period = key
-    return f"thaiyyal-node cost budget {tenant}{f' --workflow {workflow}' * bool(workflow)} --{period} AMOUNT"
+    return f"thaiyyal-node cost budgets set {tenant}{f' --workflow {workflow}' * bool(workflow)} --{period} AMOUNT"
 
 
 BUDGETS: Final = Table(

@@ -174,7 +174,7 @@ class BreakpointWaits(WaitExplainer):
             text=f"is held at a breakpoint, since {format_utc(since)}, until {format_utc(until)}",
             since=since,
             until=until,
-            to_change=f"thaiyyal-node debug {x.id}",
+            to_change=f"thaiyyal-node debug inspect {x.id}",
             detail=detail,
         )
 

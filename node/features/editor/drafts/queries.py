@@ -148,7 +148,9 @@ def _visible_draft(leader: Coordinator, tenant: str, person: str, id: str) -> St
         if not workflow_id and draft.person == person:
             _check_access(leader, "")
             return draft
-    raise NotFound(f"there is no draft {id}; `thaiyyal-node drafts list` (`GET /v1/drafts`) has yours")
+    raise NotFound(
+        f"there is no draft {id}; `thaiyyal-node workflows drafts list` (`GET /v1/drafts`) has yours"
+    )
 
 
 def _is_expired(leader: Coordinator, draft: StoredDraft) -> bool:

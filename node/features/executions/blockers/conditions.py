@@ -32,7 +32,7 @@ def add_capacity_limits(report: BlockerReport, leader: Coordinator) -> None:
         report.add("payloads", Blocker("cluster_limit", text, advice, True))
     if not leader.leader.scheduler.capacity:
         text = "no node accepts tasks: all are paused, draining, down or without slots"
-        advice = "start or resume a worker; to see the nodes, run: thaiyyal-node members"
+        advice = "start or resume a worker; to see the nodes, run: thaiyyal-node cluster members"
         report.add("workers", Blocker("no_capacity", text, advice, False))
 
 
@@ -51,7 +51,7 @@ async def add_paused_and_exhausted(report: BlockerReport, leader: Coordinator) -
                 )
     for queue, paused in state.paused_queues.items() if report.sees_cluster else ():
         text = f"queue {queue} was paused by {paused.by or 'an operator'} at {format_utc(paused.since)}"
-        advice = f"thaiyyal-node queues resume {shlex.quote(queue)}"
+        advice = f"thaiyyal-node cluster queues resume {shlex.quote(queue)}"
         report.add(("queue", queue), Blocker("queue_paused", text, advice, False))
     for table, rows in list(state.more.items()):
         if not isinstance(rows, TriggerRows):
@@ -96,7 +96,7 @@ async def add_denied_triggers(report: BlockerReport, leader: Coordinator) -> Non
 
 def _add_quotas(report: BlockerReport, leader: Coordinator, tenant: str) -> None:
     state = leader.state
-    advice = f"raise the quota: thaiyyal-node access quota {shlex.quote(tenant)}"
+    advice = f"raise the quota: thaiyyal-node access quotas set {shlex.quote(tenant)}"
     if refusal := leader.leader.admission.tenant_refusal(state, tenant):
         text = f"starts are rejected: {refusal.message}"
         report.add(("quota", tenant), Blocker("tenant_quota", text, advice, True, tenant))

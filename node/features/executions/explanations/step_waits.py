@@ -41,7 +41,7 @@ def explain_attempt(
             "paused",
             f"ready since {format_utc(since)}, and held: the execution is paused",
             since=since,
-            to_change=f"thaiyyal-node resume {x.id}",
+            to_change=f"thaiyyal-node executions resume {x.id}",
         )
     if stage == Stage.SLOT:
         place = state.slots.queue_position(x, program, attempt.segment, scope.path)
@@ -181,9 +181,9 @@ def _explain_breaker(
     if row.forced:
         by = f" by {row.by}" if row.by else ""
         text = f"breaker open for {place}, forced{by} since {format_utc(row.since)}{because}"
-        change = f"thaiyyal-node breakers force {id} auto"
+        change = f"thaiyyal-node cluster breakers force {id} auto"
         return reason("breaker", text, since=since, to_change=change, detail=detail)
-    change = f"thaiyyal-node breakers force {id} closed"
+    change = f"thaiyyal-node cluster breakers force {id} closed"
     if row.state == HALF_OPEN:
         text = f"breaker half-open for {place}: it waits for what a probe finds{because}"
         return reason("breaker", text, since=since, until=row.until, to_change=change, detail=detail)

@@ -82,7 +82,7 @@ def _explain_ended(x: Execution) -> ExecutionExplanation:
     if x.error is not None and x.status != "completed":
         text += f": {x.error.message}"
     status: Status = x.status  # type: ignore[assignment]
-    to_change = f"thaiyyal-node retry {x.id}" if status == "failed" else ""
+    to_change = f"thaiyyal-node executions retry {x.id}" if status == "failed" else ""
     if x.error is not None and x.error.code == CANNOT_CONTINUE:
         to_change = ""  # A retry would fail in the same way. The error message names the alternatives.
     return ExecutionExplanation(execution_id=x.id, status=status, text=text, to_change=to_change)
@@ -107,12 +107,12 @@ def explain_whole(
         text = (
             f"{word}: nothing more is started; it waits for {format_count(x.active, 'attempt')}{at} to report"
         )
-        return text, f"to end it without them: thaiyyal-node terminate {x.id}"
+        return text, f"to end it without them: thaiyyal-node executions terminate {x.id}"
     if x.paused is not None:
         by = f" by {x.paused.by}" if x.paused.by else ""
         reason = f" ({x.paused.reason})" if x.paused.reason else ""
         text = f"paused{by} since {format_utc(x.paused.since)}, {format_span(view.now - x.paused.since)} ago{reason}"
-        return text, f"thaiyyal-node resume {x.id}"
+        return text, f"thaiyyal-node executions resume {x.id}"
     if x.is_migrating:
         text = "it is to migrate: nothing more is handed out until what runs has ended"
         return text, f"thaiyyal-node workflows migrations {x.workflow_id} --stop"

@@ -171,7 +171,7 @@ def _explain_no_worker(state: State, position: AttemptQueuePosition) -> Unschedu
         return UnschedulableReason(
             "workers_draining",
             text + others,
-            "thaiyyal-node drain NODE --off, or start another worker",
+            "thaiyyal-node cluster drain NODE --off, or start another worker",
             detail,
         )
     if paused:
@@ -181,7 +181,7 @@ def _explain_no_worker(state: State, position: AttemptQueuePosition) -> Unschedu
         return UnschedulableReason(
             "workers_paused",
             text + others,
-            "thaiyyal-node workers resume NODE, or start another worker",
+            "thaiyyal-node cluster workers resume NODE, or start another worker",
             detail,
         )
     workers = format_count(position.workers_fitting, "live worker")
@@ -198,7 +198,9 @@ def _explain_no_sandbox(position: AttemptQueuePosition, requirements: str) -> Un
         f"and no live worker that takes {requirements} "
         f"has any ({_format_node_reasons(position.without_sandbox)})"
     )
-    change = "give a node what it lacks and start it again; `thaiyyal-node members` tells which have walls"
+    change = (
+        "give a node what it lacks and start it again; `thaiyyal-node cluster members` tells which have walls"
+    )
     lacking = dict(sorted(position.without_sandbox.items())[:100])
     return UnschedulableReason(
         "no_walls",

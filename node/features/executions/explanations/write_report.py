@@ -265,7 +265,7 @@ class _ExecutionWrites:
         if x.status == "failed" and not path and x.error is not None and x.error.node == step:
             index = program.plan.step_ids.index(step)
             if cannot_supply_result(program, program.segment_of(index), index, x.outputs) is None:
-                return f"thaiyyal-node skip {x.id} {shlex.quote(step)} --value JSON"
+                return f"thaiyyal-node executions skip {x.id} {shlex.quote(step)} --value JSON"
         return ""
 
 

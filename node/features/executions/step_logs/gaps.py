@@ -18,7 +18,7 @@ Reason = Literal[
 
 MESSAGES: Final[dict[Reason, str]] = {
     "not_in_backup": "The cluster was restored from a backup without the step logs of this execution. "
-    "Use `backup --with-logs` to include step logs.",
+    "Use `cluster backup --with-logs` to include step logs.",
     "voters_replaced": "The voters that stored step logs when this execution started are down or were replaced.",
     "retention": "Step logs from the time of this execution were deleted because of their age or total size.",
     "reclassified": "Lines were deleted when the data of this execution was classified as personal data.",

@@ -51,7 +51,7 @@ def check_level(call: Call) -> None:
     if is_below_level(call):
         raise Conflict(
             f"connections need feature level {CONNECTIONS_LEVEL} of the cluster: upgrade all its members first "
-            "(`thaiyyal-node members` shows their versions)"
+            "(`thaiyyal-node cluster members` shows their versions)"
         )
 
 
@@ -67,9 +67,7 @@ async def type_named(call: Call, name: str) -> ConnectionTypeInfo:
     types = await connection_types(call)
     if name not in types:
         what = f"no package has the type {name}" if name else "a new connection needs one"
-        advice = (
-            f"take one of {', '.join(list(types)[:30])}, or add its package by `thaiyyal-node packages add`"
-        )
+        advice = f"take one of {', '.join(list(types)[:30])}, or add its package by `thaiyyal-node integrations add`"
         raise validation_error(Problem("type", f"{what}; {advice}"))
     return types[name]
 

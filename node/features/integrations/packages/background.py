@@ -65,10 +65,10 @@ class PackageService(BackgroundService):
         if self.node.site.is_witness:
             text = "a witness runs no code, so it cannot try a package: ask another node that may vote"
             raise RequestInvalid(
-                f"{text} (`thaiyyal-node members` shows them)", code="role_forbidden", status=403
+                f"{text} (`thaiyyal-node cluster members` shows them)", code="role_forbidden", status=403
             )
         if self.node.coordinator is None:
-            text = "a worker adds no packages: ask a node that may vote (`thaiyyal-node members` shows them)"
+            text = "a worker adds no packages: ask a node that may vote (`thaiyyal-node cluster members` shows them)"
             raise RequestInvalid(text, code="role_forbidden", status=403)
         if self.node.level() < PACKAGES_LEVEL:
             raise level_not_reached_error(

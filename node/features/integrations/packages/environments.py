@@ -140,7 +140,9 @@ def _own_wheels(row: StoredPackage) -> list[Wheel]:
     try:
         return select_wheels(row.described.name, row.wheels, own_machine())
     except NoCompatibleBuild as error:
-        advice = "`thaiyyal-node packages add` of the same version, while this node is up, adds wheels for it"
+        advice = (
+            "`thaiyyal-node integrations add` of the same version, while this node is up, adds wheels for it"
+        )
         raise PackageNotUnpacked(f"{error.message}; {advice}") from None
 
 

@@ -133,7 +133,7 @@ class PackageFolders:
         if reason:
             raise PackageNotUnpacked(
                 f"the stored {wheel.file} is damaged or out of reach ({reason[:300]}); if all voters are up, "
-                "`thaiyyal-node packages add` with the same wheels mends it"
+                "`thaiyyal-node integrations add` with the same wheels mends it"
             )
 
     async def _unpack(self, folder: Path, wheels: Sequence[Path]) -> None:

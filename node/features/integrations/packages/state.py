@@ -43,7 +43,7 @@ _REMEDIES: Final = {
     "newest": "the newest version of a workflow always stays, so register a changed one without this package "
     "(--hold will do)",
     "schedule": "put the schedule again with another version of the package, or delete it",
-    "connection": "`thaiyyal-node connections remove` the connection",
+    "connection": "`thaiyyal-node connections delete` the connection",
     "execution": "let executions end, or migrate or cancel them",
     "old": "with --drop-versions (`drop_versions`) the old versions of workflows go with it, for good",
 }

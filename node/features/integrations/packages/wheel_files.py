@@ -74,11 +74,11 @@ def find_package_wheel(read: Sequence[InspectedWheel], name: str | None) -> Whee
         raise invalid_package(
             f"no wheel{f' of {name}' if name else ''} has the entry point "
             f"{ENTRY_POINT_GROUP}, so this is no step package; "
-            "`thaiyyal-node packages new` writes one that has it"
+            "`thaiyyal-node integrations create` writes one that has it"
         )
     if len(pins) > 1:
         raise invalid_package(
-            f"these are several packages ({', '.join(pins[:10])}): name one (`packages add NAME --find-links DIR`)"
+            f"these are several packages ({', '.join(pins[:10])}): name one (`integrations add NAME --find-links DIR`)"
         )
     return found[0]
 

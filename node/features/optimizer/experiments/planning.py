@@ -88,7 +88,7 @@ def warnings_of(
     ]
     if state.workflows[key].applied:
         found.append(
-            f"{id} is applied from a folder: once a change is kept, `workflows apply` stops at it until its file has "
-            f"the change too (`thaiyyal-node optimize show {id} {everything[0].number} --patch`)"
+            f"{id} is applied from a folder: once a change is kept, `apply` stops at it until its file has "
+            f"the change too (`thaiyyal-node workflows optimizations show {id} {everything[0].number} --patch`)"
         )
     return found

@@ -139,7 +139,7 @@ class ReencryptionCandidateFinder:
             if not (recipe.classes or recipe.marks.subjects):
                 raise Conflict(
                     f"nothing is marked in the workflow {self._workflow}: register it with `class` and `subject`, or "
-                    "use `thaiyyal-node data mark`"
+                    "use `thaiyyal-node privacy classify`"
                 )
         found = []
         for index, x in enumerate(list(self._leader.state.executions.values())):

@@ -21,7 +21,7 @@ def check_classes(known: DataClasses, tenant: str, marks: WorkflowClassification
         for place, classes in given.items():
             for name in classes:
                 if known.named(tenant, name) is None:
-                    text = f"there is no class {name}; make it with: thaiyyal-node data class put {name}"
+                    text = f"there is no class {name}; make it with: thaiyyal-node privacy classes set {name}"
                     raise _invalid([Problem(f"{field}.{place}", text)])
     count = len(classes_in(marks, plan.classification if plan else None))
     if count > workflow_classes_max:

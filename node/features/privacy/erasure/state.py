@@ -299,7 +299,9 @@ class RequestErasure(Command, frozen=True, tag=186):
         ended = sorted((erasures[key].ended_at, key) for key in keys if key not in erasures.unfinished)
         if len(keys) - len(ended) >= limits.erasures_open_max:
             text = f"{len(keys) - len(ended)} erasures are not done (limit data.erasures_open_max)"
-            raise Refusal("conflict", f"{text}; `thaiyyal-node data erasures list` says what they wait for")
+            raise Refusal(
+                "conflict", f"{text}; `thaiyyal-node privacy erasures list` says what they wait for"
+            )
         for _, key in ended[: max(len(ended) - limits.erasures_kept, 0)]:
             del erasures[key]
 

@@ -70,7 +70,7 @@ def check_fork_values(
         if classification_of(state, origin.tenant, origin.workflow_id, plan) is not None:
             raise Conflict(
                 f"execution {origin.id} is older than the marks of its workflow, and a fork of it would not be sealed: "
-                "run `thaiyyal-node data reseal` first"
+                "run `thaiyyal-node privacy reclassify` first"
             )
         return
     row = key_rows_of(state).get(origin.key_rows[0])

@@ -174,6 +174,6 @@ def _check_class_count(state: State, workflow_id: str, plan: bytes, own: Workflo
     if count > workflow_classes_max:
         text = (
             f"with its kept marks the workflow has {count} classes (limit: {workflow_classes_max}); let some values "
-            f"share one, or change the marks: thaiyyal-node data mark {workflow_id}"
+            f"share one, or change the marks: thaiyyal-node privacy classify {workflow_id}"
         )
         raise RequestInvalid(text, code="workflow_invalid", status=422, problems=[Problem("", text)])

@@ -34,7 +34,7 @@ async def check_classification(
     for name in classes_in(classification):
         if CLASSES.of(state).named(tenant, name) is None:
             raise RequestInvalid(
-                f"there is no class {name!r}: take personal, payment or health, or make it by `thaiyyal-node data "
+                f"there is no class {name!r}: take personal, payment or health, or make it by `thaiyyal-node privacy "
                 f"class put {name}`",
                 code="class_unknown",
             )

@@ -95,7 +95,7 @@ class RegionVoterPolicy(VoterPolicy):
             raise Conflict(
                 f"a drill of {region_display_name(drill.region)} runs, "
                 "and the leader is not moved meanwhile; wait, or end it "
-                f"(thaiyyal-node regions drill {drill.region} --end)"
+                f"(thaiyyal-node cluster regions drill {drill.region} --end)"
             )
         return [
             seat.id for seat in leader_placement.stable_successors(now, replace(regions, drill=None), memory)
@@ -110,7 +110,7 @@ class RegionVoterPolicy(VoterPolicy):
         if site.region in RegionTables(self._coordinator.state).drained:
             raise Conflict(
                 f"{member.id} stands in {site.region}, which is drained; end that first "
-                f"(thaiyyal-node regions undrain {site.region})"
+                f"(thaiyyal-node cluster regions undrain {site.region})"
             )
 
     def voters_wanted(self, now: ClusterObservation, memory: AutopilotMemory, at: float) -> int:

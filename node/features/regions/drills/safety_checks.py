@@ -39,7 +39,7 @@ def why_not_survived(
     remedy = (
         f"Bring {format_node_ids(failing)} back first"
         if failing
-        else "`thaiyyal-node regions` says what is missing"
+        else "`thaiyyal-node cluster regions list` says what is missing"
     )
     return f"{text}. {remedy}"
 

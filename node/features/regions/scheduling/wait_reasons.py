@@ -56,7 +56,9 @@ def why_region_blocks(
         return closed._replace(to_change=closed.to_change and f"{closed.to_change}; {PREFER_REGION_HINT}")
     if not any(member.up for member in region_members):
         nodes = "its only node is" if len(region_members) == 1 else f"all its {len(region_members)} nodes are"
-        change = f"it goes on when the region is back (thaiyyal-node regions); {PREFER_REGION_HINT}"
+        change = (
+            f"it goes on when the region is back (thaiyyal-node cluster regions list); {PREFER_REGION_HINT}"
+        )
         return UnschedulableReason("region_away", f"region {region} is away: {nodes} down", change, detail)
     return None
 
@@ -65,7 +67,9 @@ def _drain_or_drill_reason(state: State, region: str, *, writes: bool) -> Unsche
     regions, detail = RegionTables(state), dict[str, object](region=region)
     if (drained := regions.drained.get(region)) is not None:
         text = f"region {region} is drained{f' by {drained.by}' if drained.by else ''}, and gets no new tasks"
-        return UnschedulableReason("region_drained", text, f"thaiyyal-node regions undrain {region}", detail)
+        return UnschedulableReason(
+            "region_drained", text, f"thaiyyal-node cluster regions undrain {region}", detail
+        )
     drill = regions.drill
     if drill is not None and drill.region != region and writes and not regions.takes_writes(region):
         text = (
@@ -76,5 +80,7 @@ def _drain_or_drill_reason(state: State, region: str, *, writes: bool) -> Unsche
         return None
     left = "" if drill.until is None or drill.phase != "silent" else f" of {drill.for_s:g} s"
     text = f"region {region} is in a drill{left}" + (", and gets no writes until it ends" if writes else "")
-    change = f"it goes on when the drill ends; to end it now: thaiyyal-node regions drill {region} --end"
+    change = (
+        f"it goes on when the drill ends; to end it now: thaiyyal-node cluster regions drill {region} --end"
+    )
     return UnschedulableReason("region_drill", text, change, detail)

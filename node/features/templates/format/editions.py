@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec import Struct
 
-REBUILD_INDEX_HINT: Final = "whoever keeps it runs `thaiyyal-node catalogues seal` again"
+REBUILD_INDEX_HINT: Final = "whoever keeps it runs `thaiyyal-node templates catalogues index` again"
 
 
 class CatalogueEdition(Struct, frozen=True, array_like=True):

@@ -35,7 +35,7 @@ class TemplateMetadata(Struct, frozen=True, omit_defaults=True):
     `STEP.FIELD`, where the field may be nested (`send.body.to`), or `inputs.NAME` for the default of an input. See
     parameters.py.
 
-    `schedule` is the workflow's trigger in the format of `schedules put`, without `workflow`.
+    `schedule` is the workflow's trigger in the format of `schedules set`, without `workflow`.
     """
 
     title: str

@@ -188,7 +188,7 @@ async def _template_of(call: Call) -> GalleryTemplate:
 
 def _check_offered(source: GalleryTemplate, hash: str | None) -> None:
     if why := source.entry.withdrawn:
-        advice = "Take another one: `thaiyyal-node templates search`. What is made from it goes on as it is."
+        advice = "Take another one: `thaiyyal-node templates list`. What is made from it goes on as it is."
         text = f"{source.catalogue}/{source.entry.name} is withdrawn: {why}"
         raise ApiError("conflict", text, what_to_do=advice)
     if hash not in (None, source.entry.hash):

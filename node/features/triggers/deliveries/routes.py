@@ -460,7 +460,7 @@ async def _signing_secrets(call: Call, tenant: str, when: dict[str, Any]) -> lis
         await vault.catch_up(tenant)
         found = vault.secrets(tenant, names)
     if not found:
-        text = f"there is no secret {names[0]!r} any more: thaiyyal-node secret set {names[0]}"
+        text = f"there is no secret {names[0]!r} any more: thaiyyal-node secrets set {names[0]}"
         raise ApiError("unavailable", text)
     return [found[name] for name in names if name in found]
 
@@ -478,11 +478,11 @@ async def check_secrets(call: Call, when: dict[str, Any]) -> None:
     for name in names:
         if name in vault.links(tenant):
             text = (
-                f"the secret {name!r} is linked, and only steps read those: thaiyyal-node secret set {name}"
+                f"the secret {name!r} is linked, and only steps read those: thaiyyal-node secrets set {name}"
             )
             raise invalid_value("when.secret", text)
         if name not in found:
-            text = f"there is no secret {name!r}; keep it first: thaiyyal-node secret set {name}"
+            text = f"there is no secret {name!r}; keep it first: thaiyyal-node secrets set {name}"
             raise invalid_value("when.secret", text)
     try:
         check_scheme(when["signed"], list(found.values()))

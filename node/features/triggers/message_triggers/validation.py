@@ -57,7 +57,9 @@ def _find_package(catalog: PackageCatalog, subscription: TriggerSubscription) ->
     if name not in known:
         matches = get_close_matches(name, list(known), n=1, cutoff=0.75)
         advice = (
-            f"did you mean {matches[0]!r}?" if matches else "add its package: thaiyyal-node packages add NAME"
+            f"did you mean {matches[0]!r}?"
+            if matches
+            else "add its package: thaiyyal-node integrations add NAME"
         )
         raise _invalid(Problem(f"when.{name}", f"there is no such trigger; {advice}"))
     versions = {each.version: each for each in catalog.versions(known[name].name) if name in each.triggers}

@@ -366,5 +366,5 @@ def release_running_message(workflow_id: str, release: CanaryRelease) -> str:
     """Return the error for moving a label during its canary release."""
     return (
         f"the release of {workflow_id}@{release.new} is under way ({release.share / 100:g} % of {release.label}): wait "
-        "for its end, bring it there (`workflows go-on`), or roll it back"
+        "for its end, bring it there (`workflows resume-release`), or roll it back"
     )

@@ -122,7 +122,7 @@ class ObstacleChecker:
         workers = self._workers[queue, labels] = [worker for worker in fitting if not worker.rests]
         requested, region = f"the queue {queue}{describe_placement(dict(labels))}", dict(labels).get(REGION)
         if queue in self._cluster.paused_queues:
-            advice = f"`thaiyyal-node queues resume {shlex.quote(queue)}` lets it go on."
+            advice = f"`thaiyyal-node cluster queues resume {shlex.quote(queue)}` lets it go on."
             self.obstacles.append(
                 ValidationFinding(
                     path and f"{path}.queue", f"the queue {queue} is paused", "queue_paused", advice
@@ -141,7 +141,7 @@ class ObstacleChecker:
             text = f"every worker that takes {requested} is paused or draining"
             advice = "Let one go on, or start another."
             if region is not None:
-                advice += f" If the region is drained: `thaiyyal-node regions undrain {region}`."
+                advice += f" If the region is drained: `thaiyyal-node cluster regions undrain {region}`."
             self.obstacles.append(ValidationFinding(location, text, "workers_paused", advice))
         elif not workers:
             options = f"--queues {shlex.quote(queue)}{format_start_options(dict(labels))}"
@@ -183,7 +183,7 @@ class ObstacleChecker:
         def check(capabilities: WorkerCapabilities) -> Iterator[ValidationFinding]:
             why = capabilities.why_no_sandbox or "its release knows none"
             text = f"a rule puts Python steps behind walls, and there are none on {{where}}: {why}"
-            advice = "Start a node that has some: `thaiyyal-node members` tells which do."
+            advice = "Start a node that has some: `thaiyyal-node cluster members` tells which do."
             yield ValidationFinding(f"nodes[{python.index}].type", text, "no_walls", advice)
 
         if not sandboxed:
@@ -246,7 +246,7 @@ class ObstacleChecker:
         elif step.type == "http":
             self._check_workers(workers, lambda capabilities: self._http_findings(step, capabilities))
         elif level == 2 and str(data.get(_EXCEL_FIELDS.get(step.type, ""))).upper() == "EXCEL":
-            advice = "Run `thaiyyal-node python -m pip install 'thaiyyal-node[excel]'` there, and start the node again."
+            advice = "Run `thaiyyal-node self python -m pip install 'thaiyyal-node[excel]'` there, and start the node again."
             text = "Excel files need openpyxl, which is not installed on {where}"
             missing = ValidationFinding(f"{path}.{_EXCEL_FIELDS[step.type]}", text, "extra_missing", advice)
             self._check_workers(
@@ -266,7 +266,7 @@ class ObstacleChecker:
         if workers and all(pin in worker.lacks for worker in workers):
             why = f": {workers[0].lacks[pin]}" if self._names_nodes else ""
             text = f"the package {pin} is not ready on {self._describe_nodes([worker.id for worker in workers])}{why}"
-            advice = f"`thaiyyal-node packages show {pin}` tells of each node."
+            advice = f"`thaiyyal-node integrations show {pin}` tells of each node."
             self.obstacles.append(ValidationFinding(path, text, "package_missing", advice))
 
     def _check_connection(self, name: str, expected_type: str, path: str) -> None:
@@ -330,7 +330,7 @@ class ObstacleChecker:
                 advice = "Start with `--secret-stores FILE` that declares it."
                 yield replace(location, message=text, code="store_unknown", advice=advice)
         elif master is None:
-            advice = f"`thaiyyal-node secret set {name}` keeps one."
+            advice = f"`thaiyyal-node secrets set {name}` keeps one."
             yield replace(
                 location, message=f"there is no secret {name}", code="secret_missing", advice=advice
             )

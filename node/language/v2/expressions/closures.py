@@ -95,7 +95,7 @@ def secret(name: str, position: int, fields: list[str]) -> Closure:
             text = f"secrets.{name}: secrets are kept by nodes, and are not to be had here"
             raise ExpressionError(text, position)
         if name not in scope.secrets:  # not Missing: `??` must not hide it
-            text = f"there is no secret {name!r}: `thaiyyal-node secret set {name}` keeps one"
+            text = f"there is no secret {name!r}: `thaiyyal-node secrets set {name}` keeps one"
             raise ExpressionError(text, position)
         if isinstance(scope.secrets, SampleSecrets):
             return scope.secrets.with_fields(name, fields)

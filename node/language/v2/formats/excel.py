@@ -47,7 +47,7 @@ def _openpyxl() -> Any:
     except ImportError:
         text = (
             "Excel files need openpyxl on the nodes that run this step: "
-            "thaiyyal-node python -m pip install 'thaiyyal-node[excel]'"
+            "thaiyyal-node self python -m pip install 'thaiyyal-node[excel]'"
         )
         raise StepFailed(text, code="excel_missing") from None
     return openpyxl

@@ -1,4 +1,4 @@
-"""`access rules put` does not silently remove every rule."""
+"""`access rules set` does not silently remove every rule."""
 
 from __future__ import annotations
 

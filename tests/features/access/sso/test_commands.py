@@ -100,7 +100,7 @@ def test_all_commands_and_clients_use_the_login_until_logout(terminal: Terminal)
         file = terminal.home / "thaiyyal-node/logins.json"
         assert stat.S_IMODE(file.stat().st_mode) == 0o600
         status, told = terminal.run("access", "whoami")
-        assert told == transcribed("jwt:ann", "viewer", "thaiyyal-node login")
+        assert told == transcribed("jwt:ann", "viewer", "thaiyyal-node access login")
         with SyncClient(terminal.node.address) as client:
             assert client.access.whoami()["subject"] == "jwt:ann"
         token = terminal.kept()["refresh_token"]
@@ -138,7 +138,7 @@ def test_an_expired_login_is_reported_and_a_login_survives_an_issuer_outage(term
     with issuer(terminal.issuer_port):  # The restarted issuer has lost earlier logins.
         for _ in range(2):
             status, told = terminal.run("access", "whoami")
-            assert (status, told) == (4, transcribed("jwt:ann", "thaiyyal-node login"))
+            assert (status, told) == (4, transcribed("jwt:ann", "thaiyyal-node access login"))
         assert terminal.log_in(Person("ann"))[0] == 0
     assert terminal.run("access", "whoami")[0] == 0
 
@@ -153,7 +153,7 @@ def test_only_a_fresh_login_satisfies_a_policy_on_login_age(terminal: Terminal) 
             client.access.put_rules(rule)
             while (listed := terminal.run("access", "list"))[0] == 0:
                 pass
-            assert (listed[0], "thaiyyal-node login --fresh" in listed[1]) == (4, True), listed
+            assert (listed[0], "thaiyyal-node access login --fresh" in listed[1]) == (4, True), listed
             terminal.change(expires_at=time.time() - 1)
             assert "login_too_old" in terminal.run("access", "list")[1], "a renewed one is as old"
             assert terminal.log_in(ada, "--fresh")[0] == 0

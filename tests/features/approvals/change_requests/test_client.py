@@ -273,12 +273,12 @@ async def test_a_stale_login_is_reported_and_not_retried(node: ApprovalsNode) ->
 
     def change(path: str, status: int, body: Any) -> tuple[int, Any]:
         asked.append(path)
-        return 401, {"code": "login_too_old", "what_to_do": "thaiyyal-node login --fresh"}
+        return 401, {"code": "login_too_old", "what_to_do": "thaiyyal-node access login --fresh"}
 
     async with proxy(node, change) as address, requester_client(node, address=address, wait=True) as art:
         with pytest.raises(ApiError, match="login_too_old") as refused:
             await art.start(workflow_id="payout")
-    assert (refused.value.what_to_do, asked) == ("thaiyyal-node login --fresh", ["/v1/executions"])
+    assert (refused.value.what_to_do, asked) == ("thaiyyal-node access login --fresh", ["/v1/executions"])
 
 
 async def test_a_resent_call_whose_response_is_lost_needs_no_second_approval(

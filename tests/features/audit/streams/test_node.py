@@ -59,7 +59,7 @@ def test_the_commands_create_show_and_delete_a_stream_and_report_problems(served
         assert receiver.requests[0][2]["X-Key"] == "Splunk s3cret"
         said = stream("put", "siem", "--to", f"syslog+tls://127.0.0.1:{free_port()}")
         # The command points to `show` if the first attempt has not ended yet.
-        assert "connection refused" in said or "thaiyyal-node audit stream show siem" in said
+        assert "connection refused" in said or "thaiyyal-node audit streams show siem" in said
         listed = stream("list")
         assert re.search(rf"lake\b.*\b1\b.*\b{found[0]['first']}\b.*{re.escape(found[0]['why'])}", listed)
         assert found[0]["why"] == transcribed(422, "no")

@@ -99,7 +99,7 @@ def test_the_commands_add_a_breakpoint_list_its_paused_steps_and_continue_them(s
     ]
     why = shop.cli("why", id).stdout
     assert re.search(rf"^charge\b.*{TIMES}", why, re.M), why
-    assert f"thaiyyal-node debug {id}" in why
+    assert f"thaiyyal-node debug inspect {id}" in why
     assert re.search(rf"charge .* {point.id}", shop.cli("get", id).stdout)
     assert re.search(rf"\b1\b.*\b3\n +{id}  charge  ", shop.cli("breakpoints", "show", point.id).stdout)
 
@@ -173,7 +173,7 @@ def test_forking_a_paused_execution_warns_that_the_origin_will_run_too(shop: Sho
     shop.order("forked")
     id = shop.held(shop.client.breakpoints.add("forked", "charge", most=1), total=3)
     status, _, err = script(shop.node, id, "fork")
-    assert (status, f"thaiyyal-node cancel {id}" in err) == (0, True), err
+    assert (status, f"thaiyyal-node executions cancel {id}" in err) == (0, True), err
     assert eventually(lambda: shop.sink.of("forked"), what="its write")[0].body == {"total": 3}
 
 

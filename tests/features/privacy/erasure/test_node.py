@@ -41,7 +41,7 @@ def admin(tmp_path_factory):
 
 @pytest.fixture
 def data(admin, capsys, monkeypatch):
-    """Return a function that runs `thaiyyal-node data` in this process and returns its output."""
+    """Return a function that runs `thaiyyal-node privacy` in this process and returns its output."""
     monkeypatch.setenv("THAIYYAL_NODE", admin.node.address)
 
     def run(words, status=0):

@@ -1,4 +1,4 @@
-"""Tests `data find`, `export`, `reads` and `check` on a real node that also encrypts unclassified values."""
+"""Tests `privacy find`, `export`, `reads` and `check` on a real node that also encrypts unclassified values."""
 
 from __future__ import annotations
 

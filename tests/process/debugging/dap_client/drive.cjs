@@ -1,4 +1,4 @@
-// Drives `thaiyyal-node dap` by the client that VS Code's own adapters are tested with.
+// Drives `thaiyyal-node debug dap` by the client that VS Code's own adapters are tested with.
 //   node drive.cjs MODULES RUNTIME ARGUMENT FOLDER LINES
 const assert = require("node:assert/strict");
 const path = require("node:path");

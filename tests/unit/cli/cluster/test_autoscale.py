@@ -1,4 +1,4 @@
-"""Tests the scaling decisions of `autoscale` without starting processes."""
+"""Tests the scaling decisions of `cluster autoscale` without starting processes."""
 
 from __future__ import annotations
 

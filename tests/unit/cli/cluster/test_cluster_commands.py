@@ -16,7 +16,7 @@ from rich.console import Console
 
 from cli.cluster.commands.drain import leave_command_hint
 from cli.cluster.commands.status import feature_level_line
-from cli.cluster.commands.token import start_line
+from cli.cluster.commands.tokens import start_line
 from cli.cluster.commands.top import ClusterReading, render_screen
 from cli.cluster.member_output import (
     MEMBER_COLUMNS,
@@ -222,7 +222,7 @@ async def test_token_create_prints_the_join_command(tenant: Tenant, leader: Serv
     assert re.fullmatch(
         r"thaiyyal-node start --join n1.test:7411,n2.test:7411 --token text-\w+ --role worker", out.strip()
     )
-    assert f"thaiyyal-node token revoke {token.id}" in err
+    assert f"thaiyyal-node cluster tokens delete {token.id}" in err
     assert re.search(r"\b2\b", err)
     assert (token.role, token.uses_left, token.expires_at - token.created_at) == (
         "worker",
@@ -243,7 +243,7 @@ async def test_a_local_join_command_uses_free_ports_and_its_own_directory(
     members: tuple[Member, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     used = {7416}  # by another program
-    monkeypatch.setattr("cli.cluster.commands.token.port_is_free", lambda port, udp=False: port not in used)
+    monkeypatch.setattr("cli.cluster.commands.tokens.port_is_free", lambda port, udp=False: port not in used)
     here = [
         replace(member, address=f"127.0.0.1:{7411 + number}", api_address=f"127.0.0.1:{7415 + 2 * number}")
         for number, member in enumerate(members)
@@ -263,7 +263,7 @@ async def test_tokens_are_listed_without_their_text_and_revoked(
     tenant: Tenant, leader: Served, command: Command
 ) -> None:
     _, _, err = await command("token", "list", "--node", leader.address)
-    assert "thaiyyal-node token create" in err
+    assert "thaiyyal-node cluster tokens create" in err
     await command("token", "create", "--note", "rack 4", "--node", leader.address)
     [made] = tenant.node.call(leader.admin.tokens)
     token_id = made.id
@@ -299,7 +299,7 @@ async def test_a_drain_can_be_awaited_and_undone(rig: Rig, leader: Served, comma
     status, _, err = await command("drain", "w4aa", "--node", leader.address)
     node = leader.address.removeprefix("http://")
     assert status == 0
-    assert err == transcribed(f"THAIYYAL_NODE={node} thaiyyal-node drain w4aa --off\n")
+    assert err == transcribed(f"THAIYYAL_NODE={node} thaiyyal-node cluster drain w4aa --off\n")
     assert (await command("drain", "w4aa.test:7411", "--off", "--node", leader.address)).status == 0
     assert not members_of(leader)["w4aa"].draining
     status, _, err = await command("drain", "w4aa", "--wait", "--timeout", "0.01", "--node", leader.address)
@@ -307,9 +307,12 @@ async def test_a_drain_can_be_awaited_and_undone(rig: Rig, leader: Served, comma
     assert err == transcribed("w4aa", "0.01")
     rig.tasks.counts["w4aa"] = 0
     status, _, err = await command("drain", "w4aa", "--wait", "--node", leader.address)
-    assert (status, err.splitlines()[-1]) == (0, transcribed("thaiyyal-node leave --node w4aa.test:7410"))
+    assert (status, err.splitlines()[-1]) == (
+        0,
+        transcribed("thaiyyal-node cluster leave --node w4aa.test:7410"),
+    )
     on_loopback = member_row("n2", api_address="127.0.0.1:7402")
-    assert leave_command_hint(on_loopback) == transcribed("thaiyyal-node leave --node 127.0.0.1:7402")
+    assert leave_command_hint(on_loopback) == transcribed("thaiyyal-node cluster leave --node 127.0.0.1:7402")
 
 
 async def test_leave_needs_exactly_one_node_address(tenant: Tenant, rig: Rig, command: Command) -> None:
@@ -387,7 +390,7 @@ async def test_several_addresses_are_tried_in_turn(leader: Served, command: Comm
 
 
 def test_the_time_that_is_left_is_rounded_to_one_unit() -> None:
-    from cli.cluster.commands.token import _time_left_text
+    from cli.cluster.commands.tokens import _time_left_text
 
     now = datetime.now(UTC)
     assert _time_left_text((now + timedelta(minutes=59, seconds=59)).isoformat()) == "1 h"
@@ -411,7 +414,10 @@ async def test_a_blocked_ca_rotation_names_the_node_and_continues(leader: Served
     override_view(leader, trust=replace_trust.return_value)
     status, _, err = await command("cert", "rotate-ca", "--timeout", "0.1", "--node", leader.address)
     assert (status, replace_trust.return_value in err, err.splitlines()[-1]) == (1, True, transcribed())
-    assert f"THAIYYAL_NODE={leader.address.removeprefix('http://')} thaiyyal-node cert list" in err
+    assert (
+        f"THAIYYAL_NODE={leader.address.removeprefix('http://')} thaiyyal-node cluster certificates list"
+        in err
+    )
     assert replace_trust.await_args_list == [call("gossip_keys", finish=False), call("ca", finish=False)]
     status, out, err = await command("cert", "list", "--node", leader.address)
     assert (status, out, "n3 (away)" in err) == (0, transcribed(), True)

@@ -413,7 +413,7 @@ async def test_doctor_reads_the_clock_of_every_node_and_passes(
         assert findings["python steps"]["what_to_do"] in " ".join(out.split())
         override_member(first, "n3", status="down")
         status, out, _ = await command("doctor", "--node", first.address)
-        assert (status, "thaiyyal-node remove" in out) == (0, True)
+        assert (status, "thaiyyal-node cluster remove" in out) == (0, True)
         assert (await command("doctor", "--strict", "--node", first.address)).status == 1
         override_view(first, executions_without_next_step=1)
         status, out, _ = await command("doctor", "--json", "--node", first.address)

@@ -1,4 +1,4 @@
-"""Tests when `autoscale --pool` resizes each pool and by how much, without real nodes."""
+"""Tests when `cluster autoscale --pool` resizes each pool and by how much, without real nodes."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 import pytest
 
-from cli.cluster.commands.token import start_line
+from cli.cluster.commands.tokens import start_line
 from cli.queues.commands.autoscale import _FleetFactory, _only_region
 from cli.server.dev_cluster import DevCluster, assign_regions, create_dev_nodes
 from node.process.settings import NodeSettings

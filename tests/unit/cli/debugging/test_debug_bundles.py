@@ -1,4 +1,4 @@
-"""Tests offline `debug FILE`, debug bundle encryption, and how an exported file is written."""
+"""Tests offline `debug inspect FILE`, debug bundle encryption, and how an exported file is written."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests how `calendars put` turns weekdays, public holidays, .ics files and single days into dates."""
+"""Tests how `schedules calendars set` turns weekdays, public holidays, .ics files and single days into dates."""
 
 from __future__ import annotations
 

@@ -134,7 +134,7 @@ def test_dates_use_the_time_zone_of_the_command(read: Read) -> None:
     ("command", "why"),
     [
         ("/usr/local/bin/backup.sh", transcribed()),
-        ("thaiyyal-node backup /srv/copy", transcribed()),
+        ("thaiyyal-node cluster backup /srv/copy", transcribed()),
         ("thaiyyal-node run report.json", transcribed("report.json")),
         ("thaiyyal-node run --no-wait", transcribed()),
         (f"{RUN} --local", transcribed("--local")),

@@ -347,7 +347,7 @@ async def test_the_command_that_resumes_a_queue_can_be_pasted_whatever_its_name_
             (held,) = await rig.engine.starts.start([rig.request("plan")])
             await settle()
             [reason] = (await explain_execution(rig.engine, held.id)).reasons
-            assert reason.to_change == f"thaiyyal-node queues {command}"
+            assert reason.to_change == f"thaiyyal-node cluster queues {command}"
 
 
 async def test_a_paused_queue_dispatches_nothing_while_other_queues_continue(tmp_path):
@@ -366,7 +366,7 @@ async def test_a_paused_queue_dispatches_nothing_while_other_queues_continue(tmp
         [reason] = (await explain_execution(rig.engine, held.id)).reasons
         assert reason.code == "queue_paused"
         assert reason.text == transcribed("gpu", "ann")
-        assert reason.to_change == "thaiyyal-node queues resume gpu"
+        assert reason.to_change == "thaiyyal-node cluster queues resume gpu"
         await rig.engine.replica.flush()
     async with running(tmp_path, {"plan": ONE, "gpu": GPU}, log=log) as rig:
         await settle()

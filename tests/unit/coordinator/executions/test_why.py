@@ -165,7 +165,7 @@ async def test_waits_say_for_what_and_until_when(tmp_path, wait, code, text):
         reason = await only_reason(rig, id)
         assert (reason.code, reason.text) == (code, text)
         if code == "signal":
-            assert reason.to_change == f"thaiyyal-node signal {id} go --payload JSON"
+            assert reason.to_change == f"thaiyyal-node executions signal {id} go --payload JSON"
             assert reason.since is not None
 
 
@@ -178,7 +178,7 @@ async def test_the_command_that_sends_a_signal_can_be_pasted_whatever_its_name_i
         tmp_path, {"plan": plan}, behave=lambda task: waits(plan, 0, "signal", name=name)
     ) as rig:
         id = await started(rig)
-        assert (await only_reason(rig, id)).to_change == f"thaiyyal-node signal {id} {words}"
+        assert (await only_reason(rig, id)).to_change == f"thaiyyal-node executions signal {id} {words}"
 
 
 async def test_the_step_that_waits_is_named_and_not_those_that_follow_in_its_segment(tmp_path):
@@ -247,7 +247,7 @@ async def test_a_paused_execution_says_by_whom_and_since_when(tmp_path):
         why = await explain_execution(rig.engine, id)
         assert why.text == transcribed("ann")
         assert why.text.endswith(" ago (month end)")
-        assert why.to_change == f"thaiyyal-node resume {id}"
+        assert why.to_change == f"thaiyyal-node executions resume {id}"
         assert [reason.code for reason in why.reasons] == ["paused"]
 
 
@@ -257,7 +257,7 @@ async def test_a_cancelled_execution_says_at_which_worker_it_is_stopped(tmp_path
         await rig.engine.operations.cancel(id)
         why = await explain_execution(rig.engine, id)
         assert why.text == transcribed("1", "w1")
-        assert why.to_change == transcribed(f"thaiyyal-node terminate {id}")
+        assert why.to_change == transcribed(f"thaiyyal-node executions terminate {id}")
         assert [(reason.code, reason.detail) for reason in why.reasons] == [("stopping", {"worker": "w1"})]
 
 
@@ -321,7 +321,7 @@ async def test_an_ended_execution_has_no_reasons(tmp_path):
         view = await rig.run("bad")
         why = await explain_execution(rig.engine, view.id)
         assert why.text.endswith(": error executing node s0: no route")
-        assert why.to_change == f"thaiyyal-node retry {view.id}"
+        assert why.to_change == f"thaiyyal-node executions retry {view.id}"
         with pytest.raises(NotFound):
             await explain_execution(rig.engine, "0" * 26)
 

@@ -277,7 +277,7 @@ async def test_a_failing_service_opens_the_breaker_and_later_attempts_are_parked
         (reason,) = (await explain_execution(rig.engine, late.id)).reasons
         assert reason.code == "breaker"
         assert re.sub(r"\b\d+ (?!s\b)", "<n> ", reason.text) == transcribed("api.example:443", "1m0s")
-        assert reason.to_change == f"thaiyyal-node breakers force {reason.detail['breaker']} closed"
+        assert reason.to_change == f"thaiyyal-node cluster breakers force {reason.detail['breaker']} closed"
         steps = (await rig.engine.executions.get(late.id, steps=True)).steps
         assert (steps[0].status, steps[0].waits_for) == ("waiting", "breaker")
         events = [event.type for event in await rig.engine.executions.history(late.id)]

@@ -193,7 +193,7 @@ def _explain_invalid_zip(data: bytes) -> str:
         return "this is a gzip file, and a bundle is a ZIP: unpack it first"
     if data.startswith((b"\xff\xfeP\0K\0", b"\xef\xbb\xbfPK")):
         return f"this ZIP was saved as text, as by `>` in PowerShell; {_RESEND_HINT}, straight into a file"
-    return "this is no bundle, which is a ZIP that `thaiyyal-node debug ID --export FILE` makes"
+    return "this is no bundle, which is a ZIP that `thaiyyal-node debug inspect ID --export FILE` makes"
 
 
 def _too_big() -> BundleInvalid:

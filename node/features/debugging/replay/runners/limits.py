@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 replay_s_max: Final = 60.0
-"""The time for one execution and its children before the process is killed. `replay --timeout` overrides it."""
+"""The time for one execution and its children before the process is killed. `debug replay --timeout` overrides it."""
 start_s_max: Final = 120.0
 """The time for a process to start, including the import of the user's modules."""
 memory_bytes_max: Final = 2 * 1024**3

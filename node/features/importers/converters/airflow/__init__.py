@@ -73,7 +73,7 @@ def _convert_file(text: str, name: str) -> ImportResult:
         )
     if files := stubs.files():
         builder.imported.files |= files
-        about = f"Fill in its stubs, then: thaiyyal-node packages add {stubs.package}"
+        about = f"Fill in its stubs, then: thaiyyal-node integrations add {stubs.package}"
         builder.require(ImportPrerequisite("package", stubs.package, about))
     return builder.imported
 

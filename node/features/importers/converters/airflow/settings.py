@@ -205,7 +205,9 @@ def _schedule(flow: FlowBuilder, dag: Dag, version: Version) -> None:
             0, "The DAG names no schedule, so it gets the daily default schedule of Airflow 2."
         )
     if dag.options.get("catchup", version == 2):
-        differences.append("Airflow catches up on past runs of this DAG: use `schedules backfill` for that.")
+        differences.append(
+            "Airflow catches up on past runs of this DAG: use `schedules backfills create` for that."
+        )
     if "cron" in when and isinstance(start, ZonedDateTime) and start.local.date() > datetime.now(UTC).date():
         differences.append(f"The schedule does not wait for start_date: create it on {start.local.date()}.")
     inputs = _date_inputs(given, when, version, differences)

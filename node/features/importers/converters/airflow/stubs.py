@@ -1,4 +1,4 @@
-"""Generates a step package with a stub for each Python callable, in the layout of `packages new`."""
+"""Generates a step package with a stub for each Python callable, in the layout of `integrations create`."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ A step package for Thaiyyal Node. Its steps, in `{package}_steps.py`, are stubs:
 - Say `effect="pure"` or `"read"` of one that changes nothing: it is then run again when its worker is lost.
 
 ```
-thaiyyal-node packages add .         # builds the wheel, and gives it to every node
+thaiyyal-node integrations add .         # builds the wheel, and gives it to every node
 ```
 
 A version that was added does not change: raise `version` in pyproject.toml before you add it again.

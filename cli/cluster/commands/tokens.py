@@ -9,9 +9,10 @@ from typing import Any, Final
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, DurationParam, json_option, node_option
+from cli.common.options import DurationParam, json_option, node_option
 from cli.server.region_options import read_region
 from cli.ui.output import age_text, note, print_json, print_table
 from node.addresses import is_loopback, parse_address, port_is_free
@@ -19,8 +20,7 @@ from node.sites import NO_SITE, Site
 from thaiyyal.api.cluster import JoinToken, Member
 from thaiyyal.client import Client
 
-SECTION = "Operate a cluster"
-ORDER = 50
+PARENT = "cluster"
 
 _REGION_PLACEHOLDER: Final = "REGION"
 """An invalid region name, so that pasting the command unedited fails instead of using a wrong region."""
@@ -42,7 +42,7 @@ command = CommandGroup()
 @click.option(
     "--uses", type=click.IntRange(1, 100_000), default=1, show_default=True, help="How many nodes may join."
 )
-@click.option("--note", "text", metavar="TEXT", default="", help="For `token list`.")
+@click.option("--note", "text", metavar="TEXT", default="", help="For `cluster tokens list`.")
 @click.option("--quiet", "-q", is_flag=True, help="Print the token alone, for scripts.")
 @change_request_options
 @node_option
@@ -72,7 +72,7 @@ def create_command(
         several = "once" if token.uses_left == 1 else f"{token.uses_left} times"
         note(
             f"good for {_time_left_text(token.expires_at)}, {several}; "
-            f"take it back with: thaiyyal-node token revoke {token.id}"
+            f"take it back with: thaiyyal-node cluster tokens delete {token.id}"
         )
         if _REGION_PLACEHOLDER in line.split():
             known_regions = (
@@ -150,7 +150,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
         t for t in tokens if t.uses_left and datetime.fromisoformat(t.expires_at) > datetime.now(UTC)
     )
     if not tokens:
-        note("no token can be used; make one with: thaiyyal-node token create")
+        note("no token can be used; make one with: thaiyyal-node cluster tokens create")
         return
     print_table(
         ("ID", "ROLE", "USES", "EXPIRES", "MADE", "NOTE"),
@@ -168,7 +168,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
     )
 
 
-@command.command("revoke")
+@command.command("delete")
 @click.argument("token_id", metavar="ID")
 @change_request_options
 @node_option

@@ -26,12 +26,12 @@ from cli.approvals.change_request_output import (
     required_approvers_text,
 )
 from cli.approvals.forms import ApprovalInput, find_approval, print_approval, submit_answer
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import (
     Command,
-    CommandGroup,
     DurationParam,
     InputPairs,
     json_option,
@@ -56,8 +56,8 @@ from thaiyyal.api.approvals.details import ApprovalDetails, parse_approval_step_
 from thaiyyal.client import ApiError, Client, Execution
 from thaiyyal.files import File
 
-SECTION = "Look at executions"
-ORDER = 90
+SECTION = "Operate"
+ORDER = 20
 
 _DETAILED_REQUESTS_MAX: Final = 20
 """The number of listed change requests whose changes are summarized. Each needs a separate API request."""
@@ -72,7 +72,7 @@ def _check_approval_id(context: click.Context, parameter: click.Parameter, id: s
     try:
         parse_approval_step_id(id)
     except ValueError as error:
-        raise click.BadParameter(f"{error}; `thaiyyal-node decisions` lists them") from None
+        raise click.BadParameter(f"{error}; `thaiyyal-node approvals list` lists them") from None
     return id
 
 
@@ -100,15 +100,16 @@ def form_options(command: Command) -> Command:
     return fields(files(command))
 
 
-@click.group(cls=CommandGroup, invoke_without_command=True)
+command = CommandGroup()
+
+
+@command.command("list")
 @click.option("--all", "everything", is_flag=True, help="Calls that were decided, too.")
 @why_option
 @node_option
 @json_option
-@click.pass_context
-def command(context: click.Context, everything: bool, addresses: list[str], as_json: bool) -> None:
-    if context.invoked_subcommand is not None:
-        return
+def list_command(everything: bool, addresses: list[str], as_json: bool) -> None:
+    """List the approvals and change requests that wait for you."""
 
     async def request(client: Client) -> tuple[Sequence[ChangeRequest], Sequence[Approval]]:
         calls, approvals = await client.approvals.list(all=everything)
@@ -145,9 +146,9 @@ def _print_list(calls: Sequence[ChangeRequest], approvals: Sequence[Approval]) -
         [(id, what, age_text(at), state) for _, id, what, at, state in rows],
     )
     if approvals and not any(each.may_agree for each in calls):
-        note(f"read it with: thaiyyal-node decisions show {shlex.quote(escape_invisible(rows[0][1]))}")
+        note(f"read it with: thaiyyal-node approvals show {shlex.quote(escape_invisible(rows[0][1]))}")
     elif not rows[0][0]:
-        note(f"decide with: thaiyyal-node decisions agree {rows[0][1]}")
+        note(f"decide with: thaiyyal-node approvals approve {rows[0][1]}")
     for each in calls:
         if each.is_to_be_sent:
             note(f"{each.id}: {one_line(_outcome_text(each))}")
@@ -208,7 +209,9 @@ def _show_approval(id: str, addresses: list[str], *, as_json: bool) -> None:
         print_json({**execution.raw, "question": question and question.raw})
     elif question is None:
         print_execution(execution, steps=True)
-        note(f"{escape_invisible(id)} has asked nothing; `thaiyyal-node decisions` lists what waits for you")
+        note(
+            f"{escape_invisible(id)} has asked nothing; `thaiyyal-node approvals list` lists what waits for you"
+        )
     else:
         print_approval(question)
 
@@ -244,14 +247,14 @@ def _print_decision(decision: ChangeRequest) -> None:
     for line in change_request_diff(decision):
         console.print(Text(line, style=_COLOURS.get(line[:1], "")))
     if decision.may_agree:
-        note(f"decide with: thaiyyal-node decisions agree {decision.id}, or refuse")
+        note(f"decide with: thaiyyal-node approvals approve {decision.id}, or refuse")
     elif decision.status == "waiting":
         note(f"you cannot decide it: {one_line(decision.why_not or '')}")
     elif decision.is_to_be_sent:
         note(f"{decision.id}: {one_line(_outcome_text(decision))}")
 
 
-@command.command("agree")
+@command.command("approve")
 @id_argument
 @comment_option
 @form_options
@@ -279,7 +282,7 @@ def agree_command(
     _check_done(decision)
 
 
-@command.command("refuse")
+@command.command("reject")
 @id_argument
 @comment_option
 @form_options
@@ -333,7 +336,7 @@ def answer_command(
     _answer(id, choice, ApprovalInput(pairs, files, comment), addresses, as_json=as_json)
 
 
-@command.command("hand-on")
+@command.command("delegate")
 @approval_argument
 @click.argument("to", metavar="WHOM")
 @comment_option
@@ -349,7 +352,7 @@ def hand_on_command(id: str, to: str, comment: str, addresses: list[str], as_jso
     report_result(f"{id}: handed on to {to}", question.raw, as_json=as_json)
 
 
-@command.command("ask-back")
+@command.command("ask")
 @approval_argument
 @click.argument("text")
 @change_request_options
@@ -388,7 +391,7 @@ def withdraw_command(id: str, comment: str, addresses: list[str], as_json: bool)
     )
 
 
-@command.command("urgent")
+@command.command("break-glass")
 @id_argument
 @click.option("--why", "reason", required=True, help="What cannot wait; all admins see it.")
 @node_option
@@ -417,7 +420,7 @@ def wait_command(id: str, timeout_s: float | None, addresses: list[str], as_json
     execution_id, signal = parse_approval_id(id)
     if signal:
         raise click.UsageError(
-            f"an approval is part of its execution; follow that: thaiyyal-node watch {execution_id}"
+            f"an approval is part of its execution; follow that: thaiyyal-node executions watch {execution_id}"
         )
 
     async def wait(client: Client) -> ChangeRequest:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from cli.common.options import CommandGroup
+from cli.command_registry import CommandGroup
 from cli.privacy import erasure, subject_requests
 from cli.privacy.classification import mark_command, reseal_command
 
-SECTION = "Look after security"
-ORDER = 90
+SECTION = "Administer"
+ORDER = 40
 
 command = CommandGroup(commands=[*subject_requests.COMMANDS, *erasure.COMMANDS])
 command.add_command(mark_command)

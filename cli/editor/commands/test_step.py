@@ -28,8 +28,7 @@ from cli.ui.output import StepCount, note, print_json
 from thaiyyal.api.editor.test_runs import TestRun
 from thaiyyal.client import ApiError, Client
 
-SECTION = "Run workflows"
-ORDER = 15
+PARENT = "workflows"
 
 
 @click.command()

@@ -15,8 +15,7 @@ from cli.executions.result_files import save_files
 from cli.ui.output import print_execution, print_json
 from thaiyyal.client import ApiError, Client, Execution, WaitTimeout
 
-SECTION = "Look at executions"
-ORDER = 30
+PARENT = "executions"
 
 
 @click.command()
@@ -24,7 +23,7 @@ ORDER = 30
 @click.option(
     "--wait", "wait_s", type=click.FloatRange(0), default=0.0, help="Wait so many seconds for its end."
 )
-@click.option("--save", metavar="DIR|FILE", help="Write the files of its result there.")
+@click.option("--output", "-o", "save", metavar="DIR|FILE", help="Write the files of its result there.")
 @strong_option
 @why_option
 @node_option

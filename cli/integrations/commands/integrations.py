@@ -8,10 +8,11 @@ from typing import Any, Final
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, json_option, node_option
+from cli.common.options import json_option, node_option
 from cli.integrations.package_scaffold import new_command
 from cli.integrations.package_upload import add_package
 from cli.ui.output import (
@@ -26,8 +27,8 @@ from cli.ui.output import (
 )
 from thaiyyal.api.integrations.packages import Package
 
-SECTION = "Run workflows"
-ORDER = 47
+SECTION = "Build"
+ORDER = 30
 
 _KINDS: Final = {"steps": "step", "connections": "connection", "triggers": "trigger"}
 
@@ -103,7 +104,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
     if as_json:
         print_json({"packages": list(map(_object, packages))})
     elif not packages:
-        note("no packages; add one: thaiyyal-node packages add NAME")
+        note("no packages; add one: thaiyyal-node integrations add NAME")
     else:
         rows = [
             (
@@ -155,7 +156,7 @@ def show_command(name: str, as_lock: bool, addresses: list[str], as_json: bool) 
         note(f"{node} lacks it: {one_line(reason)}")
 
 
-@command.command("remove")
+@command.command("delete")
 @click.argument("name", metavar="NAME[==VERSION]")
 @click.option(
     "--drop-versions",

@@ -6,15 +6,16 @@ import sys
 
 import click
 
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, json_option, node_option
+from cli.common.options import json_option, node_option
 from cli.ui.output import note, print_json, print_table
 from cli.ui.wait_notices import waiting_for
 
-SECTION = "Run workflows"
-ORDER = 60
+SECTION = "Build"
+ORDER = 50
 
 command = CommandGroup()
 
@@ -29,8 +30,8 @@ def set_command(name: str, addresses: list[str]) -> None:
     The value is read from standard input, or from a prompt on a terminal. One trailing line break is removed.
 
     \b
-      thaiyyal-node secret set BILLING_TOKEN
-      thaiyyal-node secret set BILLING_TOKEN < token.txt
+      thaiyyal-node secrets set BILLING_TOKEN
+      thaiyyal-node secrets set BILLING_TOKEN < token.txt
     """
     value = _read_value()
     call_node(addresses, lambda client: client.set_secret(name, value))
@@ -64,9 +65,9 @@ def link_command(name: str, place: str, addresses: list[str]) -> None:
     The value is fetched when a step reads it. The link replaces any secret with the same name.
 
     \b
-      thaiyyal-node secret link refund_db vault:database/creds/refunds
-      thaiyyal-node secret link BILLING_TOKEN 'vault:secret/billing#token'
-      thaiyyal-node secret link mail file:mail
+      thaiyyal-node secrets link refund_db vault:database/creds/refunds
+      thaiyyal-node secrets link BILLING_TOKEN 'vault:secret/billing#token'
+      thaiyyal-node secrets link mail file:mail
 
     PLACE is STORE:PATH. The operator declares the stores with `start --secret-stores`.
     """
@@ -97,7 +98,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
         print_json([dict(secret) for secret in found])
         return
     if not found:
-        note("no secrets yet; keep one with: thaiyyal-node secret set NAME")
+        note("no secrets yet; keep one with: thaiyyal-node secrets set NAME")
         return
     columns = 4 if any(secret.get("place") for secret in found) else 3
     print_table(

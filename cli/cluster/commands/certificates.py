@@ -12,16 +12,16 @@ from typing import Final, Literal
 import click
 
 from cli.cluster.member_output import short_ids, state_text
+from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
-from cli.common.options import CommandGroup, json_option, node_option
+from cli.common.options import json_option, node_option
 from cli.ui.output import note, print_json, print_table
 from thaiyyal.api.cluster import Cluster, Member
 from thaiyyal.client import Client
 
-SECTION = "Operate a cluster"
-ORDER = 180
+PARENT = "cluster"
 
 _poll_s: Final = 0.2
 
@@ -36,7 +36,7 @@ command = CommandGroup()
 )  # fmt: skip
 @click.option("--role", type=click.Choice(["voter", "worker", "witness"]), default="voter", show_default=True)
 @click.option(
-    "--out", type=click.Path(file_okay=False, exists=True, path_type=Path), default=Path("."),
+    "--output", "-o", "out", type=click.Path(file_okay=False, exists=True, path_type=Path), default=Path("."),
     show_default=True, help="Where node.key and node.csr are written.",
 )  # fmt: skip
 def request_command(data_dir: Path, role: Literal["voter", "worker", "witness"], out: Path) -> None:
@@ -153,5 +153,6 @@ def _rotate(
         note("the CA is replaced" if what == "ca" else "gossip's keys are replaced")
     if state:
         raise exits.Stop(
-            f"not done yet, and it goes on by itself (thaiyyal-node cert list): {state}", exits.NOT_OK
+            f"not done yet, and it goes on by itself (thaiyyal-node cluster certificates list): {state}",
+            exits.NOT_OK,
         )

@@ -1,0 +1,164 @@
+"""Step through an execution, forwards and backwards.
+
+You can inspect the values at any event and see where they came from. On a terminal, the command is interactive; type
+`help` to list its commands. Piped input runs as a script that stops at the first failure. With --at, the command shows
+one event and exits.
+
+--export saves the execution as a debug bundle. Give that FILE instead of an id to debug without a node.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from typing import TYPE_CHECKING
+
+import click
+
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import json_option, node_option
+from cli.common.read_options import why_option
+from cli.debugging.bundle_files import identity_option, is_bundle_path, open_bundle
+from cli.debugging.time_travel import paused_steps
+from cli.debugging.time_travel.data_source import TimeTravelSource, guard_malformed_bundle, query_source
+from cli.debugging.time_travel.formatting import state_lines, step_lines
+from cli.debugging.time_travel.navigation import DebuggerPosition
+from cli.debugging.time_travel.repl import DebugRepl, echo_lines, report_failure, screen_width
+from cli.debugging.time_travel.stepper import Stepper
+from cli.executions.forks import iteration_option
+from cli.ui.output import note, print_json
+from thaiyyal.client import ApiError, NotRecorded
+
+if TYPE_CHECKING:
+    from cli.debugging.time_travel.bundle_client import BundleClient
+
+
+def _event(context: click.Context, parameter: click.Parameter, text: str | None) -> int | str | None:
+    if text is None or text == "last":
+        return text
+    if not (text.isascii() and text.isdigit() and len(text) < 10 and int(text) > 0):
+        raise click.BadParameter(f"{text!r} is no event: give its number in the history, from 1, or `last`")
+    return int(text)
+
+
+@click.command("inspect", help=__doc__)
+@click.argument("execution_id", metavar="ID|FILE")
+@click.option("--at", metavar="EVENT|last", callback=_event, help="Show the state after this event, and end.")
+@iteration_option("Look into this round of loops, not into that of the event.")
+@click.option("--step", metavar="STEP", help="Show what this step got and gave, too.")
+@click.option(
+    "--export", metavar="FILE", help="Write the execution into a bundle, such as incident.tnx, and end."
+)
+@click.option(
+    "--values",
+    metavar="NAME",
+    multiple=True,
+    help="Export this value as it is: node.price, inputs.total, or '*' for all. Others are stand-ins.",
+)
+@click.option(
+    "--for",
+    "keys",
+    metavar="KEY",
+    multiple=True,
+    help="Seal the export for this public key of age or SSH, or for those in a file.",
+)
+@click.option("--force", is_flag=True, help="Export over a file that is there.")
+@identity_option
+@why_option
+@change_request_options
+@node_option
+@json_option
+def inspect_command(
+    execution_id: str,
+    at: int | str | None,
+    path: tuple[int, ...] | None,
+    step: str | None,
+    export: str | None,
+    values: tuple[str, ...],
+    keys: tuple[str, ...],
+    force: bool,
+    identities: tuple[str, ...],
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    is_file, has_position = is_bundle_path(execution_id), (at, path, step) != (None, None, None)
+    if export is None and (values or keys or force):
+        raise click.UsageError("--values, --for and --force go with --export FILE")
+    if identities and not is_file:
+        raise click.UsageError("--identity opens a sealed file: name that in the place of the id")
+    if export is not None:
+        if is_file or has_position or not export:
+            raise click.UsageError(
+                "--export FILE takes a whole execution out of a cluster: give its id, without --at, --path or --step"
+            )
+        from cli.debugging.time_travel.bundle_export import export_to
+
+        export_to(export, addresses, execution_id, values=values, keys=keys, replaces=force, as_json=as_json)
+        return
+    with contextlib.ExitStack() as stack:
+        bundle = None
+        if is_file:
+            bundle = stack.enter_context(_open_bundle_source(execution_id, identities))
+            execution_id = bundle.bundle.id
+        position = DebuggerPosition(execution_id, at if isinstance(at, int) else None, path, step)
+        _debug(addresses, bundle, position, shows_once=has_position, as_json=as_json)
+
+
+def _open_bundle_source(path: str, identities: tuple[str, ...]) -> BundleClient:
+    from cli.debugging.time_travel.bundle_client import BundleClient
+    from cli.debugging.time_travel.bundle_messages import bundle_notice_lines
+
+    bundle = open_bundle(path, identities)
+    for line in bundle_notice_lines(path, bundle):
+        note(line)
+    return BundleClient(bundle)
+
+
+def _debug(
+    addresses: list[str],
+    bundle: BundleClient | None,
+    position: DebuggerPosition,
+    *,
+    shows_once: bool,
+    as_json: bool,
+) -> None:
+    context = click.get_current_context()
+
+    async def begin(recorded: TimeTravelSource) -> tuple[Stepper, list[str]]:
+        moment = await recorded.at(
+            position.execution, position.at or "last", path=position.path, step=position.step
+        )
+        stepper = Stepper(position, moment)
+        return stepper, [] if as_json else await stepper.heading(recorded)
+
+    try:
+        stepper, heading = query_source(addresses, bundle, begin)
+    except ApiError as error:
+        if bundle is None and not isinstance(error, NotRecorded):
+            raise
+        context.exit(report_failure(error))
+    is_paused = bundle is None and not shows_once and paused_steps.is_paused_at(stepper.state)
+    if is_paused:
+        last = stepper.state
+        stepper, lines = call_node(
+            addresses, lambda client: paused_steps.open_at_paused_step(client, last, screen_width())
+        )
+        heading += [] if as_json else lines
+    echo_lines(heading)
+    moment, is_interactive = stepper.state, sys.stdin.isatty()
+    if shows_once or (as_json and is_interactive):
+        if as_json:
+            print_json(moment.raw)
+            return
+        with guard_malformed_bundle(bundle):
+            echo_lines(state_lines(moment, screen_width()))
+            if moment.step_values is not None:
+                echo_lines(step_lines(moment.step_values, screen_width()))
+    elif is_interactive:
+        note("`help` lists the commands; any other line is an expression")
+        if is_paused:
+            note(paused_steps.CHOICES)
+        DebugRepl(addresses, stepper, as_json=False, bundle=bundle).run_interactive()
+    else:
+        context.exit(DebugRepl(addresses, stepper, as_json=as_json, bundle=bundle).run_script())
