@@ -6,6 +6,7 @@
     thaiyyal_node-VERSION.tar.gz              source archive
     thaiyyal-node-VERSION-linux-x86_64.pyz    zip application for the system's Python
     thaiyyal-node-VERSION.cdx.json            SBOM of the previous three
+    thaiyyal_client-VERSION-py3-none-any.whl  wheel with only the Python client (client/pyproject.toml)
     SHA256SUMS
 
 The build is reproducible. Dependencies come from requirements-release.lock and are verified by hash. The zip
@@ -45,12 +46,14 @@ def main() -> None:
     """Build the artifacts. If a step fails, print the reason and exit with status 1."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").split(":\n")[0])
     parser.add_argument("--to", type=Path, default=ROOT / "dist", help="folder (default: dist)")
-    parser.add_argument("--machine", choices=MACHINES, default=platform.machine(), help="that is to run it")
-    parser.add_argument("--python", choices=PYTHONS, nargs="+", default=PYTHONS, help="of the .pyz")
+    parser.add_argument("--machine", choices=MACHINES, default=platform.machine(), help="target CPU type")
+    parser.add_argument("--python", choices=PYTHONS, nargs="+", default=PYTHONS, help="for the .pyz")
     parser.add_argument(
-        "--quick", action="store_true", help="a bigger single file without byte code: for tests"
+        "--quick", action="store_true", help="build a larger single file without bytecode, for tests"
     )
-    parser.add_argument("--only-file", action="store_true", help="the single file, and the packages for it")
+    parser.add_argument(
+        "--only-file", action="store_true", help="build only the single file and its packages"
+    )
     arguments = parser.parse_args()
     to, machine = arguments.to.absolute(), arguments.machine
     to.mkdir(parents=True, exist_ok=True)
@@ -63,8 +66,9 @@ def main() -> None:
             made.append(zip_application(wheel, to, machine=machine, pythons=arguments.python))
             made.append(bill_of_materials(wheel, to))
             made.append(bill_of_single_file(file, made[-1], content))
+            made.append(client_wheel(to))
     except subprocess.CalledProcessError as error:
-        sys.exit(f"{error.stderr}{' '.join(error.cmd[1:5])} … ended with {error.returncode}")
+        sys.exit(f"{error.stderr}{' '.join(error.cmd[1:5])} … exited with status {error.returncode}")
     except executable.BuildFailed as error:
         sys.exit(str(error))
     sums = [f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path.name}\n" for path in made]
@@ -78,6 +82,14 @@ def packages(to: Path) -> list[Path]:
     with tempfile.TemporaryDirectory(dir=to) as folder:
         _run("hatchling", "build", "-d", folder)
         return [Path(shutil.move(path, to / path.name)) for path in sorted(Path(folder).iterdir())]
+
+
+def client_wheel(to: Path) -> Path:
+    """Build the wheel that contains only the Python client."""
+    with tempfile.TemporaryDirectory(dir=to) as folder:
+        _run("hatchling", "build", "-t", "wheel", "-d", folder, cwd=ROOT / "deploy" / "client")
+        [wheel] = Path(folder).iterdir()
+        return Path(shutil.move(wheel, to / wheel.name))
 
 
 def single_file(wheel: Path, file: Path, *, machine: str, quick: bool) -> executable.Content:
@@ -216,10 +228,10 @@ if "%d.%d" % sys.version_info[:2] not in {pythons!r}:
 """
 
 
-def _run(module: str, *arguments: str | Path, python: str | Path = sys.executable) -> None:
+def _run(module: str, *arguments: str | Path, python: str | Path = sys.executable, cwd: Path = ROOT) -> None:
     command = [str(python), "-m", module, *map(str, arguments)]
     environment = {**os.environ, "SOURCE_DATE_EPOCH": str(executable.CHANGED_AT)}
-    subprocess.run(command, cwd=ROOT, env=environment, check=True, capture_output=True, text=True)  # noqa: S603
+    subprocess.run(command, cwd=cwd, env=environment, check=True, capture_output=True, text=True)  # noqa: S603
 
 
 if __name__ == "__main__":

@@ -45,7 +45,9 @@ def credential_directories() -> list[Path]:
         state = os.path.join(home, ".local", "state") if os.path.isabs(home) and home != "/" else ""
     if state:
         found.append(Path(state) / "thaiyyal-node")
-    return [*found, Path(tempfile.gettempdir()) / f"thaiyyal-node-{os.getuid()}"]
+    if hasattr(os, "getuid"):  # On Windows, `is_private` cannot check who owns a temporary directory.
+        found.append(Path(tempfile.gettempdir()) / f"thaiyyal-node-{os.getuid()}")
+    return found
 
 
 def credential_file_name(host: str, port: int) -> str:
@@ -85,6 +87,8 @@ def is_private(directory: Path) -> bool:
         status = directory.stat()
     except OSError:
         return False
+    if not hasattr(os, "getuid"):
+        return True  # Windows has no owner or mode bits, and protects the user's profile with an ACL.
     return status.st_uid == os.getuid() and not status.st_mode & 0o022
 
 

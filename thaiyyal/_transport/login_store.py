@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import fcntl
 import json
 import os
+import sys
 import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
@@ -22,6 +22,7 @@ from thaiyyal._transport.credentials import credential_directories, is_private
 
 LOGINS_FILE: Final = "logins.json"
 _LOCK_FILE: Final = "logins.lock"
+_NO_FOLLOW: Final[int] = getattr(os, "O_NOFOLLOW", 0)  # Windows lacks this flag
 _LOCK_PAUSE_S: Final = 0.05
 _LOCK_WAIT_S: Final = 60.0  # another program may be renewing a login, and the issuer can take 10 s
 _BYTES_MAX: Final = 1024 * 1024  # about 30 logins with the longest tokens
@@ -84,7 +85,7 @@ def delete_login(addresses: Sequence[str]) -> StoredLogin | None:
 @contextlib.asynccontextmanager
 async def lock_login_store() -> AsyncIterator[None]:
     """Hold the cross-process lock of the store. Raises `OSError` if it is not writable, or `TimeoutError`."""
-    descriptor = os.open(_directory() / _LOCK_FILE, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+    descriptor = os.open(_directory() / _LOCK_FILE, os.O_WRONLY | os.O_CREAT | _NO_FOLLOW, 0o600)
     try:
         async with asyncio.timeout(_LOCK_WAIT_S):
             while not _try_lock(descriptor):  # noqa: ASYNC110 - another process cannot signal an event
@@ -95,9 +96,17 @@ async def lock_login_store() -> AsyncIterator[None]:
 
 
 def _try_lock(descriptor: int) -> bool:
+    """Lock the file until it is closed, or return False if another program has locked it."""
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
+        if sys.platform == "win32":
+            import msvcrt
+
+            msvcrt.locking(descriptor, msvcrt.LK_NBLCK, 1)
+        else:
+            import fcntl
+
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except (BlockingIOError, PermissionError):  # Windows raises the second
         return False
     return True
 
@@ -141,13 +150,11 @@ def _read() -> list[StoredLogin]:
 def _write(logins: Sequence[StoredLogin]) -> None:
     content = json.dumps({"logins": [login._asdict() for login in logins]}).encode()
     if len(content) > _BYTES_MAX:
-        raise OSError(
-            f"{LOGINS_FILE} would have more than {_BYTES_MAX} bytes; log out of nodes that you do not use"
-        )
+        raise OSError(f"{LOGINS_FILE} would exceed {_BYTES_MAX} bytes; log out of nodes that you do not use")
     path = _directory() / LOGINS_FILE
     new = path.with_name(f"{LOGINS_FILE}.new")  # the lock makes a fixed name safe
     new.unlink(missing_ok=True)
-    with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW, 0o600), "wb") as file:
+    with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL | _NO_FOLLOW, 0o600), "wb") as file:
         file.write(content)
         file.flush()
         os.fsync(file.fileno())  # the previous refresh token is already invalid
@@ -161,4 +168,6 @@ def _directory() -> Path:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         if is_private(directory) and os.access(directory, os.W_OK):
             return directory
-    raise OSError(f"no directory of yours can be written to: {', '.join(map(str, credential_directories()))}")
+    raise OSError(
+        f"found no private, writable directory for logins; tried {', '.join(map(str, credential_directories()))}"
+    )

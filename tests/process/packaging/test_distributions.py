@@ -97,7 +97,7 @@ def test_pip_installs_the_wheel(dist: Path, tmp_path: Path) -> None:
     run(*UV, "venv", "-q", "--seed", "--python", interpreter("3.12"), tmp_path / "venv")
     locked = ("--require-hashes", "-r", ROOT / "requirements-release.lock")
     run(*UV, "pip", "install", "-q", "--python", python, *locked)
-    [wheel] = dist.glob("*.whl")
+    [wheel] = dist.glob("thaiyyal_node-*.whl")
     run(python, "-m", "pip", "install", "-q", "--no-index", "--no-compile", wheel)
     assert_it_works((python.with_name("thaiyyal-node"),), tmp_path)
 

@@ -1,0 +1,20 @@
+"""A build hook that adds the `thaiyyal` package and the license to the client's wheel."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from hatchling.builders.hooks.plugin.interface import BuildHookInterface
+
+
+class ClientFiles(BuildHookInterface):  # type: ignore[misc]  # hatchling is a build dependency.
+    """Selects all modules except `thaiyyal.host`, which only a node runs and which needs Linux."""
+
+    def initialize(self, version: str, build_data: dict[str, Any]) -> None:
+        project = Path(self.root).resolve().parents[1]
+        for file in sorted(project.glob("thaiyyal/**/*.py")):
+            name = file.relative_to(project)
+            if name.parts[1] != "host":
+                build_data["force_include"][str(file)] = name.as_posix()
+        build_data["extra_metadata"][str(project / "LICENSE")] = "LICENSE"
