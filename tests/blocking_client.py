@@ -25,12 +25,12 @@ Start with `client.py` (`SyncClient`). The hand-written base classes are in `tha
 
 # The blocking version of `XCalls` is named `SyncX`, except for these classes.
 CLASS_NAMES = {
+    "ApprovalCalls": "SyncApprovals",
     "BreakpointCalls": "SyncBreakpoints",
     "CalendarCalls": "SyncCalendars",
     "CatalogueCalls": "SyncCatalogues",
     "ConnectionCalls": "SyncConnections",
     "DeadLetterCalls": "SyncDeadLetters",
-    "DecisionCalls": "SyncDecisions",
     "DraftCalls": "SyncDrafts",
     "LoginCalls": "SyncLogins",
     "MigrationCalls": "SyncMigrations",
@@ -42,7 +42,6 @@ CLASS_NAMES = {
     "SubjectRequestCalls": "SyncSubjectRequests",
     "TemplateCalls": "SyncTemplates",
     "TestRunCalls": "SyncTestRuns",
-    "ValueCalls": "SyncValues",
 }
 
 # These methods were released with a `**` parameter of this name, so it stays in their signatures.
@@ -53,8 +52,8 @@ RELEASED_KEYWORDS = {
             "rules",
             "put_rules",
             "plan_rules",
-            "reach",
-            "plan_reach",
+            "egress_log",
+            "plan_egress",
             "why",
             "grant",
             "identity",
@@ -62,10 +61,10 @@ RELEASED_KEYWORDS = {
         ],
         "limits": ["set_quota"],
     },
-    "Analytics": {"options": ["time", "paths", "compare", "anomalies"], "terms": ["put_goal"]},
+    "Analytics": {"options": ["time", "paths", "compare", "anomalies"], "terms": ["put_slo"]},
     "AnalyticsFiles": {"options": ["export"]},
     "AuditCalls": {"filters": ["list", "export"]},
-    "BreakpointCalls": {"options": ["add", "go_on"]},
+    "BreakpointCalls": {"options": ["add", "resume"]},
     "Client": {
         "options": ["start", "graphql", "subscribe", "register_workflow", "list_workflow_versions"],
         "filters": ["list", "list_workflows"],
@@ -73,11 +72,11 @@ RELEASED_KEYWORDS = {
     "ComplianceCalls": {"options": ["report", "files"]},
     "Cost": {"options": ["report", "export"], "terms": ["put_budget"]},
     "DeadLetterCalls": {"options": ["redrive", "redrive_all", "purge_all"]},
-    "OptimizerCalls": {"options": ["plan", "try_out", "decline", "what_if"]},
+    "OptimizerCalls": {"options": ["plan", "start_experiment", "decline", "what_if"]},
     "ReleaseCalls": {
-        "options": ["release", "hold", "go_on", "rollback", "set_label", "delete_label", "compatibility"]
+        "options": ["release", "pause", "resume", "rollback", "set_label", "delete_label", "compatibility"]
     },
-    "ScheduleCalls": {"options": ["next", "preview", "begin", "dry_run", "backfill"]},
+    "ScheduleCalls": {"options": ["next", "preview", "seek", "dry_run", "backfill"]},
     "StreamCalls": {"more": ["put"]},
     "SubjectRequestCalls": {"options": ["find", "search", "check", "export", "export_login"]},
     "TestRunCalls": {"options": ["evaluate", "start", "on_sample"]},
@@ -171,6 +170,7 @@ def render_method(owner: str, method: Function) -> Iterator[str]:
 def render_class(name: str, modules: dict[str, Module]) -> Iterator[str]:
     """Yield the lines of the blocking version of a class."""
     source = modules[name].classes[name]
+    yield from (f"@{ast.unparse(each)}" for each in source.decorator_list)
     if name == "Client":
         yield "class SyncClient(BlockingClient):"
         yield '    """The blocking client, for programs without asyncio. Use it in a `with` block, or call `close()`.'
@@ -185,8 +185,6 @@ def render_class(name: str, modules: dict[str, Module]) -> Iterator[str]:
         yield f"    {attribute}: cached_property[{blocking_name(kind)}] = sync_sub_api{arguments}"
     for node in source.body:
         match node:
-            case ast.Assign(value=ast.Call(ast.Name("SubApiAlias"))):
-                yield f"    {ast.unparse(node)}"
             case ast.AsyncFunctionDef("close") if name == "Client":
                 pass  # `BlockingClient.close` also ends the thread.
             case ast.FunctionDef() | ast.AsyncFunctionDef():

@@ -34,22 +34,25 @@ from thaiyyal.step_types import StepContext, StepFailed, StepTypeError, step_typ
 if TYPE_CHECKING:
     from thaiyyal.client import (
         ApiError,
+        ApprovalOptions,
+        ApprovalRequired,
+        ChangeRequestNotExecuted,
         Client,
         ExecutionFailed,
-        GraphQLAnswer,
         GraphQLError,
-        NotDone,
+        GraphQLResponse,
         NotRecorded,
         Start,
         SyncClient,
         Unreachable,
-        WaitsForAgreement,
         WaitTimeout,
-        WhenHeld,
     )
 
 __all__ = [
     "ApiError",
+    "ApprovalOptions",
+    "ApprovalRequired",
+    "ChangeRequestNotExecuted",
     "Client",
     "Code",
     "Connection",
@@ -57,9 +60,8 @@ __all__ = [
     "Event",
     "ExecutionFailed",
     "File",
-    "GraphQLAnswer",
     "GraphQLError",
-    "NotDone",
+    "GraphQLResponse",
     "NotRecorded",
     "Progress",
     "Secret",
@@ -71,34 +73,17 @@ __all__ = [
     "TriggerContext",
     "Unreachable",
     "WaitTimeout",
-    "WaitsForAgreement",
-    "WhenHeld",
     "step_type",
     "trigger",
 ]
-
-_LAZY_CLIENT_NAMES = {
-    "ApiError",
-    "Client",
-    "ExecutionFailed",
-    "GraphQLAnswer",
-    "GraphQLError",
-    "NotDone",
-    "NotRecorded",
-    "Start",
-    "SyncClient",
-    "Unreachable",
-    "WaitTimeout",
-    "WaitsForAgreement",
-    "WhenHeld",
-}
+__all__ += _aliases.EXPORTED
 
 sys.meta_path.append(_aliases.AliasImporter())
 
 
 def __getattr__(name: str) -> Any:
     """Import the client on first use, so that a runner that only loads step types does not import aiohttp."""
-    if name in _LAZY_CLIENT_NAMES:
+    if name in __all__:
         from thaiyyal import client
 
         return getattr(client, name)

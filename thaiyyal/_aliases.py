@@ -1,15 +1,19 @@
 """Keeps the import paths and names of earlier releases working.
 
-For example, `from thaiyyal.letters import LetterCalls` imports `DeadLetterCalls` from `thaiyyal.api.dead_letters`.
+For example, `from thaiyyal.letters import LetterCalls` imports `DeadLetterCalls` from `thaiyyal.api.dead_letters`,
+and `client.analytics.goals()` calls `client.analytics.slos()`. Every old name is defined here.
 """
 
 from __future__ import annotations
 
+import inspect
 import sys
+from collections.abc import Callable, Mapping
+from functools import wraps
 from importlib import import_module
 from importlib.machinery import ModuleSpec
 from types import ModuleType
-from typing import Final, ParamSpec, TypeVar
+from typing import Any, Final, Generic, ParamSpec, TypeVar, cast
 
 MOVED: Final = {
     "access": "api.access.control",
@@ -110,6 +114,15 @@ RENAMED: Final = {
         "SyncPeople": "SyncSubjectRequests",
         "SyncTrials": "SyncTestRuns",
         "TrialCalls": "TestRunCalls",
+        "AnswerLost": "ResponseLost",
+        "DecisionCalls": "ApprovalCalls",
+        "GraphQLAnswer": "GraphQLResponse",
+        "NotDone": "ChangeRequestNotExecuted",
+        "SyncDecisions": "SyncApprovals",
+        "SyncValues": "SyncKeyValue",
+        "ValueCalls": "KeyValueCalls",
+        "WaitsForAgreement": "ApprovalRequired",
+        "WhenHeld": "ApprovalOptions",
     },
     "cluster": {"Token": "JoinToken"},
     "connection": {
@@ -144,6 +157,8 @@ RENAMED: Final = {
     "decisions": {
         "ENDS": "FINAL_STATUSES",
         "Decision": "ChangeRequest",
+        "DecisionCalls": "ApprovalCalls",
+        "SyncDecisions": "SyncApprovals",
         "signal_of": "parse_approval_id",
         "pauses_s": "poll_delays_s",
         "with_answer": "wait_for_stored_response",
@@ -161,11 +176,20 @@ RENAMED: Final = {
         "Preview": "ErasurePreview",
         "Wait": "ErasureBlocker",
     },
-    "errors": {"named_in": "parse_failover_hint"},
+    "errors": {"named_in": "parse_failover_hint", "WaitsForAgreement": "ApprovalRequired"},
     "forks": {"ForecastStep": "ForkPreviewStep", "Forecast": "ForkPreview"},
-    "graphql": {"KEYED": "IDEMPOTENT_MUTATIONS"},
+    "graphql": {
+        "KEYED": "IDEMPOTENT_MUTATIONS",
+        "GraphQLAnswer": "GraphQLResponse",
+        "MutationWaits": "MutationApprovalRequired",
+    },
     "graphql_text": {"operation_of": "find_operation", "waited_s": "clamp_wait_s"},
-    "held": {"HeldCalls": "ChangeRequestWaiter"},
+    "held": {
+        "HeldCalls": "ChangeRequestWaiter",
+        "AnswerLost": "ResponseLost",
+        "NotDone": "ChangeRequestNotExecuted",
+        "WhenHeld": "ApprovalOptions",
+    },
     "kept_logins": {
         "FILE": "LOGINS_FILE",
         "Login": "StoredLogin",
@@ -261,10 +285,142 @@ RENAMED: Final = {
         "fields_ahead": "upload_large_fields",
         "fetched": "fetch_references",
     },
-    "values": {"Connection": "ClusterConnection"},
+    "values": {
+        "Connection": "ClusterConnection",
+        "SyncValues": "SyncKeyValue",
+        "ValueCalls": "KeyValueCalls",
+    },
     "ways": {"Way": "Endpoint", "Ways": "EndpointResolver"},
 }
 """The current name of each released name that has changed, by released module."""
+
+EXPORTED: Final = ["GraphQLAnswer", "NotDone", "WaitsForAgreement", "WhenHeld"]
+"""The old names that `from thaiyyal import *` provides."""
+
+EXPORTED_BY_CLIENT: Final = [
+    *EXPORTED,
+    "AnswerLost",
+    "LetterCalls",
+    "SyncLetters",
+    "SyncValues",
+    "ValueCalls",
+]
+"""The old names that `from thaiyyal.client import *` provides."""
+
+MEMBERS: Final = {
+    "AccessCalls": {"reach": "egress_log", "plan_reach": "plan_egress"},
+    "Analytics": {"goals": "slos", "goal": "slo", "put_goal": "put_slo", "delete_goal": "delete_slo"},
+    "ApiError": {"elsewhere": "failover_addresses"},
+    "Approval": {"question": "details_id"},
+    "ApprovalCalls": {
+        "agree": "approve",
+        "refuse": "reject",
+        "urgent": "break_glass",
+        "question": "details",
+        "answer": "decide",
+        "hand_on": "delegate",
+        "ask_back": "ask",
+    },
+    "ApprovalRequired": {"thing": "resource"},
+    "AuditCalls": {"seal": "finalize"},
+    "BreakpointCalls": {"go_on": "resume"},
+    "ChangeRequestNotExecuted": {"decision": "change_request"},
+    "ClassificationCalls": {"way": "data_flow", "reseal": "reclassify"},
+    "Client": {
+        "decisions": "approvals",
+        "marks": "classification",
+        "optimizing": "optimizer",
+        "people": "subject_requests",
+        "trials": "test_runs",
+        "values": "kv",
+        "bundle": "debug_bundle",
+        "origin": "lineage",
+        "owes_reason": "needs_reason",
+    },
+    "ClusterCalls": {"new_data_key": "rotate_data_key", "new_link_key": "rotate_link_key"},
+    "ComplianceCalls": {"answer_review": "submit_review"},
+    "ErasureCalls": {"holds": "legal_holds", "hold": "put_legal_hold", "release": "delete_legal_hold"},
+    "GraphQLError": {"answer": "response"},
+    "GraphQLResponse": {"whole": "data_or_raise"},
+    "OptimizerCalls": {"look": "analyze", "try_out": "start_experiment"},
+    "ReleaseCalls": {"hold": "pause", "go_on": "resume", "use": "usage"},
+    "ResponseLost": {"decision": "change_request"},
+    "RetrySettings": {
+        "answer_timeout_s": "response_timeout_s",
+        "at_once_max": "concurrency_max",
+        "elsewhere": "region_failover",
+        "home_s": "failback_interval_s",
+        "late_s": "liveness_check_after_s",
+        "rest_s": "cooldown_s",
+    },
+    "ScheduleCalls": {"begin": "seek", "new_address": "rotate_url"},
+    "TemplateCalls": {"trial": "test"},
+    "TestRunCalls": {"look": "scope"},
+}
+"""The current name of each method and attribute that has changed, by class. `with_old_names` applies it."""
+
+ARGUMENTS: Final = {
+    "AccessCalls": {
+        "put_rules": {"everywhere": "all_tenants"},
+        "rotate_identity": {"at_once": "immediately"},
+        "rules": {"everywhere": "all_tenants"},
+        "why_step": {"thing": "resource"},
+    },
+    "ApprovalCalls": {name: {"question": "approval"} for name in ("ask", "decide", "delegate", "reply")},
+    "BreakpointCalls": {"add": {"most": "paused_max"}},
+    "Client": {
+        "__init__": {"when_held": "approval"},
+        "link_secret": {"place": "location"},
+        "register_workflow": {"hold": "stage"},
+    },
+    "ComplianceCalls": {"submit_review": {"keep": "confirm", "take_away": "revoke"}},
+    "ErasureCalls": {"put_class": {"keep_s": "retention_s"}, "would_expire": {"keep_s": "retention_s"}},
+    "RetrySettings": {"__init__": MEMBERS["RetrySettings"]},
+    "TemplateCalls": {
+        "test": {"answers": "parameters", "asks_others": "request_approval"},
+        "update": {"answers": "parameters", "hold": "stage"},
+        "use": {"answers": "parameters", "hold": "stage"},
+    },
+    "TestRunCalls": {"get": {"trial_id": "test_run_id"}, "verdict": {"trial_id": "test_run_id"}},
+}
+"""The current name of each argument that has changed, by class and method. `with_old_names` applies it."""
+
+FIELDS: Final = {
+    "Approval": {"agreed": "approved_by"},
+    "ApprovalDetails": {"may_answer": "may_decide", "talk": "activity"},
+    "Breakpoint": {"held": "paused", "most": "paused_max"},
+    "CanaryStatistics": {"judged": "analyzed", "under_way": "running"},
+    "ChangeRequest": {"answer": "response", "may_agree": "may_approve", "thing": "resource"},
+    "Cluster": {"answered_by": "served_by", "feature_level_held_by": "feature_level_limited_by"},
+    "DataClass": {"keep_s": "retention_s"},
+    "DataFlowStep": {"brings": "introduces", "lets_go": "declassifies"},
+    "Drill": {"asked_at": "requested_at"},
+    "Erasure": {"asked_at": "requested_at"},
+    "ErasurePreview": {"held": "on_legal_hold", "holds": "legal_holds"},
+    "Execution": {"expected_end": "eta"},
+    "ExecutionSnapshot": {"rounds": "iterations"},
+    "ExpressionResult": {"cut": "truncated"},
+    "ForkPreview": {"kept": "reused"},
+    "LoginCode": {"address": "url", "address_with_code": "url_with_code"},
+    "Member": {
+        "expected_empty": "drain_eta",
+        "gone_by": "shutdown_at",
+        "has_walls": "has_sandbox",
+        "why_no_walls": "no_sandbox_reason",
+        "why_watched": "no_kernel_limits_reason",
+    },
+    "MessageTriggerStatus": {"behind": "lag"},
+    "Migration": {"held": "waiting"},
+    "Partition": {"behind": "lag"},
+    "ReencryptionResult": {"sealed": "encrypted"},
+    "RegionsOverview": {"answered_by": "served_by", "answered_in": "served_in"},
+    "Schedule": {"address": "webhook_url"},
+    "Scrub": {"begun_at": "started_at"},
+    "StepScope": {"cut": "truncated"},
+    "StepValues": {"gave": "result", "got": "inputs"},
+    "Workflow": {"turned_back": "rolled_back"},
+}
+"""The current name of each field of a result that has changed, by class. See `RenamedField`."""
 
 _T = TypeVar("_T")
 _P = ParamSpec("_P")
@@ -281,6 +437,65 @@ def add_old_names(released: str, namespace: dict[str, object]) -> None:
     for old, new in RENAMED.get(released, {}).items():
         if new in namespace:
             namespace[old] = namespace[new]
+
+
+class RenamedField(Generic[_T]):
+    """The current name of a dataclass field in `FIELDS`.
+
+    The field is still declared under its old name, because that is its key in the API and in `dataclasses.asdict`.
+    """
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        [self._field] = [old for old, new in FIELDS[owner.__name__].items() if new == name]
+
+    def __get__(self, instance: object, owner: type | None = None) -> _T:
+        return cast(_T, self if instance is None else getattr(instance, self._field))
+
+
+class OldName:
+    """An old name of a method or attribute. Unlike a property, it can be assigned, for example to a mock."""
+
+    def __init__(self, current: str) -> None:
+        self._current = current
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        if instance is None:
+            return getattr(owner, self._current, self)
+        return getattr(instance, self._current)
+
+
+def with_old_names(name: str) -> Callable[[type[_T]], type[_T]]:
+    """Return a class decorator that adds the old names that `MEMBERS` and `ARGUMENTS` list for `name`."""
+
+    def decorate(kind: type[_T]) -> type[_T]:
+        for method, renamed in ARGUMENTS.get(name, {}).items():
+            setattr(kind, method, _with_old_arguments(getattr(kind, method), renamed))
+        for old, new in MEMBERS.get(name, {}).items():
+            setattr(kind, old, OldName(new))
+        return kind
+
+    return decorate
+
+
+def _with_old_arguments(function: Callable[..., Any], renamed: Mapping[str, str]) -> Callable[..., Any]:
+    """Wrap a function so that it also accepts the old names of its arguments as keywords."""
+
+    def call(*args: Any, **keywords: Any) -> Any:
+        # The old name wins, because `dataclasses.replace` passes every current name too.
+        for old in renamed.keys() & keywords.keys():
+            keywords[renamed[old]] = keywords.pop(old)
+        return function(*args, **keywords)
+
+    async def call_async(*args: Any, **keywords: Any) -> Any:
+        return await call(*args, **keywords)
+
+    wrapper: Any = wraps(function)(call_async if inspect.iscoroutinefunction(function) else call)
+    # Tools such as `mock.create_autospec` check calls against the signature.
+    signature = inspect.signature(function)
+    added = [inspect.Parameter(old, inspect.Parameter.KEYWORD_ONLY, default=...) for old in renamed]
+    parameters = sorted([*signature.parameters.values(), *added], key=lambda each: each.kind)
+    wrapper.__signature__ = signature.replace(parameters=parameters)
+    return cast(Callable[..., Any], wrapper)
 
 
 def _add_blocking_classes(current: str, namespace: dict[str, object]) -> None:

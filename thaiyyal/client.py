@@ -16,9 +16,9 @@ The client handles these failures for you:
   (AIMD), so a program converges on the rate that the cluster accepts.
 
 A call raises `ApiError` if the node rejects it (`.code` is stable), and `Unreachable` if no node responds. It raises
-`WaitsForAgreement` if a policy requires approval first. Pass `when_held` to wait for the approval instead.
+`ApprovalRequired` if a policy requires approval first. Pass `approval` to wait for the approval instead.
 
-Executions, workflows, time travel (`at`, `evaluate`, `origin`) and GraphQL (`graphql`, `subscribe`) are methods of the
+Executions, workflows, time travel (`at`, `evaluate`, `lineage`) and GraphQL (`graphql`, `subscribe`) are methods of the
 client. Other features are attributes, such as `client.cluster`, `client.schedules` and `client.analytics`, and are
 implemented in `api/`. `Client` is defined in `_client/`, `SyncClient` in `_blocking/`, response types in `models.py`,
 and the HTTP layer in `_transport/`.
@@ -39,7 +39,12 @@ from thaiyyal._client.blocking import T
 from thaiyyal._transport.connection import DEFAULT_ADDRESS, ClusterConnection, RetrySettings, StreamFailures
 from thaiyyal._transport.payloads import fetch_references, upload_if_large, upload_large_fields
 from thaiyyal.api.access.signing import signed_fields
-from thaiyyal.api.approvals.change_requests import AnswerLost, ChangeRequestWaiter, NotDone, WhenHeld
+from thaiyyal.api.approvals.change_requests import (
+    ApprovalOptions,
+    ChangeRequestNotExecuted,
+    ChangeRequestWaiter,
+    ResponseLost,
+)
 from thaiyyal.api.executions import forks
 from thaiyyal.api.executions.forks import ForkFrom, ForkOptions, ForkPreview
 from thaiyyal.api.executions.starts import (
@@ -52,9 +57,9 @@ from thaiyyal.api.executions.starts import (
     start_body,
 )
 from thaiyyal.api.executions.step_logs import StepLine, StepLines, parse_step_line, parse_step_lines
-from thaiyyal.api.graphql.calls import GraphQLAnswer, GraphQLCalls, GraphQLError
+from thaiyyal.api.graphql.calls import GraphQLCalls, GraphQLError, GraphQLResponse
 from thaiyyal.api.workflows.names import VersionPin
-from thaiyyal.errors import ApiError, ClientError, NotRecorded, Unreachable, Untrusted, WaitsForAgreement
+from thaiyyal.errors import ApiError, ApprovalRequired, ClientError, NotRecorded, Unreachable, Untrusted
 from thaiyyal.files import File
 from thaiyyal.models import (
     TERMINAL,
@@ -80,7 +85,7 @@ if TYPE_CHECKING:
     from thaiyyal._blocking.access_control import SyncAccess
     from thaiyyal._blocking.access_sso import SyncLogins
     from thaiyyal._blocking.analytics_queries import SyncAnalytics
-    from thaiyyal._blocking.approvals_decisions import SyncDecisions
+    from thaiyyal._blocking.approvals_decisions import SyncApprovals
     from thaiyyal._blocking.audit_compliance import SyncCompliance
     from thaiyyal._blocking.audit_log import SyncAudit
     from thaiyyal._blocking.cluster import SyncCluster
@@ -91,7 +96,7 @@ if TYPE_CHECKING:
     from thaiyyal._blocking.editor_test_runs import SyncTestRuns
     from thaiyyal._blocking.integrations_connections import SyncConnections
     from thaiyyal._blocking.integrations_packages import SyncPackages
-    from thaiyyal._blocking.kv import SyncValues
+    from thaiyyal._blocking.kv import SyncKeyValue
     from thaiyyal._blocking.optimizer import SyncOptimizer
     from thaiyyal._blocking.privacy_classification import SyncClassification
     from thaiyyal._blocking.privacy_erasure import SyncErasure
@@ -105,7 +110,7 @@ if TYPE_CHECKING:
     from thaiyyal.api.access.control import AccessCalls
     from thaiyyal.api.access.sso import LoginCalls
     from thaiyyal.api.analytics.queries import Analytics
-    from thaiyyal.api.approvals.decisions import DecisionCalls
+    from thaiyyal.api.approvals.decisions import ApprovalCalls
     from thaiyyal.api.audit.compliance import ComplianceCalls
     from thaiyyal.api.audit.log import AuditCalls
     from thaiyyal.api.cluster import ClusterCalls
@@ -124,7 +129,7 @@ if TYPE_CHECKING:
     from thaiyyal.api.editor.test_runs import TestRunCalls
     from thaiyyal.api.integrations.connections import ConnectionCalls
     from thaiyyal.api.integrations.packages import PackageCalls
-    from thaiyyal.api.kv import ValueCalls
+    from thaiyyal.api.kv import KeyValueCalls
     from thaiyyal.api.optimizer import OptimizerCalls
     from thaiyyal.api.privacy.classification import ClassificationCalls
     from thaiyyal.api.privacy.erasure import ErasureCalls
@@ -136,16 +141,15 @@ if TYPE_CHECKING:
     from thaiyyal.api.workflows.migrations import MigrationCalls
     from thaiyyal.api.workflows.releases import ReleaseCalls
 
-    LetterCalls = DeadLetterCalls
-    SyncLetters = SyncDeadLetters
-
 __all__ = [
     "DEFAULT_ADDRESS",
     "TERMINAL",
     "AccessCalls",
-    "AnswerLost",
     "ApiError",
+    "ApprovalOptions",
+    "ApprovalRequired",
     "AuditCalls",
+    "ChangeRequestNotExecuted",
     "Client",
     "ClientError",
     "ClusterCalls",
@@ -156,12 +160,12 @@ __all__ = [
     "ExecutionFailed",
     "ExecutionSummary",
     "ExpectedTime",
-    "GraphQLAnswer",
     "GraphQLError",
-    "LetterCalls",
-    "NotDone",
+    "GraphQLResponse",
+    "KeyValueCalls",
     "NotRecorded",
     "Page",
+    "ResponseLost",
     "RetrySettings",
     "Start",
     "Status",
@@ -171,18 +175,15 @@ __all__ = [
     "SyncClient",
     "SyncCluster",
     "SyncDeadLetters",
-    "SyncLetters",
-    "SyncValues",
+    "SyncKeyValue",
     "Unreachable",
     "Untrusted",
     "Usage",
-    "ValueCalls",
     "WaitTimeout",
-    "WaitsForAgreement",
-    "WhenHeld",
     "Workflow",
     "new_idempotency_key",
 ]
+__all__ += _aliases.EXPORTED_BY_CLIENT
 
 _aliases.add_old_names("client", globals())
 

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from thaiyyal import _aliases
+from thaiyyal._aliases import with_old_names
 from thaiyyal._transport.failover import parse_failover_hint
 
 
@@ -24,7 +25,8 @@ class Untrusted(Unreachable):
     """Raised if the node's certificate has an unknown CA. Trust it with `Client(ca=…)` or `THAIYYAL_CA`."""
 
 
-class WaitsForAgreement(ClientError):
+@with_old_names("ApprovalRequired")
+class ApprovalRequired(ClientError):
     """Raised if a policy requires other people to approve the call, which has had no effect yet.
 
     The cluster executes the call automatically once it is approved. Use `client.approvals.wait(error.request)` to wait
@@ -32,7 +34,7 @@ class WaitsForAgreement(ClientError):
 
     - `request`: the id of the change request, such as `rq-17`.
     - `waits_for`: the required approvals, such as `("1 of finance",)`.
-    - `thing`: the affected resource, such as `workflow payout`.
+    - `resource`: the affected resource, such as `workflow payout`.
     - `until`: the time at which the request expires.
     - `send_again`: you must resend the call after approval. The cluster did not store it, because it contains a secret
       or targets a single node.
@@ -44,13 +46,15 @@ class WaitsForAgreement(ClientError):
         self.not_urgent = not_urgent
         self.request: str = str(held.get("request", ""))
         self.waits_for: tuple[str, ...] = tuple(held.get("waits_for", ()))
-        self.thing: str = str(held.get("thing", ""))
+        self.resource: str = str(held.get("thing", ""))
         self.until: str = str(held.get("until", ""))
         super().__init__(
-            f"{self.thing} waits for {' and '.join(self.waits_for)}: {self.request}, until {self.until}"
+            f"{self.resource} needs approval from {' and '.join(self.waits_for)} "
+            f"(change request {self.request}, expires {self.until})"
         )
 
 
+@with_old_names("ApiError")
 class ApiError(ClientError):
     """Raised if the node rejects a request.
 
@@ -69,8 +73,10 @@ class ApiError(ClientError):
         self.limit: str | None = problem.get("limit")  # the limit that a 429 hit
         self.position: int | None = problem.get("position")  # zero-based offset in an invalid expression
         self.last_event: int | None = problem.get("last_event")  # set if a later event was requested
-        self.region, self.elsewhere = parse_failover_hint(problem)  # failover hint of a cut-off region
-        # `MutationWaits` has two bases
+        self.region, self.failover_addresses = parse_failover_hint(
+            problem
+        )  # failover hint of a cut-off region
+        # `MutationApprovalRequired` has two bases
         ClientError.__init__(self, f"{self.code}: {self.detail or self.title}")
 
 

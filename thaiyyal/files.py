@@ -30,7 +30,7 @@ def to_json(value: Any, *, ascii_only: bool = False) -> str:
 def in_json(value: Any) -> dict[str, str]:
     """Return the JSON object that represents bytes. Use this as the `default` of `json.dumps`."""
     if not isinstance(value, bytes | bytearray | memoryview):
-        raise TypeError(f"a value of type {type(value).__name__} has no form in JSON")
+        raise TypeError(f"a value of type {type(value).__name__} cannot be converted to JSON")
     labels = {key: label for key in ("type", "name") if (label := getattr(value, key, None)) is not None}
     return {"$bytes": b64encode(value).decode(), **labels}
 

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal, TypeVar
 
+from thaiyyal._aliases import RenamedField
 from thaiyyal._transport.decoding import decode, decode_all, json_key
 from thaiyyal.errors import ClientError
 
@@ -115,6 +116,8 @@ class Execution:
     waited_for_regions_s: float | None = None  # None if it has not waited for another region
     duration_s: float | None = None  # from `created_at` to `finished_at`; None until the end
 
+    eta = RenamedField[ExpectedTime | None]()
+
     @property
     def is_terminal(self) -> bool:
         """Whether the execution has ended."""
@@ -205,6 +208,8 @@ class Workflow:
     packages: Mapping[str, str] = field(default_factory=dict, compare=False)
     warnings: tuple[str, ...] = field(default=(), compare=False)  # set by a registration
 
+    rolled_back = RenamedField[bool]()
+
 
 class ExecutionFailed(ClientError):
     """Raised by `run` if the execution does not end as `completed`. `execution` has the details."""
@@ -222,7 +227,9 @@ class WaitTimeout(ClientError):
     """Raised if the execution does not end in time. It keeps running, and `execution` is its last state."""
 
     def __init__(self, execution: Execution, timeout_s: float) -> None:
-        super().__init__(f"execution {execution.id} is {execution.status} after {timeout_s:g} s; it goes on")
+        super().__init__(
+            f"execution {execution.id} is still {execution.status} after {timeout_s:g} s; it was not stopped"
+        )
         self.execution = execution
 
 

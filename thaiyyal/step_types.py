@@ -323,11 +323,11 @@ def describe(
     """Work out from its signature how `function` is called as a step, without registering it."""
     if not isinstance(name, str) or not NAME_PATTERN.match(name):
         raise StepTypeError(
-            f"{name!r} is no name for a step type: lower-case letters, digits, `_`, `-` and `.`, "
-            "beginning with a letter, at most 128"
+            f"{name!r} is not a valid step type name; use up to 128 lowercase letters, digits, `_`, `-` and `.`, "
+            "starting with a letter"
         )
     if effect not in EFFECTS:
-        raise StepTypeError(f"step type {name}: effect is {effect!r}, must be one of {', '.join(EFFECTS)}")
+        raise StepTypeError(f"step type {name}: effect must be one of {', '.join(EFFECTS)}, not {effect!r}")
     takes_input: Literal["none", "first", "all"] = "none"
     takes_others = takes_context = takes_fields = False
     input_field, input_optional = "", False
@@ -341,7 +341,7 @@ def describe(
         elif parameter.name == "ctx":
             if parameter.kind is parameter.POSITIONAL_ONLY:
                 raise StepTypeError(
-                    f"step type {name}: ctx is passed by name, it must not stand before a `/`"
+                    f"step type {name}: ctx is passed by name, so it must not come before `/`"
                 )
             takes_context = True
         elif position == 0 and parameter.kind is not parameter.KEYWORD_ONLY:
@@ -350,7 +350,7 @@ def describe(
             input_field = parameter.name
         elif parameter.kind is parameter.POSITIONAL_ONLY:
             raise StepTypeError(
-                f"step type {name}: {parameter.name} stands before a `/`, but fields of `data` are passed by name"
+                f"step type {name}: {parameter.name} comes before `/`, but fields of `data` are passed by name"
             )
         elif parameter.default is parameter.empty:
             required.append(parameter.name)
@@ -360,7 +360,7 @@ def describe(
         raise StepTypeError(f"step type {name}: `*others` needs a parameter for the first input before it")
     if takes_others and (clash := _named_before_others(function)):
         raise StepTypeError(
-            f"step type {name}: {clash} stands between the input and `*others`; put it after them"
+            f"step type {name}: {clash} is between the input and `*others`; move it after `*others`"
         )
     if input_field.startswith("_") or (takes_fields and _is_first_positional_only(function)):
         input_field = ""  # the input is unused, or a field of this name goes to `**fields`

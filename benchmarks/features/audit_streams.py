@@ -134,7 +134,7 @@ async def side_by_side(sinks: Sinks, rounds: int, burst: int) -> dict[str, str]:
         async with _node() as (plain, _), _node(*options) as (sending, client):
             await sinks.put(client, "siem", "syslog+tls")
             await sinks.put(client, "lake", "https")
-            await client.audit.seal()
+            await client.audit.finalize()
             for _ in range(rounds):
                 both = _until_sent(plain, burst), _until_sent(sending, burst, client)
                 for variants, costs in zip((without, with_all), await asyncio.gather(*both), strict=True):
@@ -154,7 +154,7 @@ async def _until_sent(node: Node, burst: int, sealing: Client | None = None) -> 
     before = _spent_us(node.pids[0])
     await Variant(Path.cwd()).burst(node, W1, burst)
     if sealing is not None:
-        await sealing.audit.seal()
+        await sealing.audit.finalize()
     await asyncio.sleep(SENT_S)
     return [(now - then) / burst for then, now in zip(before, _spent_us(node.pids[0]), strict=True)]
 

@@ -47,7 +47,9 @@ rules = CommandGroup(help="Rules in Cedar, for finer rights than roles: `show`, 
 @json_option
 def show_command(everywhere: bool, built_in: bool, addresses: list[str], as_json: bool) -> None:
     """Print the rules of the tenant, as they were written."""
-    found = call_node(addresses, lambda client: client.access.rules(everywhere=everywhere, built_in=built_in))
+    found = call_node(
+        addresses, lambda client: client.access.rules(all_tenants=everywhere, built_in=built_in)
+    )
     if as_json:
         print_json(dict(found))
     elif found["text"]:
@@ -135,7 +137,7 @@ def put_command(
             note(f"warning: {file} contains no rules. {loss} Add --yes if that is intended.")
     made = call_node(
         addresses,
-        lambda client: client.access.put_rules(text, everywhere=everywhere, if_revision=if_revision),
+        lambda client: client.access.put_rules(text, all_tenants=everywhere, if_revision=if_revision),
     )
     remaining_ids = {rule["id"] for rule in made["rules"]}
     if gone := [rule["id"] for rule in before or () if rule["id"] not in remaining_ids]:
@@ -171,7 +173,7 @@ def _print_notes(found: Mapping[str, Any], *, exclude: tuple[str, ...] = ()) -> 
 async def _current_rules(client: Client, *, everywhere: bool) -> list[Mapping[str, Any]] | None:
     """Return the rules that are in force, or None if the caller may not read them."""
     try:
-        return list((await client.access.rules(everywhere=everywhere))["rules"])
+        return list((await client.access.rules(all_tenants=everywhere))["rules"])
     except ApiError:  # For example, a rule requires an approval for every call that manages access.
         return None
 

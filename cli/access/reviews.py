@@ -271,7 +271,7 @@ def _send(
 ) -> None:
     keep = [id for id, answer in answers.items() if answer == _KEEP]
     revoked = [id for id, answer in answers.items() if answer == _REVOKE]
-    call_node(addresses, lambda client: client.compliance.answer_review(keep=keep, take_away=revoked))
+    call_node(addresses, lambda client: client.compliance.submit_review(confirm=keep, revoke=revoked))
     unanswered = [entry["id"] for entry in entries if entry["id"] not in answers]
     if as_json:
         print_json({"kept": keep, "taken_away": revoked, "not_answered": unanswered})

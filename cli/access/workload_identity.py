@@ -101,7 +101,7 @@ def rotate_command(at_once: bool, yes: bool, addresses: list[str], as_json: bool
         confirm(
             "Names that steps hold end now, and who keeps a copy of the keys takes no new ones. Go on?", yes
         )
-    _show(call_node(addresses, lambda client: client.access.rotate_identity(at_once=at_once)), as_json)
+    _show(call_node(addresses, lambda client: client.access.rotate_identity(immediately=at_once)), as_json)
     if at_once and not as_json:
         note(
             "where copies of the keys or of the CA are kept, replace them now: thaiyyal-node access identity export"

@@ -72,11 +72,11 @@ async def gather(client: Client) -> AnalyticsHealth:
 
 async def _fetch_slos(client: Client, *, all_tenants: bool) -> JsonObject:
     try:
-        return await client.analytics.goals(all_tenants=all_tenants)
+        return await client.analytics.slos(all_tenants=all_tenants)
     except ApiError as error:
         if not all_tenants or error.status != 403:
             raise
-    return await client.analytics.goals()
+    return await client.analytics.slos()
 
 
 def findings(health: AnalyticsHealth, now: datetime, expected: Collection[str]) -> list[HealthFinding]:

@@ -89,7 +89,7 @@ def list_command(all_tenants: bool, addresses: list[str], as_json: bool) -> None
 
 
 def _list(addresses: list[str], *, all_tenants: bool, as_json: bool) -> None:
-    found = call_analytics(addresses, lambda analytics: analytics.goals(all_tenants=all_tenants))
+    found = call_analytics(addresses, lambda analytics: analytics.slos(all_tenants=all_tenants))
     slos = found["items"]
     if as_json:
         print_json(found)
@@ -168,7 +168,7 @@ def put_command(name: str, addresses: list[str], as_json: bool, **terms: Any) ->
       thaiyyal-node analytics slos set order --within 60s --share 99% \\
         --over 28d --notify tell-the-team
     """
-    slo = call_analytics(addresses, lambda analytics: analytics.put_goal(name, **terms))
+    slo = call_analytics(addresses, lambda analytics: analytics.put_slo(name, **terms))
     if as_json:
         print_json(slo)
     else:
@@ -198,7 +198,7 @@ def _progress_text(status: JsonObject) -> str:
 @json_option
 def show_command(name: str, addresses: list[str], as_json: bool) -> None:
     """Show an SLO's misses, burn rates and most recent breach."""
-    slo = call_analytics(addresses, lambda analytics: analytics.goal(name))
+    slo = call_analytics(addresses, lambda analytics: analytics.slo(name))
     if as_json:
         print_json(slo)
     else:
@@ -249,7 +249,7 @@ def _print_slo(slo: JsonObject) -> None:
 @node_option
 def delete_command(name: str, addresses: list[str]) -> None:
     """Delete an SLO."""
-    call_analytics(addresses, lambda analytics: analytics.delete_goal(name))
+    call_analytics(addresses, lambda analytics: analytics.delete_slo(name))
     note(f"the goal {one_line(name)} is deleted")
 
 

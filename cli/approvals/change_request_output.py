@@ -15,7 +15,7 @@ import click
 from cli.ui.output import json_text, one_line
 from node.language.classification.changes import describe_classification_changes
 from thaiyyal.api.approvals.decisions import ChangeRequest
-from thaiyyal.client import WaitsForAgreement
+from thaiyyal.client import ApprovalRequired
 
 _OPERATION_PHRASES: Final = {
     "grantRole": "asks for a role",
@@ -42,22 +42,22 @@ _PRECONDITION_FIELDS: Final = ("if_revision", "key")
 """Body fields that are conditions for the change, not part of it."""
 
 
-def pending_approval_text(error: WaitsForAgreement) -> str:
+def pending_approval_text(error: ApprovalRequired) -> str:
     """Return a line such as `payout waits for 1 of finance: rq-17, until tomorrow 14:02`."""
-    thing = error.thing.removeprefix("workflow ")
+    thing = error.resource.removeprefix("workflow ")
     thing = "this" if thing.startswith("the ") else thing
     until = local_time_text(error.until)
     return one_line(f"{thing} waits for {' and '.join(error.waits_for)}: {error.request}, until {until}")
 
 
-def print_pending_approval(error: WaitsForAgreement, *, before: str = "") -> None:
+def print_pending_approval(error: ApprovalRequired, *, before: str = "") -> None:
     """Print the pending approval on standard error, after the reason why `--urgent` was rejected, if any."""
     if error.not_urgent:
         click.echo(f"{before}it cannot go ahead: {one_line(error.not_urgent)}", err=True)
     click.echo(before + pending_approval_text(error), err=True)
 
 
-def next_steps_text(error: WaitsForAgreement) -> str:
+def next_steps_text(error: ApprovalRequired) -> str:
     """Return instructions for the requester on how to wait for the request or withdraw it."""
     then = (
         "It is not kept: when they have agreed, run the same command again, within a day."
@@ -70,7 +70,7 @@ def next_steps_text(error: WaitsForAgreement) -> str:
     )
 
 
-def still_open_text(error: WaitsForAgreement) -> str:
+def still_open_text(error: ApprovalRequired) -> str:
     """Return the message for a requester who has stopped waiting for approval."""
     return f"{error.request} stays open. {next_steps_text(error)}"
 

@@ -151,7 +151,7 @@ class ApprovalInput(NamedTuple):
 async def find_approval(client: Client, id: str) -> ApprovalDetails | None:
     """Return the approval with this id, or None if no such step has requested one."""
     try:
-        return await client.approvals.question(id)
+        return await client.approvals.details(id)
     except ValueError as error:
         raise click.UsageError(str(error)) from None
     except ApiError as error:
@@ -165,13 +165,13 @@ async def submit_answer(client: Client, id: str, choice: str, given: ApprovalInp
     approval = await find_approval(client, id)
     if not parse_approval_step_id(id)[2] and (approval is None or approval.status != "waiting"):
         return await _answer_by_signal(client, id, choice, given)
-    approval = approval or await client.approvals.question(id)  # Raises the node's own error.
+    approval = approval or await client.approvals.details(id)  # Raises the node's own error.
     if choice not in (approval.choices or DEFAULT_CHOICES):
         raise click.UsageError(
             f"{choice!r} is none of its choices; answer with: {answer_command_text(approval)}"
         )
     try:
-        execution = await client.approvals.answer(approval, choice, given.fields(approval.form))
+        execution = await client.approvals.decide(approval, choice, given.fields(approval.form))
     except ApiError as error:
         names = dict.fromkeys(each["path"] for each in error.problems if each["path"] in approval.form)
         if names:

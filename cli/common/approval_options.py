@@ -13,7 +13,7 @@ from cli.approvals.change_request_output import approval_due_text, print_pending
 from cli.common.options import Command
 from cli.ui.output import note
 from thaiyyal.api.approvals.decisions import ChangeRequest
-from thaiyyal.client import WaitsForAgreement, WhenHeld
+from thaiyyal.client import ApprovalOptions, ApprovalRequired
 
 _APPROVAL_SETTINGS_KEY: Final = "cli.common.approval_options.when"
 """The key under which the click context stores the values of these options."""
@@ -54,11 +54,11 @@ def is_mutating_command() -> bool:
     return context is not None and _APPROVAL_SETTINGS_KEY in context.meta
 
 
-def current_approval_settings() -> WhenHeld:
+def current_approval_settings() -> ApprovalOptions:
     """Return the current command's `--wait` and `--urgent` settings."""
     context = click.get_current_context(silent=True)
-    found: WhenHeld | None = None if context is None else context.meta.get(_APPROVAL_SETTINGS_KEY)
-    return found or WhenHeld()
+    found: ApprovalOptions | None = None if context is None else context.meta.get(_APPROVAL_SETTINGS_KEY)
+    return found or ApprovalOptions()
 
 
 def _store_wait(context: click.Context, parameter: click.Parameter, wait: bool) -> None:
@@ -75,19 +75,19 @@ def _store_urgent(context: click.Context, parameter: click.Parameter, reason: st
 
 def _store(context: click.Context, **changes: Any) -> None:
     context.meta[_APPROVAL_SETTINGS_KEY] = replace(
-        context.meta.get(_APPROVAL_SETTINGS_KEY, WhenHeld()), **changes
+        context.meta.get(_APPROVAL_SETTINGS_KEY, ApprovalOptions()), **changes
     )
 
 
 @contextmanager
-def reporting_approval_waits() -> Iterator[WhenHeld]:
+def reporting_approval_waits() -> Iterator[ApprovalOptions]:
     """Yield client settings that print each wait for approval.
 
     If the block is interrupted, print how to resume waiting for each open request.
     """
-    open_requests: dict[str, WaitsForAgreement] = {}
+    open_requests: dict[str, ApprovalRequired] = {}
 
-    def on_wait(pending: WaitsForAgreement) -> None:
+    def on_wait(pending: ApprovalRequired) -> None:
         open_requests[pending.request] = pending
         print_pending_approval(pending)
 

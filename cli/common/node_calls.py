@@ -8,15 +8,15 @@ from typing import Any, Final, TypeVar
 
 from cli.common.approval_options import reporting_approval_waits
 from cli.common.read_options import open_client
-from thaiyyal.client import Client, RetrySettings, WhenHeld
+from thaiyyal.client import ApprovalOptions, Client, RetrySettings
 
 T = TypeVar("T")
 # For secondary or frequently refreshed information, which is not worth a long wait.
 FAIL_FAST: Final = RetrySettings(
-    attempts_max=3, delay_first_s=0.05, delay_max_s=0.2, total_max_s=3.0, answer_timeout_s=3.0
+    attempts_max=3, delay_first_s=0.05, delay_max_s=0.2, total_max_s=3.0, response_timeout_s=3.0
 )
 # A node without a leader reports what it sees after a few seconds. Wait for that, but do not keep retrying.
-WAIT_FOR_DIAGNOSIS: Final = RetrySettings(attempts_max=2, delay_max_s=0.1, answer_timeout_s=15.0)
+WAIT_FOR_DIAGNOSIS: Final = RetrySettings(attempts_max=2, delay_max_s=0.1, response_timeout_s=15.0)
 
 
 def call_node(
@@ -32,9 +32,9 @@ def call_node(
     A call that needs approval follows the command's `--wait` and `--urgent` options.
     """
 
-    async def with_client(when_held: WhenHeld) -> T:
+    async def with_client(when_held: ApprovalOptions) -> T:
         async with open_client(
-            addresses, token=token, retry=retry, when_held=when_held, masked=masked
+            addresses, token=token, retry=retry, approval=when_held, masked=masked
         ) as client:
             return await request(client)
 

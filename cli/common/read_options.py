@@ -71,7 +71,7 @@ async def open_client(addresses: list[str], **options: Any) -> AsyncIterator[Cli
         explained_waits(client, token=options.get("token")),
     ):
         yield client
-    if context is not None and client.owes_reason and meta.get(_WHY, "") is None and _HINTED not in meta:
+    if context is not None and client.needs_reason and meta.get(_WHY, "") is None and _HINTED not in meta:
         meta[_HINTED] = True
         context.call_on_close(
             lambda: note('values with "reason needed" are shown with --why TEXT, which is recorded')

@@ -84,7 +84,7 @@ class HealthFacts:
 
 
 # A cluster without a leader reports that after a few seconds. That is a finding, so do not keep retrying.
-_RETRY_ONCE: Final = RetrySettings(attempts_max=2, delay_max_s=0.1, answer_timeout_s=15.0)
+_RETRY_ONCE: Final = RetrySettings(attempts_max=2, delay_max_s=0.1, response_timeout_s=15.0)
 
 
 async def gather(addresses: Sequence[str]) -> HealthFacts:
@@ -178,7 +178,7 @@ async def _suspended(client: Client) -> Sequence[str]:
 
 async def _egress_log(client: Client) -> step_checks.EgressLogResponse | None:
     try:
-        return await client.access.reach(since_s=step_checks.DENIAL_WINDOW_S, refused=True)
+        return await client.access.egress_log(since_s=step_checks.DENIAL_WINDOW_S, refused=True)
     except ApiError:
         return None
 
@@ -199,7 +199,9 @@ async def _measure_clock_offset(
     """
     if not member.api_address:
         return member.id, "its API address is not known"
-    once = RetrySettings(attempts_max=1, connect_timeout_s=1.0, answer_timeout_s=FAIL_FAST.answer_timeout_s)
+    once = RetrySettings(
+        attempts_max=1, connect_timeout_s=1.0, response_timeout_s=FAIL_FAST.response_timeout_s
+    )
     try:
         async with Client(member.api_address, retry=once) as client:
             status = await client.status()  # Connect before the measurement.

@@ -14,7 +14,7 @@ from thaiyyal.api.integrations.packages import Package
 DENIAL_WINDOW_S: Final = 86400.0
 
 EgressLogResponse = Mapping[str, Any]
-"""The response of `client.access.reach`."""
+"""The response of `client.access.egress_log`."""
 
 
 def check_python_steps(

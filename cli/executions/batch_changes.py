@@ -14,9 +14,9 @@ from cli.common.approval_options import change_request_options, current_approval
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.ui.output import one_line, out_console, print_json, status_text
-from thaiyyal.client import ApiError, Client, Execution, NotDone, WaitsForAgreement
+from thaiyyal.client import ApiError, ApprovalRequired, ChangeRequestNotExecuted, Client, Execution
 
-ChangeOutcome = Execution | ApiError | WaitsForAgreement | NotDone
+ChangeOutcome = Execution | ApiError | ApprovalRequired | ChangeRequestNotExecuted
 
 reason_option: Callable[[Any], Any] = click.option(
     "--reason", default="", metavar="TEXT", help="Kept in the history."
@@ -77,7 +77,7 @@ def change_each(
     async def one(client: Client, id: str) -> tuple[str, ChangeOutcome]:
         try:
             return id, await change(client, id)
-        except (ApiError, WaitsForAgreement, NotDone) as error:
+        except (ApiError, ApprovalRequired, ChangeRequestNotExecuted) as error:
             if len(ids) == 1:
                 raise
             return id, error
@@ -95,10 +95,10 @@ def report_unchanged(outcomes: Sequence[tuple[str, ChangeOutcome]]) -> None:
     refused = [(id, outcome) for id, outcome in outcomes if isinstance(outcome, ApiError)]
     for id, error in refused:
         click.echo(f"{id}: {error.detail or error.title} ({error.code})", err=True)
-    pending = [(id, outcome) for id, outcome in outcomes if isinstance(outcome, WaitsForAgreement)]
+    pending = [(id, outcome) for id, outcome in outcomes if isinstance(outcome, ApprovalRequired)]
     for id, waits in pending:
         print_pending_approval(waits, before=f"{id}: ")
-    not_done = [(id, outcome) for id, outcome in outcomes if isinstance(outcome, NotDone)]
+    not_done = [(id, outcome) for id, outcome in outcomes if isinstance(outcome, ChangeRequestNotExecuted)]
     for id, ended in not_done:
         click.echo(f"{id}: {one_line(str(ended))}", err=True)
     if refused:

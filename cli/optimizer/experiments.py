@@ -73,7 +73,7 @@ def try_command(
     if dry_run:
         return
     started = call_optimizer(
-        addresses, lambda client: client.optimizer.try_out(workflow, numbers, reason=reason, **terms)
+        addresses, lambda client: client.optimizer.start_experiment(workflow, numbers, reason=reason, **terms)
     )
     if follow:
         _print_end(

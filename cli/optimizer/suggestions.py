@@ -46,7 +46,7 @@ def list_command(workflow: str, look: bool, addresses: list[str], as_json: bool)
         if sys.stderr.isatty():
             note(f"looking at the executions of {workflow}@{found['version']} …")
         try:
-            return await client.optimizer.look(workflow)
+            return await client.optimizer.analyze(workflow)
         except ApiError as error:
             if look or found["looked_at"] is None or error.status not in (429, 503):
                 raise

@@ -129,7 +129,7 @@ def reseal_command(workflow: str, dry_run: bool, addresses: list[str], as_json: 
         note(f"{_executions(so_far.sealed + so_far.unchanged)} so far")
 
     done = call_node(
-        addresses, lambda client: client.classification.reseal(workflow, dry_run=dry_run, on_page=on_page)
+        addresses, lambda client: client.classification.reclassify(workflow, dry_run=dry_run, on_page=on_page)
     )
     for line in [] if as_json else _reencryption_lines(done, "to seal" if dry_run else "sealed"):
         out_console().print(one_line(line))

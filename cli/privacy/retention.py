@@ -74,7 +74,7 @@ def put_class(
     keep_s = before.keep_s if keep is None else given_s
     if dry_run or keep_s != before.keep_s:
         executions, values = call_node(
-            addresses, lambda client: client.erasure.would_expire(name, keep_s=keep_s)
+            addresses, lambda client: client.erasure.would_expire(name, retention_s=keep_s)
         )
         what = format_counts((executions, "execution"), (values, "kept value"))
         if dry_run:
@@ -88,7 +88,7 @@ def put_class(
         addresses,
         lambda client: client.erasure.put_class(
             name,
-            keep_s=keep_s,
+            retention_s=keep_s,
             needs_reason=before.needs_reason if needs_reason is None else needs_reason,
             about=before.about if about is None else about,
         ),
@@ -122,7 +122,9 @@ def list_holds(limit: int, cursor: str | None, addresses: list[str], as_json: bo
 
     To see the holds for one person, run `privacy erase SUBJECT --dry-run`.
     """
-    holds, next_cursor = call_node(addresses, lambda client: client.erasure.holds(limit=limit, cursor=cursor))
+    holds, next_cursor = call_node(
+        addresses, lambda client: client.erasure.legal_holds(limit=limit, cursor=cursor)
+    )
     if as_json:
         print_json({"items": list(map(asdict, holds)), "cursor": next_cursor})
         return
@@ -154,7 +156,7 @@ def put_hold(name: str, why: str, addresses: list[str], as_json: bool, **what: s
     """Place the legal hold NAME on a person, workflow or execution."""
     if sum(each is not None for each in what.values()) != 1:
         raise click.UsageError("give one of --subject, --workflow and --execution")
-    hold = call_node(addresses, lambda client: client.erasure.hold(name, why=why, **what))
+    hold = call_node(addresses, lambda client: client.erasure.put_legal_hold(name, why=why, **what))
     text = f"{hold.name} holds {_hold_target_text(hold)}, until: thaiyyal-node privacy legal-holds delete {hold.name}"
     report_result(text, asdict(hold), as_json=as_json)
 
@@ -168,7 +170,7 @@ def release_hold(name: str, addresses: list[str]) -> None:
 
     Data that was retained only because of this hold is permanently erased.
     """
-    call_node(addresses, lambda client: client.erasure.release(name))
+    call_node(addresses, lambda client: client.erasure.delete_legal_hold(name))
     note(f"the hold {name} is released")
 
 

@@ -128,7 +128,7 @@ class SampleCollector:
             own = classified_flow_of(load_with_placeholders(draft.workflow).plan, None)
             yield own.inputs, own.results
         try:
-            flow = call_node(self._options.addresses, lambda client: client.classification.way(id))
+            flow = call_node(self._options.addresses, lambda client: client.classification.data_flow(id))
         except ApiError as refusal:
             if refusal.status not in (400, 404, 422):  # these mean that it is not registered
                 raise

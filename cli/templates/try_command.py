@@ -74,8 +74,8 @@ def run_template_sample(
     try:
         return call_node(
             addresses,
-            lambda client: client.templates.trial(
-                name, sample=sample, answers=answers, asks_others=asks_others
+            lambda client: client.templates.test(
+                name, sample=sample, parameters=answers, request_approval=asks_others
             ),
         )
     except ApiError as refusal:

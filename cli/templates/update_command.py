@@ -108,7 +108,7 @@ def update_command(
     options = UseOptions(addresses, interactive, add_packages, despite_lacks, runs_samples=True)
     own = {name: text for name, text in typed.items() if "." not in name}
     request = TemplateUpdateOptions(
-        answers=read_answers(parameters_in(template), own),
+        parameters=read_answers(parameters_in(template), own),
         choices=_choices(mine, theirs),
         results=read_object(results, "results are an object, by step").value if results else {},
         hash=template["hash"],
@@ -142,7 +142,7 @@ def update_command(
     if interactive and not click.confirm(f"Update {workflow_id}?", err=True):
         raise exits.Stop("nothing was done", exits.NOT_OK)
     update.set_up_requirements({name: text for name, text in typed.items() if name not in own})
-    result = update.register(TemplateUpdateOptions(despite_samples=despite_samples, hold=hold, force=force))
+    result = update.register(TemplateUpdateOptions(despite_samples=despite_samples, stage=hold, force=force))
     _print_result(result, as_json=as_json)
 
 
@@ -178,11 +178,11 @@ class _UpdateSession:
     def prompt_for_unresolved(self) -> None:
         """Prompt for new parameters and unresolved conflicts. A choice may cause further conflicts."""
         new = {*(each["name"] for each in self.plan["added"]), *self.plan["unanswered"]} - self._request[
-            "answers"
+            "parameters"
         ].keys()
         if parameters := [each for each in parameters_in(self._template) if each.name in new]:
-            self._request["answers"] = {
-                **self._request["answers"],
+            self._request["parameters"] = {
+                **self._request["parameters"],
                 **prompt_for_answers(self._options.addresses, parameters),
             }
             self.plan = self._call(TemplateUpdateOptions(dry_run=True))

@@ -194,7 +194,7 @@ class TemplateWizard:
 
     def _call(self, **how: Unpack[TemplateUseOptions]) -> JsonObject:
         name = full_name(self._template)
-        how["answers"], how["hash"] = self._answers, self._template["hash"]
+        how["parameters"], how["hash"] = self._answers, self._template["hash"]
         try:
             return call_node(
                 self._options.addresses, lambda client: client.templates.use(name, workflow_id=self.id, **how)

@@ -14,7 +14,7 @@ from thaiyyal.client import DEFAULT_ADDRESS, ApiError, Client, ClientError, Retr
 
 T = TypeVar("T")
 # Tab completion must not keep the user waiting.
-_COMPLETION_RETRY: Final = RetrySettings(attempts_max=1, connect_timeout_s=0.5, answer_timeout_s=1.0)
+_COMPLETION_RETRY: Final = RetrySettings(attempts_max=1, connect_timeout_s=0.5, response_timeout_s=1.0)
 
 
 def _name_argument(

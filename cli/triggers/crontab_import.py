@@ -17,7 +17,7 @@ from cli.triggers.crontab import CrontabSchedule, machine_zone, read_crontab
 from cli.triggers.schedule_output import next_text
 from cli.ui.output import note, print_json, print_table
 from thaiyyal.api.triggers.schedules import Schedule
-from thaiyyal.client import ApiError, Client, NotDone, WaitsForAgreement
+from thaiyyal.client import ApiError, ApprovalRequired, ChangeRequestNotExecuted, Client
 
 _KEPT: Final = "kept"
 _REFUSED: Final = "refused"
@@ -128,9 +128,9 @@ async def _import_schedule(client: Client, found: CrontabSchedule, *, dry_run: b
     except ApiError as refusal:
         add_advice(refusal)
         return became(_REFUSED, refusal.detail or refusal.title, refusal.what_to_do)
-    except WaitsForAgreement as pending:
+    except ApprovalRequired as pending:
         return became(_WAITS, pending_approval_text(pending), "leave it in cron until they have agreed")
-    except NotDone as ended:
+    except ChangeRequestNotExecuted as ended:
         return became(_REFUSED, str(ended))
     return became("new" if existing is None else "replaced", next_text(scheduled_times))
 

@@ -57,7 +57,7 @@ def begin_command(
         )
         return
     schedule = call_with_advice(
-        addresses, lambda client: client.schedules.begin(name, at, position=position, partition=partition)
+        addresses, lambda client: client.schedules.seek(name, at, position=position, partition=partition)
     )
     text = f"{name} goes on " + (f"from {at}" if at else f"behind {position}")
     report_result(text + (", once it is resumed" if schedule.paused else ""), schedule.raw, as_json=as_json)

@@ -136,7 +136,7 @@ def hold_command(name: str, reason: str, addresses: list[str], as_json: bool) ->
     """
     id, _, seen = _parse_label(name)
     _print(
-        call_node(addresses, lambda client: client.releases.hold(id, reason=reason, if_version=seen)),
+        call_node(addresses, lambda client: client.releases.pause(id, reason=reason, if_version=seen)),
         as_json=as_json,
     )
 
@@ -151,7 +151,7 @@ def go_on_command(name: str, reason: str, addresses: list[str], as_json: bool) -
     """Resume a paused release, or advance a running one immediately."""
     id, _, seen = _parse_label(name)
     _print(
-        call_node(addresses, lambda client: client.releases.go_on(id, reason=reason, if_version=seen)),
+        call_node(addresses, lambda client: client.releases.resume(id, reason=reason, if_version=seen)),
         as_json=as_json,
     )
 
@@ -194,7 +194,7 @@ def rollback_command(name: str, seen: int | None, reason: str, addresses: list[s
 
 async def _rollback_notes(client: Client, found: WorkflowLabels, label: str) -> list[str]:
     move = next(each for each in found.moves if each.label == label and each.action == "rollback")
-    old, new, use = move.from_version or 0, move.to_version, await client.releases.use(found.id)
+    old, new, use = move.from_version or 0, move.to_version, await client.releases.usage(found.id)
     lines = (
         compatibility_lines(await client.releases.compatibility(found.id, version=new, against=old))
         if label == LIVE

@@ -7,11 +7,13 @@ from collections.abc import Mapping, Sequence
 from types import EllipsisType
 from typing import Any, Never
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.access.control import AccessCalls, ApiToken, Role, TrustedDocument
 from thaiyyal.api.access.signing import SigningKey
 
 
+@with_old_names("AccessCalls")
 class SyncAccess(BlockingCalls):
     """The blocking version of `AccessCalls`. Callbacks run in the thread of the client."""
 
@@ -124,23 +126,23 @@ class SyncAccess(BlockingCalls):
         )
 
     def rules(
-        self, *, everywhere: bool = False, built_in: bool = False, **options: Never
+        self, *, all_tenants: bool = False, built_in: bool = False, **options: Never
     ) -> Mapping[str, Any]:
         """Return the tenant's access policy as `{"text", "revision", "rules", …}`.
 
-        `everywhere` selects the policy for all tenants. `built_in` selects the built-in permissions of the roles.
+        `all_tenants` selects the policy for all tenants. `built_in` selects the built-in permissions of the roles.
         """
-        return self._wait(self._calls.rules(everywhere=everywhere, built_in=built_in, **options))
+        return self._wait(self._calls.rules(all_tenants=all_tenants, built_in=built_in, **options))
 
     def put_rules(
-        self, text: str, *, everywhere: bool = False, if_revision: int | None = None, **options: Never
+        self, text: str, *, all_tenants: bool = False, if_revision: int | None = None, **options: Never
     ) -> Mapping[str, Any]:
         """Replace the access policy. An empty `text` removes it.
 
         With `if_revision`, the policy is replaced only if that is its current revision.
         """
         return self._wait(
-            self._calls.put_rules(text, everywhere=everywhere, if_revision=if_revision, **options)
+            self._calls.put_rules(text, all_tenants=all_tenants, if_revision=if_revision, **options)
         )
 
     def plan_rules(self, text: str, *, days: float = 30.0, **options: Never) -> Mapping[str, Any]:
@@ -150,7 +152,7 @@ class SyncAccess(BlockingCalls):
         """
         return self._wait(self._calls.plan_rules(text, days=days, **options))
 
-    def reach(
+    def egress_log(
         self,
         workflow: str | None = None,
         *,
@@ -165,15 +167,15 @@ class SyncAccess(BlockingCalls):
         rules for connections name steps instead of workflows. With `refused`, only denials are returned.
         """
         return self._wait(
-            self._calls.reach(workflow, since_s=since_s, by_step=by_step, refused=refused, **options)
+            self._calls.egress_log(workflow, since_s=since_s, by_step=by_step, refused=refused, **options)
         )
 
-    def plan_reach(self, text: str, *, days: float = 30.0, **options: Never) -> Mapping[str, Any]:
+    def plan_egress(self, text: str, *, days: float = 30.0, **options: Never) -> Mapping[str, Any]:
         """Report the recorded accesses of steps that this policy would block.
 
         The result is `{"changes", "behind_walls", …}`.
         """
-        return self._wait(self._calls.plan_reach(text, days=days, **options))
+        return self._wait(self._calls.plan_egress(text, days=days, **options))
 
     def why(
         self,
@@ -193,7 +195,7 @@ class SyncAccess(BlockingCalls):
     ) -> Mapping[str, Any]:
         """Explain whether the caller, or `who`, has a permission.
 
-        The result is `{"answer", "rules", "role", "grants", …}`, where `response` is `yes`, `no` or `held` (needs
+        The result is `{"answer", "rules", "role", "grants", …}`, where `answer` is `yes`, `no` or `held` (needs
         approval). With `intervention`, the rules are evaluated for a manual intervention, such as a skip or an edited
         input.
         """
@@ -214,13 +216,13 @@ class SyncAccess(BlockingCalls):
             )
         )
 
-    def why_step(self, step: str, action: str, thing: str) -> Mapping[str, Any]:
-        """Explain whether a step, given as `WORKFLOW/STEP_ID`, may perform `action` on `thing`.
+    def why_step(self, step: str, action: str, resource: str) -> Mapping[str, Any]:
+        """Explain whether a step, given as `WORKFLOW/STEP_ID`, may perform `action` on `resource`.
 
         The actions are `connect` (to `HOST:PORT`), `secret` (read a secret), `identity` (present it to an audience) and
         `write` (to a folder). The result is `{"answer": "yes" or "no", "rules", "notes", …}`.
         """
-        return self._wait(self._calls.why_step(step, action, thing))
+        return self._wait(self._calls.why_step(step, action, resource))
 
     def add_key(self, name: str, key: str | bytes) -> SigningKey:
         """Register a public key whose signatures count as those of the signer `name`.
@@ -282,9 +284,9 @@ class SyncAccess(BlockingCalls):
         """
         return self._wait(self._calls.identity(workflow=workflow, step=step, documents=documents, **options))
 
-    def rotate_identity(self, *, at_once: bool = False, **options: Never) -> Mapping[str, Any]:
+    def rotate_identity(self, *, immediately: bool = False, **options: Never) -> Mapping[str, Any]:
         """Publish a new signing key for workload identity.
 
-        With `at_once`, the new key signs immediately and all other keys are withdrawn.
+        With `immediately`, the new key signs immediately and all other keys are withdrawn.
         """
-        return self._wait(self._calls.rotate_identity(at_once=at_once, **options))
+        return self._wait(self._calls.rotate_identity(immediately=immediately, **options))

@@ -43,7 +43,7 @@ class SyncAnalyticsFiles(BlockingCalls):
         - `ocel` exports an object-centric log, in which `tags` become objects.
 
         The node builds the whole file before it sends the first chunk, which can take up to five minutes. For an export
-        that takes more than a minute, increase `RetrySettings.answer_timeout_s`.
+        that takes more than a minute, increase `RetrySettings.response_timeout_s`.
         """
         return self._wait(
             self._calls.export(

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Never, Unpack
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._blocking.analytics_files import SyncAnalyticsFiles
 from thaiyyal.api.analytics.queries import (
     Analytics,
@@ -15,6 +16,7 @@ from thaiyyal.api.analytics.queries import (
 )
 
 
+@with_old_names("Analytics")
 class SyncAnalytics(SyncAnalyticsFiles):
     """The blocking version of `Analytics`. Callbacks run in the thread of the client."""
 
@@ -69,15 +71,15 @@ class SyncAnalytics(SyncAnalyticsFiles):
         """Find the hours in which a step was slower or failed more often than at the same hour of earlier weeks."""
         return self._wait(self._calls.anomalies(workflow, limit=limit, **options))
 
-    def goals(self, *, all_tenants: bool = False) -> JsonObject:
+    def slos(self, *, all_tenants: bool = False) -> JsonObject:
         """Return all SLOs as `items`, each with its status (`standing`) and its last `breach`."""
-        return self._wait(self._calls.goals(all_tenants=all_tenants))
+        return self._wait(self._calls.slos(all_tenants=all_tenants))
 
-    def goal(self, name: str) -> JsonObject:
+    def slo(self, name: str) -> JsonObject:
         """Return an SLO, or fail with `not_found`."""
-        return self._wait(self._calls.goal(name))
+        return self._wait(self._calls.slo(name))
 
-    def put_goal(
+    def put_slo(
         self,
         name: str,
         *,
@@ -95,14 +97,14 @@ class SyncAnalytics(SyncAnalyticsFiles):
         breach.
         """
         return self._wait(
-            self._calls.put_goal(
+            self._calls.put_slo(
                 name, share=share, within_s=within_s, over_s=over_s, notify=notify, workflow=workflow, **terms
             )
         )
 
-    def delete_goal(self, name: str) -> None:
+    def delete_slo(self, name: str) -> None:
         """Delete an SLO, or fail with `not_found`."""
-        return self._wait(self._calls.delete_goal(name))
+        return self._wait(self._calls.delete_slo(name))
 
     def queries(self) -> tuple[JsonObject, ...]:
         """List all saved queries, sorted by name."""

@@ -6,11 +6,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.approvals.decisions import (
     Approval,
+    ApprovalCalls,
     ChangeRequest,
-    DecisionCalls,
 )
 from thaiyyal.api.approvals.details import (
     ApprovalDetails,
@@ -18,10 +19,11 @@ from thaiyyal.api.approvals.details import (
 from thaiyyal.models import Execution
 
 
-class SyncDecisions(BlockingCalls):
-    """The blocking version of `DecisionCalls`. Callbacks run in the thread of the client."""
+@with_old_names("ApprovalCalls")
+class SyncApprovals(BlockingCalls):
+    """The blocking version of `ApprovalCalls`. Callbacks run in the thread of the client."""
 
-    _calls: DecisionCalls
+    _calls: ApprovalCalls
 
     def list(self, *, all: bool = False) -> tuple[tuple[ChangeRequest, ...], tuple[Approval, ...]]:
         """Return the caller's newest 200 change requests and newest 200 approvals.
@@ -35,21 +37,21 @@ class SyncDecisions(BlockingCalls):
         """Return a change request. Its `raw` has the proposed call (`request`) and the current state (`before`)."""
         return self._wait(self._calls.get(request))
 
-    def agree(self, request: str, *, comment: str = "") -> ChangeRequest:
+    def approve(self, request: str, *, comment: str = "") -> ChangeRequest:
         """Approve a change request. The last required approval executes the call, and `outcome` has the result."""
-        return self._wait(self._calls.agree(request, comment=comment))
+        return self._wait(self._calls.approve(request, comment=comment))
 
-    def refuse(self, request: str, *, comment: str = "") -> ChangeRequest:
+    def reject(self, request: str, *, comment: str = "") -> ChangeRequest:
         """Reject a change request, so that its call is not executed."""
-        return self._wait(self._calls.refuse(request, comment=comment))
+        return self._wait(self._calls.reject(request, comment=comment))
 
     def withdraw(self, request: str, *, comment: str = "") -> ChangeRequest:
         """Withdraw one of the caller's own change requests."""
         return self._wait(self._calls.withdraw(request, comment=comment))
 
-    def urgent(self, request: str, *, reason: str) -> ChangeRequest:
+    def break_glass(self, request: str, *, reason: str) -> ChangeRequest:
         """Execute the caller's own change request before it is approved, if its policy rule allows that."""
-        return self._wait(self._calls.urgent(request, reason=reason))
+        return self._wait(self._calls.break_glass(request, reason=reason))
 
     def wait(self, request: str, *, timeout_s: float | None = None) -> ChangeRequest:
         """Wait until a change request has been executed, must be resent, or can no longer be executed.
@@ -58,17 +60,17 @@ class SyncDecisions(BlockingCalls):
         """
         return self._wait(self._calls.wait(request, timeout_s=timeout_s))
 
-    def question(self, id: str) -> ApprovalDetails:
+    def details(self, id: str) -> ApprovalDetails:
         """Return the details of an approval, even if it has already been decided.
 
         `id` is `EXECUTION/STEP`, or `EXECUTION/STEP@2` in a loop. Any other form raises `ValueError`. Large values are
         references, which `client.fetch` resolves.
         """
-        return self._wait(self._calls.question(id))
+        return self._wait(self._calls.details(id))
 
-    def answer(
+    def decide(
         self,
-        question: ApprovalDetails | str,
+        approval: ApprovalDetails | str,
         choice: str,
         fields: Mapping[str, Any] | None = None,
         *,
@@ -81,16 +83,16 @@ class SyncDecisions(BlockingCalls):
 
         An invalid response fails with `decision_invalid`, whose `problems` name the fields, and the step keeps waiting.
         """
-        return self._wait(self._calls.answer(question, choice, fields, key=key))
+        return self._wait(self._calls.decide(approval, choice, fields, key=key))
 
-    def hand_on(self, question: ApprovalDetails | str, to: str, *, text: str = "") -> ApprovalDetails:
+    def delegate(self, approval: ApprovalDetails | str, to: str, *, text: str = "") -> ApprovalDetails:
         """Delegate an approval to a user or group, written as in `approvers`."""
-        return self._wait(self._calls.hand_on(question, to, text=text))
+        return self._wait(self._calls.delegate(approval, to, text=text))
 
-    def ask_back(self, question: ApprovalDetails | str, text: str) -> ApprovalDetails:
+    def ask(self, approval: ApprovalDetails | str, text: str) -> ApprovalDetails:
         """Ask the person who started the execution for more information. The approval keeps waiting."""
-        return self._wait(self._calls.ask_back(question, text))
+        return self._wait(self._calls.ask(approval, text))
 
-    def reply(self, question: ApprovalDetails | str, text: str) -> ApprovalDetails:
+    def reply(self, approval: ApprovalDetails | str, text: str) -> ApprovalDetails:
         """Reply to an approver's request for more information."""
-        return self._wait(self._calls.reply(question, text))
+        return self._wait(self._calls.reply(approval, text))

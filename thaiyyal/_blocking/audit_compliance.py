@@ -7,10 +7,12 @@ from collections.abc import Iterable, Mapping
 from datetime import date
 from typing import Never
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.audit.compliance import ComplianceCalls, Document, OnProgress
 
 
+@with_old_names("ComplianceCalls")
 class SyncCompliance(BlockingCalls):
     """The blocking version of `ComplianceCalls`. Callbacks run in the thread of the client."""
 
@@ -79,9 +81,9 @@ class SyncCompliance(BlockingCalls):
         """Return all access `entries` of the tenant, each with its last use and last review."""
         return self._wait(self._calls.review())
 
-    def answer_review(self, *, keep: Iterable[str] = (), take_away: Iterable[str] = ()) -> None:
-        """Confirm (`keep`) or revoke (`take_away`) access review entries by id.
+    def submit_review(self, *, confirm: Iterable[str] = (), revoke: Iterable[str] = ()) -> None:
+        """Confirm (`confirm`) or revoke (`revoke`) access review entries by id.
 
         Revocations take effect before this returns. Each decision is recorded in the audit log.
         """
-        return self._wait(self._calls.answer_review(keep=keep, take_away=take_away))
+        return self._wait(self._calls.submit_review(confirm=confirm, revoke=revoke))

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Never
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal._client.sub_apis import sync_sub_api
 from thaiyyal.api.audit.log import AuditCalls, Record
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
     from thaiyyal._blocking.audit_streams import SyncStreams
 
 
+@with_old_names("AuditCalls")
 class SyncAudit(BlockingCalls):
     """The blocking version of `AuditCalls`. Callbacks run in the thread of the client."""
 
@@ -80,6 +82,6 @@ class SyncAudit(BlockingCalls):
         """Return an inclusion proof for a record. Save it as JSON to check it with `thaiyyal-node audit verify`."""
         return self._wait(self._calls.prove(number))
 
-    def seal(self) -> Mapping[str, Any]:
+    def finalize(self) -> Mapping[str, Any]:
         """Finalize the open segment, and return its `number`, `first` and `last`."""
-        return self._wait(self._calls.seal())
+        return self._wait(self._calls.finalize())

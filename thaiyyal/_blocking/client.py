@@ -8,18 +8,19 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, Never, Unpack, cast, overload
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._client.async_client import Client
 from thaiyyal._client.blocking import BlockingClient
-from thaiyyal._client.sub_apis import SubApiAlias, sync_sub_api
+from thaiyyal._client.sub_apis import sync_sub_api
 from thaiyyal._transport.connection import DEFAULT_ADDRESS, RetrySettings
-from thaiyyal.api.approvals.change_requests import WhenHeld
+from thaiyyal.api.approvals.change_requests import ApprovalOptions
 from thaiyyal.api.executions.forks import ForkFrom, ForkOptions, ForkPreview
 from thaiyyal.api.executions.starts import (
     Payload,
     Start,
 )
 from thaiyyal.api.executions.step_logs import StepLine, StepLines
-from thaiyyal.api.graphql.calls import GraphQLAnswer
+from thaiyyal.api.graphql.calls import GraphQLResponse
 from thaiyyal.api.workflows.names import VersionPin
 from thaiyyal.errors import ApiError
 from thaiyyal.models import (
@@ -42,7 +43,7 @@ if TYPE_CHECKING:
     from thaiyyal._blocking.access_control import SyncAccess
     from thaiyyal._blocking.access_sso import SyncLogins
     from thaiyyal._blocking.analytics_queries import SyncAnalytics
-    from thaiyyal._blocking.approvals_decisions import SyncDecisions
+    from thaiyyal._blocking.approvals_decisions import SyncApprovals
     from thaiyyal._blocking.audit_compliance import SyncCompliance
     from thaiyyal._blocking.audit_log import SyncAudit
     from thaiyyal._blocking.cluster import SyncCluster
@@ -53,7 +54,7 @@ if TYPE_CHECKING:
     from thaiyyal._blocking.editor_test_runs import SyncTestRuns
     from thaiyyal._blocking.integrations_connections import SyncConnections
     from thaiyyal._blocking.integrations_packages import SyncPackages
-    from thaiyyal._blocking.kv import SyncValues
+    from thaiyyal._blocking.kv import SyncKeyValue
     from thaiyyal._blocking.optimizer import SyncOptimizer
     from thaiyyal._blocking.privacy_classification import SyncClassification
     from thaiyyal._blocking.privacy_erasure import SyncErasure
@@ -66,6 +67,7 @@ if TYPE_CHECKING:
     from thaiyyal._blocking.workflows_releases import SyncReleases
 
 
+@with_old_names("Client")
 class SyncClient(BlockingClient):
     """The blocking client, for programs without asyncio. Use it in a `with` block, or call `close()`.
 
@@ -76,8 +78,8 @@ class SyncClient(BlockingClient):
     regions: cached_property[SyncRegions] = sync_sub_api("regions", "SyncRegions", "regions")
     access: cached_property[SyncAccess] = sync_sub_api("access_control", "SyncAccess", "access")
     logins: cached_property[SyncLogins] = sync_sub_api("access_sso", "SyncLogins", "logins")
-    approvals: cached_property[SyncDecisions] = sync_sub_api(
-        "approvals_decisions", "SyncDecisions", "approvals"
+    approvals: cached_property[SyncApprovals] = sync_sub_api(
+        "approvals_decisions", "SyncApprovals", "approvals"
     )
     dead_letters: cached_property[SyncDeadLetters] = sync_sub_api(
         "dead_letters", "SyncDeadLetters", "dead_letters"
@@ -85,7 +87,7 @@ class SyncClient(BlockingClient):
     breakpoints: cached_property[SyncBreakpoints] = sync_sub_api(
         "debugging_breakpoints", "SyncBreakpoints", "breakpoints"
     )
-    kv: cached_property[SyncValues] = sync_sub_api("kv", "SyncValues", "kv")
+    kv: cached_property[SyncKeyValue] = sync_sub_api("kv", "SyncKeyValue", "kv")
     releases: cached_property[SyncReleases] = sync_sub_api("workflows_releases", "SyncReleases", "releases")
     migrations: cached_property[SyncMigrations] = sync_sub_api(
         "workflows_migrations", "SyncMigrations", "migrations"
@@ -124,12 +126,6 @@ class SyncClient(BlockingClient):
     )
     cost: cached_property[SyncCost] = sync_sub_api("cost", "SyncCost", "cost")
     optimizer: cached_property[SyncOptimizer] = sync_sub_api("optimizer", "SyncOptimizer", "optimizer")
-    values = SubApiAlias(kv)
-    decisions = SubApiAlias(approvals)
-    marks = SubApiAlias(classification)
-    people = SubApiAlias(subject_requests)
-    trials = SubApiAlias(test_runs)
-    optimizing = SubApiAlias(optimizer)
 
     def __init__(
         self,
@@ -139,18 +135,18 @@ class SyncClient(BlockingClient):
         tenant: str | None = None,
         ca: str | os.PathLike[str] | None = None,
         retry: RetrySettings | None = None,
-        when_held: WhenHeld | None = None,
+        approval: ApprovalOptions | None = None,
         why: str | None = None,
         consistency: Literal["strong"] | None = None,
         masked: bool = False,
     ) -> None:
         """Create a client for the nodes at `addresses`.
 
-        - `token`: the API token. The default is `THAIYYAL_API_TOKEN`, the session of `thaiyyal-node access login`, or the
-          credential that a local node wrote for its own user.
+        - `token`: the API token. The default is `THAIYYAL_API_TOKEN`, the session of `thaiyyal-node access login`, or
+          the credential that a local node wrote for its own user.
         - `tenant`: selects the tenant if the token is valid for several.
         - `ca`: a file with the certificate to trust for HTTPS.
-        - `when_held`: waits for or overrides a required approval. Without it, such a call raises `WaitsForAgreement`.
+        - `approval`: waits for or overrides a required approval. Without it, such a call raises `ApprovalRequired`.
         - `why`: the reason for reading classified data, which is recorded with each read.
         - `consistency`: `strong` sends every read to the leader. Otherwise, a multi-region cluster serves reads from a
           region-local replica.
@@ -163,7 +159,7 @@ class SyncClient(BlockingClient):
                 tenant=tenant,
                 ca=ca,
                 retry=retry,
-                when_held=when_held,
+                approval=approval,
                 why=why,
                 consistency=consistency,
                 masked=masked,
@@ -181,9 +177,9 @@ class SyncClient(BlockingClient):
         return self._calls.pending_requests
 
     @property
-    def owes_reason(self) -> bool:
+    def needs_reason(self) -> bool:
         """Whether a response had masked values that the client would have seen if it had passed `why`."""
-        return self._calls.owes_reason
+        return self._calls.needs_reason
 
     def start(
         self,
@@ -334,12 +330,12 @@ class SyncClient(BlockingClient):
         """Create or replace a secret. It is durable when this returns."""
         return self._wait(self._calls.set_secret(name, value))
 
-    def link_secret(self, name: str, place: str) -> None:
+    def link_secret(self, name: str, location: str) -> None:
         """Link a secret to an external location, such as `vault:database/creds/refunds`.
 
         This replaces any secret with the same name.
         """
-        return self._wait(self._calls.link_secret(name, place))
+        return self._wait(self._calls.link_secret(name, location))
 
     def unlink_secret(self, name: str) -> None:
         """Remove the link to an external secret. This never deletes a secret that the cluster stores."""
@@ -476,17 +472,17 @@ class SyncClient(BlockingClient):
         """
         return self._wait(self._calls.evaluate(execution_id, expression, first=first, **where))
 
-    def origin(self, execution_id: str, expression: str, **where: Unpack[EvaluationScope]) -> ValueLineage:
+    def lineage(self, execution_id: str, expression: str, **where: Unpack[EvaluationScope]) -> ValueLineage:
         """Trace the lineage of an expression's value back to inputs, signals and external responses."""
-        return self._wait(self._calls.origin(execution_id, expression, **where))
+        return self._wait(self._calls.lineage(execution_id, expression, **where))
 
-    def bundle(self, execution_id: str, *, values: Iterable[str] = (), logs: bool = False) -> bytes:
+    def debug_bundle(self, execution_id: str, *, values: Iterable[str] = (), logs: bool = False) -> bytes:
         """Download a debug bundle of an execution and its children, for `debug` and `replay`.
 
         Values are replaced by placeholders unless `values` names them, as in `["node.price", "inputs.total"]` or
         `["*"]`. With `["*"]` and `logs`, the bundle includes the step logs.
         """
-        return self._wait(self._calls.bundle(execution_id, values=values, logs=logs))
+        return self._wait(self._calls.debug_bundle(execution_id, values=values, logs=logs))
 
     def fetch(self, value: Any) -> Any:
         """Return `value` with each large-value reference (`{"$payload": …, "bytes": …}`) replaced by its content."""
@@ -554,7 +550,7 @@ class SyncClient(BlockingClient):
         if_version: int | None = None,
         if_hash: str | None = None,
         signatures: Sequence[str | bytes] = (),
-        hold: bool = False,
+        stage: bool = False,
         reason: str = "",
         from_file: bool = False,
         check_callers: bool = False,
@@ -562,7 +558,7 @@ class SyncClient(BlockingClient):
     ) -> Workflow:
         """Register a workflow definition. An equivalent definition does not create a new version.
 
-        The `live` label moves to the version, unless `hold` stages it. With `check_callers`, the label does not move if
+        The `live` label moves to the version, unless you pass `stage`. With `check_callers`, the label does not move if
         that would break callers.
 
         With `if_version`, the call fails with `conflict` unless that version is live, or is the newest and staged. 0
@@ -580,7 +576,7 @@ class SyncClient(BlockingClient):
                 if_version=if_version,
                 if_hash=if_hash,
                 signatures=signatures,
-                hold=hold,
+                stage=stage,
                 reason=reason,
                 from_file=from_file,
                 check_callers=check_callers,
@@ -648,14 +644,14 @@ class SyncClient(BlockingClient):
         operation: str | None = None,
         idempotency_key: str | None = None,
         **options: Never,
-    ) -> GraphQLAnswer:
+    ) -> GraphQLResponse:
         """Run a GraphQL query or mutation, given as text or as the `document_id` of a trusted document.
 
         `operation` selects one of several operations. Raises `GraphQLError` if the document is rejected or all root
         fields fail. A partial result lists its errors in `errors`.
 
-        `when_held` does not apply here. A mutation that needs approval produces an error that is also a
-        `WaitsForAgreement`.
+        `approval` does not apply here. A mutation that needs approval produces an error that is also a
+        `ApprovalRequired`.
         """
         return self._wait(
             self._calls.graphql(
@@ -677,7 +673,7 @@ class SyncClient(BlockingClient):
         operation: str | None = None,
         after: str | None = None,
         **options: Never,
-    ) -> Iterator[GraphQLAnswer]:
+    ) -> Iterator[GraphQLResponse]:
         """Stream the messages of a GraphQL subscription until it completes.
 
         To resume, pass the `cursor` of the last received message as `after`. Like `events`, this reconnects to another

@@ -6,10 +6,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Literal
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.cluster import Cluster, ClusterCalls, JoinToken, Member, TokenRole
 
 
+@with_old_names("ClusterCalls")
 class SyncCluster(BlockingCalls):
     """The blocking version of `ClusterCalls`. Callbacks run in the thread of the client."""
 
@@ -57,13 +59,13 @@ class SyncCluster(BlockingCalls):
         """Re-encrypt all data keys and secrets with the current master key. If interrupted, call it again."""
         return self._wait(self._calls.rewrap_keys())
 
-    def new_data_key(self, tenant: str | None = None) -> Mapping[str, Any]:
+    def rotate_data_key(self, tenant: str | None = None) -> Mapping[str, Any]:
         """Create a data key that encrypts the tenant's values from now on."""
-        return self._wait(self._calls.new_data_key(tenant))
+        return self._wait(self._calls.rotate_data_key(tenant))
 
-    def new_link_key(self) -> Mapping[str, Any]:
+    def rotate_link_key(self) -> Mapping[str, Any]:
         """Rotate the key for signed links. All existing signed links stop working."""
-        return self._wait(self._calls.new_link_key())
+        return self._wait(self._calls.rotate_link_key())
 
     def leave(self) -> str:
         """Make the node at the client's first address drain, leave the cluster and exit. Return its id."""

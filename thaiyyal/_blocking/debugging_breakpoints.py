@@ -6,11 +6,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Never
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.debugging.breakpoints import _UNSET, Breakpoint, BreakpointCalls
 from thaiyyal.models import Execution
 
 
+@with_old_names("BreakpointCalls")
 class SyncBreakpoints(BlockingCalls):
     """The blocking version of `BreakpointCalls`. Callbacks run in the thread of the client."""
 
@@ -23,7 +25,7 @@ class SyncBreakpoints(BlockingCalls):
         *,
         when: str | None = None,
         for_s: float | None = None,
-        most: int | None = None,
+        paused_max: int | None = None,
         **options: Never,
     ) -> Breakpoint:
         """Pause the workflow's executions before `step` if the expression `when` is true.
@@ -31,7 +33,9 @@ class SyncBreakpoints(BlockingCalls):
         By default, the breakpoint lasts an hour and pauses up to 10 executions at a time. An invalid expression is
         rejected with the `position` of the error.
         """
-        return self._wait(self._calls.add(workflow_id, step, when=when, for_s=for_s, most=most, **options))
+        return self._wait(
+            self._calls.add(workflow_id, step, when=when, for_s=for_s, paused_max=paused_max, **options)
+        )
 
     def list(self, *, workflow_id: str | None = None) -> tuple[Breakpoint, ...]:
         """List the active breakpoints with their paused steps, oldest first."""
@@ -48,11 +52,11 @@ class SyncBreakpoints(BlockingCalls):
     def remove(self, breakpoint_id: str) -> Breakpoint:
         """Remove a breakpoint, or fail with `not_found` if it has ended.
 
-        Its paused steps resume, and the result lists them in `held`.
+        Its paused steps resume, and the result lists them in `paused`.
         """
         return self._wait(self._calls.remove(breakpoint_id))
 
-    def go_on(
+    def resume(
         self,
         execution_id: str,
         *,
@@ -72,7 +76,7 @@ class SyncBreakpoints(BlockingCalls):
         reason.
         """
         return self._wait(
-            self._calls.go_on(
+            self._calls.resume(
                 execution_id, step=step, path=path, input=input, reason=reason, by=by, **options
             )
         )

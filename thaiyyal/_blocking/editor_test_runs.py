@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Never, Unpack
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.editor.test_runs import (
     ExpressionResult,
@@ -19,14 +20,15 @@ from thaiyyal.api.executions.starts import Payload
 from thaiyyal.models import Execution
 
 
+@with_old_names("TestRunCalls")
 class SyncTestRuns(BlockingCalls):
     """The blocking version of `TestRunCalls`. Callbacks run in the thread of the client."""
 
     _calls: TestRunCalls
 
-    def look(self, workflow: Payload, step: str, **source: Unpack[SampleDataSource]) -> StepScope:
+    def scope(self, workflow: Payload, step: str, **source: Unpack[SampleDataSource]) -> StepScope:
         """Return the values that a step can read. Nothing runs on a worker, and nothing is stored."""
-        return self._wait(self._calls.look(workflow, step, **source))
+        return self._wait(self._calls.scope(workflow, step, **source))
 
     def evaluate(
         self,
@@ -77,9 +79,9 @@ class SyncTestRuns(BlockingCalls):
             )
         )
 
-    def get(self, trial_id: str, *, wait_s: float = 0.0) -> TestRun:
+    def get(self, test_run_id: str, *, wait_s: float = 0.0) -> TestRun:
         """Return a test run. With `wait_s`, first wait up to that long for it to end."""
-        return self._wait(self._calls.get(trial_id, wait_s=wait_s))
+        return self._wait(self._calls.get(test_run_id, wait_s=wait_s))
 
     def run(self, workflow: Payload, step: str | None = None, **options: Any) -> TestRun:
         """Start a test run, and return it once it has ended with any status."""
@@ -99,6 +101,6 @@ class SyncTestRuns(BlockingCalls):
         """
         return self._wait(self._calls.on_sample(workflow, sample, idempotency_key=idempotency_key, **options))
 
-    def verdict(self, trial_id: str, *, wait_s: float = 0.0) -> SampleVerdict:
+    def verdict(self, test_run_id: str, *, wait_s: float = 0.0) -> SampleVerdict:
         """Return the verdict of a test run on sample data. Until the run ends, only `status` is meaningful."""
-        return self._wait(self._calls.verdict(trial_id, wait_s=wait_s))
+        return self._wait(self._calls.verdict(test_run_id, wait_s=wait_s))

@@ -7,13 +7,13 @@ from collections.abc import Sequence
 from typing import Any
 
 from thaiyyal._client.blocking import BlockingCalls
-from thaiyyal.api.kv import Value, ValueCalls
+from thaiyyal.api.kv import KeyValueCalls, Value
 
 
-class SyncValues(BlockingCalls):
-    """The blocking version of `ValueCalls`. Callbacks run in the thread of the client."""
+class SyncKeyValue(BlockingCalls):
+    """The blocking version of `KeyValueCalls`. Callbacks run in the thread of the client."""
 
-    _calls: ValueCalls
+    _calls: KeyValueCalls
 
     def get(self, key: str, *, stale: bool = False) -> Value:
         """Return a value, or fail with `not_found`. `stale` reads the node's replica, even without a leader."""

@@ -6,12 +6,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Never, Unpack
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.analytics.queries import JsonObject
 from thaiyyal.api.executions.starts import Payload
 from thaiyyal.api.optimizer import ExperimentOptions, OptimizerCalls
 
 
+@with_old_names("OptimizerCalls")
 class SyncOptimizer(BlockingCalls):
     """The blocking version of `OptimizerCalls`. Callbacks run in the thread of the client."""
 
@@ -21,9 +23,9 @@ class SyncOptimizer(BlockingCalls):
         """Return the suggestions of the last analysis, the running experiment, and earlier `outcomes`."""
         return self._wait(self._calls.suggestions(workflow_id))
 
-    def look(self, workflow_id: str) -> JsonObject:
+    def analyze(self, workflow_id: str) -> JsonObject:
         """Analyze the workflow now, and return the same result as `suggestions`."""
-        return self._wait(self._calls.look(workflow_id))
+        return self._wait(self._calls.analyze(workflow_id))
 
     def suggestion(self, workflow_id: str, number: int) -> JsonObject:
         """Return a suggestion, with the definition `before` and `after` the change."""
@@ -32,10 +34,10 @@ class SyncOptimizer(BlockingCalls):
     def plan(
         self, workflow_id: str, numbers: Sequence[int], **options: Unpack[ExperimentOptions]
     ) -> JsonObject:
-        """Report what `try_out` would do and how long it would take (`takes_s`), without changing anything."""
+        """Report what `start_experiment` would do and how long it would take (`takes_s`). Nothing changes."""
         return self._wait(self._calls.plan(workflow_id, numbers, **options))
 
-    def try_out(
+    def start_experiment(
         self,
         workflow_id: str,
         numbers: Sequence[int],
@@ -48,7 +50,7 @@ class SyncOptimizer(BlockingCalls):
         The release is rolled back unless it delivers the predicted gains. Suggestions that change the same step are
         tested one after the other.
         """
-        return self._wait(self._calls.try_out(workflow_id, numbers, reason=reason, **options))
+        return self._wait(self._calls.start_experiment(workflow_id, numbers, reason=reason, **options))
 
     def decline(self, workflow_id: str, number: int, *, reason: str = "", **options: Never) -> JsonObject:
         """Decline a suggestion. It reappears only when its evidence has doubled."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.privacy.classification import (
     Classification,
@@ -16,6 +17,7 @@ from thaiyyal.api.privacy.classification import (
 from thaiyyal.api.workflows.names import VersionPin
 
 
+@with_old_names("ClassificationCalls")
 class SyncClassification(BlockingCalls):
     """The blocking version of `ClassificationCalls`. Callbacks run in the thread of the client."""
 
@@ -40,11 +42,11 @@ class SyncClassification(BlockingCalls):
         """Remove a workflow's stored classification, or fail with `not_found`. Encrypted data stays encrypted."""
         return self._wait(self._calls.remove(workflow))
 
-    def way(self, workflow: str, *, version: VersionPin = None) -> DataFlow:
+    def data_flow(self, workflow: str, *, version: VersionPin = None) -> DataFlow:
         """Return the data flow of a registered workflow, using both its inline and its stored classification."""
-        return self._wait(self._calls.way(workflow, version=version))
+        return self._wait(self._calls.data_flow(workflow, version=version))
 
-    def reseal(
+    def reclassify(
         self,
         workflow: str,
         *,
@@ -56,4 +58,4 @@ class SyncClassification(BlockingCalls):
         `on_page` receives the counts so far. Call `client.erasure.scrub()` afterwards to remove the old values and log
         lines from the disks.
         """
-        return self._wait(self._calls.reseal(workflow, dry_run=dry_run, on_page=on_page))
+        return self._wait(self._calls.reclassify(workflow, dry_run=dry_run, on_page=on_page))

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.privacy.erasure import (
     DataClass,
@@ -14,6 +15,7 @@ from thaiyyal.api.privacy.erasure import (
 )
 
 
+@with_old_names("ErasureCalls")
 class SyncErasure(BlockingCalls):
     """The blocking version of `ErasureCalls`. Callbacks run in the thread of the client."""
 
@@ -24,26 +26,28 @@ class SyncErasure(BlockingCalls):
         return self._wait(self._calls.classes())
 
     def put_class(
-        self, name: str, *, keep_s: float | None = None, needs_reason: bool = False, about: str = ""
+        self, name: str, *, retention_s: float | None = None, needs_reason: bool = False, about: str = ""
     ) -> DataClass:
-        """Create a data class, or replace all of its settings. Data older than `keep_s` is deleted permanently."""
-        return self._wait(self._calls.put_class(name, keep_s=keep_s, needs_reason=needs_reason, about=about))
+        """Create a data class, or replace all of its settings. Data older than `retention_s` is deleted permanently."""
+        return self._wait(
+            self._calls.put_class(name, retention_s=retention_s, needs_reason=needs_reason, about=about)
+        )
 
-    def would_expire(self, name: str, *, keep_s: float | None) -> tuple[int, int]:
-        """Count the executions and key-value entries whose data of this class would expire now under `keep_s`."""
-        return self._wait(self._calls.would_expire(name, keep_s=keep_s))
+    def would_expire(self, name: str, *, retention_s: float | None) -> tuple[int, int]:
+        """Count the executions and key-value entries whose data of this class would expire now under `retention_s`."""
+        return self._wait(self._calls.would_expire(name, retention_s=retention_s))
 
     def delete_class(self, name: str) -> None:
         """Delete a data class. This fails with `conflict` while a registered workflow uses it."""
         return self._wait(self._calls.delete_class(name))
 
-    def holds(
+    def legal_holds(
         self, *, limit: int = 100, cursor: str | None = None
     ) -> tuple[tuple[LegalHold, ...], str | None]:
         """Return a page of legal holds, sorted by name, and the cursor for the next page."""
-        return self._wait(self._calls.holds(limit=limit, cursor=cursor))
+        return self._wait(self._calls.legal_holds(limit=limit, cursor=cursor))
 
-    def hold(
+    def put_legal_hold(
         self,
         name: str,
         *,
@@ -57,12 +61,12 @@ class SyncErasure(BlockingCalls):
         `name` and `why` are stored, so they must not contain the subject.
         """
         return self._wait(
-            self._calls.hold(name, why=why, subject=subject, workflow=workflow, execution=execution)
+            self._calls.put_legal_hold(name, why=why, subject=subject, workflow=workflow, execution=execution)
         )
 
-    def release(self, name: str) -> None:
+    def delete_legal_hold(self, name: str) -> None:
         """Release a legal hold. Data that only this hold was retaining is deleted permanently."""
-        return self._wait(self._calls.release(name))
+        return self._wait(self._calls.delete_legal_hold(name))
 
     def preview(self, subject: str) -> ErasurePreview:
         """Report what `erase` would do, without changing anything."""

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Unpack
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.templates.calls import (
     JsonObject,
@@ -16,6 +17,7 @@ from thaiyyal.api.templates.calls import (
 )
 
 
+@with_old_names("TemplateCalls")
 class SyncTemplates(BlockingCalls):
     """The blocking version of `TemplateCalls`. Callbacks run in the thread of the client."""
 
@@ -29,21 +31,23 @@ class SyncTemplates(BlockingCalls):
         """Return a template with its workflow, README, parameters and samples."""
         return self._wait(self._calls.get(template))
 
-    def trial(
+    def test(
         self,
         template: str,
         *,
         sample: str | None = None,
-        answers: Mapping[str, Any] | None = None,
-        asks_others: bool = True,
+        parameters: Mapping[str, Any] | None = None,
+        request_approval: bool = True,
     ) -> JsonObject:
         """Test a template on one sample (the first by default), and wait for the result.
 
-        The test run sends nothing to external systems. If it needs approval and `asks_others` is false, it fails with
-        `forbidden`.
+        The test run sends nothing to external systems. If it needs approval and `request_approval` is false, it fails
+        with `forbidden`.
         """
         return self._wait(
-            self._calls.trial(template, sample=sample, answers=answers, asks_others=asks_others)
+            self._calls.test(
+                template, sample=sample, parameters=parameters, request_approval=request_approval
+            )
         )
 
     def use(

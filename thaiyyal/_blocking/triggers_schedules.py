@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Never
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.triggers.message_triggers import DryRunStart
 from thaiyyal.api.triggers.schedules import (
@@ -21,6 +22,7 @@ from thaiyyal.api.triggers.schedules import (
 from thaiyyal.models import Execution
 
 
+@with_old_names("ScheduleCalls")
 class SyncSchedules(BlockingCalls):
     """The blocking version of `ScheduleCalls`. Callbacks run in the thread of the client."""
 
@@ -101,7 +103,7 @@ class SyncSchedules(BlockingCalls):
         """Resume a schedule from its next scheduled time, and run its backlog in order."""
         return self._wait(self._calls.resume(name, reason=reason))
 
-    def begin(
+    def seek(
         self,
         name: str,
         at: str | None = None,
@@ -114,7 +116,7 @@ class SyncSchedules(BlockingCalls):
 
         Reading continues `at` a starting point such as `earliest`, or after `position`.
         """
-        return self._wait(self._calls.begin(name, at, position=position, partition=partition, **options))
+        return self._wait(self._calls.seek(name, at, position=position, partition=partition, **options))
 
     def dry_run(
         self,
@@ -131,9 +133,9 @@ class SyncSchedules(BlockingCalls):
         """
         return self._wait(self._calls.dry_run(name, definition, at=at, count=count, **options))
 
-    def new_address(self, name: str) -> Schedule:
+    def rotate_url(self, name: str) -> Schedule:
         """Give a schedule a new webhook URL. The previous URL stops working."""
-        return self._wait(self._calls.new_address(name))
+        return self._wait(self._calls.rotate_url(name))
 
     def run(
         self, name: str, *, time: TimeInput | None = None, delivery: str | None = None, key: str | None = None

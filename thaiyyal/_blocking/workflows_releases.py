@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Never
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.executions.starts import Payload
 from thaiyyal.api.workflows.names import LIVE, VersionPin
@@ -17,6 +18,7 @@ from thaiyyal.api.workflows.releases import (
 from thaiyyal.models import Compatibility
 
 
+@with_old_names("ReleaseCalls")
 class SyncReleases(BlockingCalls):
     """The blocking version of `ReleaseCalls`. Callbacks run in the thread of the client."""
 
@@ -62,13 +64,13 @@ class SyncReleases(BlockingCalls):
             )
         )
 
-    def hold(
+    def pause(
         self, workflow_id: str, *, reason: str = "", if_version: int | None = None, **options: Never
     ) -> WorkflowLabels:
         """Pause a release at its current share. It can still be rolled back automatically."""
-        return self._wait(self._calls.hold(workflow_id, reason=reason, if_version=if_version, **options))
+        return self._wait(self._calls.pause(workflow_id, reason=reason, if_version=if_version, **options))
 
-    def go_on(
+    def resume(
         self,
         workflow_id: str,
         *,
@@ -82,7 +84,7 @@ class SyncReleases(BlockingCalls):
         `if_move` makes the call conditional on the number of the newest move that you have seen.
         """
         return self._wait(
-            self._calls.go_on(workflow_id, reason=reason, if_version=if_version, if_move=if_move, **options)
+            self._calls.resume(workflow_id, reason=reason, if_version=if_version, if_move=if_move, **options)
         )
 
     def rollback(
@@ -131,9 +133,9 @@ class SyncReleases(BlockingCalls):
             )
         )
 
-    def use(self, workflow_id: str) -> VersionUsage:
+    def usage(self, workflow_id: str) -> VersionUsage:
         """Return the versions and the node labels that live executions still need."""
-        return self._wait(self._calls.use(workflow_id))
+        return self._wait(self._calls.usage(workflow_id))
 
     def compatibility(
         self,

@@ -14,13 +14,14 @@ from urllib.parse import quote
 
 import aiohttp
 
-from thaiyyal._client.sub_apis import SubApiAlias, sub_api
+from thaiyyal._aliases import with_old_names
+from thaiyyal._client.sub_apis import sub_api
 from thaiyyal._transport.connection import DEFAULT_ADDRESS, ClusterConnection, RetrySettings, StreamFailures
 from thaiyyal._transport.decoding import decode
 from thaiyyal._transport.paging import page_query
 from thaiyyal._transport.payloads import fetch_references, upload_if_large, upload_large_fields
 from thaiyyal.api.access.signing import signed_fields
-from thaiyyal.api.approvals.change_requests import ChangeRequestWaiter, WhenHeld
+from thaiyyal.api.approvals.change_requests import ApprovalOptions, ChangeRequestWaiter
 from thaiyyal.api.executions import forks
 from thaiyyal.api.executions.forks import ForkFrom, ForkOptions, ForkPreview
 from thaiyyal.api.executions.starts import (
@@ -33,7 +34,7 @@ from thaiyyal.api.executions.starts import (
     start_body,
 )
 from thaiyyal.api.executions.step_logs import StepLine, StepLines, parse_step_line, parse_step_lines
-from thaiyyal.api.graphql.calls import GraphQLAnswer, GraphQLCalls
+from thaiyyal.api.graphql.calls import GraphQLCalls, GraphQLResponse
 from thaiyyal.api.workflows.names import VersionPin
 from thaiyyal.errors import ApiError
 from thaiyyal.files import File
@@ -55,7 +56,7 @@ if TYPE_CHECKING:
     from thaiyyal.api.access.control import AccessCalls
     from thaiyyal.api.access.sso import LoginCalls
     from thaiyyal.api.analytics.queries import Analytics
-    from thaiyyal.api.approvals.decisions import DecisionCalls
+    from thaiyyal.api.approvals.decisions import ApprovalCalls
     from thaiyyal.api.audit.compliance import ComplianceCalls
     from thaiyyal.api.audit.log import AuditCalls
     from thaiyyal.api.cluster import ClusterCalls
@@ -74,7 +75,7 @@ if TYPE_CHECKING:
     from thaiyyal.api.editor.test_runs import TestRunCalls
     from thaiyyal.api.integrations.connections import ConnectionCalls
     from thaiyyal.api.integrations.packages import PackageCalls
-    from thaiyyal.api.kv import ValueCalls
+    from thaiyyal.api.kv import KeyValueCalls
     from thaiyyal.api.optimizer import OptimizerCalls
     from thaiyyal.api.privacy.classification import ClassificationCalls
     from thaiyyal.api.privacy.erasure import ErasureCalls
@@ -92,6 +93,7 @@ _wait_slice_s: Final = 30.0
 _FINAL_EVENTS = frozenset(f"execution_{status}" for status in TERMINAL if status != "failed")
 
 
+@with_old_names("Client")
 class Client:
     """The async client. It owns a connection pool, so use it with `async with`, or call `close()`."""
 
@@ -100,10 +102,10 @@ class Client:
     regions: cached_property[RegionCalls] = sub_api("regions", "RegionCalls")
     access: cached_property[AccessCalls] = sub_api("access.control", "AccessCalls")
     logins: cached_property[LoginCalls] = sub_api("access.sso", "LoginCalls")
-    approvals: cached_property[DecisionCalls] = sub_api("approvals.decisions", "DecisionCalls")
+    approvals: cached_property[ApprovalCalls] = sub_api("approvals.decisions", "ApprovalCalls")
     dead_letters: cached_property[DeadLetterCalls] = sub_api("dead_letters", "DeadLetterCalls")
     breakpoints: cached_property[BreakpointCalls] = sub_api("debugging.breakpoints", "BreakpointCalls")
-    kv: cached_property[ValueCalls] = sub_api("kv", "ValueCalls")
+    kv: cached_property[KeyValueCalls] = sub_api("kv", "KeyValueCalls")
     releases: cached_property[ReleaseCalls] = sub_api("workflows.releases", "ReleaseCalls")
     migrations: cached_property[MigrationCalls] = sub_api("workflows.migrations", "MigrationCalls")
     connections: cached_property[ConnectionCalls] = sub_api("integrations.connections", "ConnectionCalls")
@@ -127,14 +129,6 @@ class Client:
     cost: cached_property[Cost] = sub_api("cost", "Cost")
     optimizer: cached_property[OptimizerCalls] = sub_api("optimizer", "OptimizerCalls")
 
-    # The names that earlier releases used.
-    values = SubApiAlias(kv)
-    decisions = SubApiAlias(approvals)
-    marks = SubApiAlias(classification)
-    people = SubApiAlias(subject_requests)
-    trials = SubApiAlias(test_runs)
-    optimizing = SubApiAlias(optimizer)
-
     def __init__(
         self,
         addresses: str | Sequence[str] = DEFAULT_ADDRESS,
@@ -143,18 +137,18 @@ class Client:
         tenant: str | None = None,
         ca: str | os.PathLike[str] | None = None,
         retry: RetrySettings | None = None,
-        when_held: WhenHeld | None = None,
+        approval: ApprovalOptions | None = None,
         why: str | None = None,
         consistency: Literal["strong"] | None = None,
         masked: bool = False,
     ) -> None:
         """Create a client for the nodes at `addresses`.
 
-        - `token`: the API token. The default is `THAIYYAL_API_TOKEN`, the session of `thaiyyal-node access login`, or the
-          credential that a local node wrote for its own user.
+        - `token`: the API token. The default is `THAIYYAL_API_TOKEN`, the session of `thaiyyal-node access login`, or
+          the credential that a local node wrote for its own user.
         - `tenant`: selects the tenant if the token is valid for several.
         - `ca`: a file with the certificate to trust for HTTPS.
-        - `when_held`: waits for or overrides a required approval. Without it, such a call raises `WaitsForAgreement`.
+        - `approval`: waits for or overrides a required approval. Without it, such a call raises `ApprovalRequired`.
         - `why`: the reason for reading classified data, which is recorded with each read.
         - `consistency`: `strong` sends every read to the leader. Otherwise, a multi-region cluster serves reads from a
           region-local replica.
@@ -170,7 +164,9 @@ class Client:
             consistency=consistency,
             masked=masked,
         )
-        self._connection.after_hold = ChangeRequestWaiter(self._connection, when_held or WhenHeld()).answer
+        self._connection.after_hold = ChangeRequestWaiter(
+            self._connection, approval or ApprovalOptions()
+        ).answer
         self._graphql = GraphQLCalls(self._connection)
 
     @property
@@ -192,7 +188,7 @@ class Client:
         await self.close()
 
     @property
-    def owes_reason(self) -> bool:
+    def needs_reason(self) -> bool:
         """Whether a response had masked values that the client would have seen if it had passed `why`."""
         return self._connection.owes_reason
 
@@ -397,12 +393,14 @@ class Client:
         """Create or replace a secret. It is durable when this returns."""
         await self._connection.call("PUT", f"/v1/secrets/{_quote_segment(name)}", body={"value": value})
 
-    async def link_secret(self, name: str, place: str) -> None:
+    async def link_secret(self, name: str, location: str) -> None:
         """Link a secret to an external location, such as `vault:database/creds/refunds`.
 
         This replaces any secret with the same name.
         """
-        await self._connection.call("PUT", f"/v1/secrets/{_quote_segment(name)}/link", body={"place": place})
+        await self._connection.call(
+            "PUT", f"/v1/secrets/{_quote_segment(name)}/link", body={"place": location}
+        )
 
     async def unlink_secret(self, name: str) -> None:
         """Remove the link to an external secret. This never deletes a secret that the cluster stores."""
@@ -534,13 +532,15 @@ class Client:
         """
         return await self._time_travel.evaluate(execution_id, expression, where, first=first)
 
-    async def origin(
+    async def lineage(
         self, execution_id: str, expression: str, **where: Unpack[EvaluationScope]
     ) -> ValueLineage:
         """Trace the lineage of an expression's value back to inputs, signals and external responses."""
         return await self._time_travel.origin(execution_id, expression, where)
 
-    async def bundle(self, execution_id: str, *, values: Iterable[str] = (), logs: bool = False) -> bytes:
+    async def debug_bundle(
+        self, execution_id: str, *, values: Iterable[str] = (), logs: bool = False
+    ) -> bytes:
         """Download a debug bundle of an execution and its children, for `debug` and `replay`.
 
         Values are replaced by placeholders unless `values` names them, as in `["node.price", "inputs.total"]` or
@@ -669,14 +669,14 @@ class Client:
         if_version: int | None = None,
         if_hash: str | None = None,
         signatures: Sequence[str | bytes] = (),
-        hold: bool = False,
+        stage: bool = False,
         reason: str = "",
         from_file: bool = False,
         check_callers: bool = False,
     ) -> Workflow:
         """Register a workflow definition. An equivalent definition does not create a new version.
 
-        The `live` label moves to the version, unless `hold` stages it. With `check_callers`, the label does not move if
+        The `live` label moves to the version, unless you pass `stage`. With `check_callers`, the label does not move if
         that would break callers.
 
         With `if_version`, the call fails with `conflict` unless that version is live, or is the newest and staged. 0
@@ -689,7 +689,7 @@ class Client:
         body |= {"name": name, "description": description}
         if workflow_id is not None:
             body["id"] = workflow_id
-        options = {"hold": hold, "reason": reason, "from_file": from_file, "check_callers": check_callers}
+        options = {"hold": stage, "reason": reason, "from_file": from_file, "check_callers": check_callers}
         body |= {option: value for option, value in options.items() if value}
         if if_version is not None:
             body["if_version"] = if_version
@@ -771,14 +771,14 @@ class Client:
         document_id: str | None = None,
         operation: str | None = None,
         idempotency_key: str | None = None,
-    ) -> GraphQLAnswer:
+    ) -> GraphQLResponse:
         """Run a GraphQL query or mutation, given as text or as the `document_id` of a trusted document.
 
         `operation` selects one of several operations. Raises `GraphQLError` if the document is rejected or all root
         fields fail. A partial result lists its errors in `errors`.
 
-        `when_held` does not apply here. A mutation that needs approval produces an error that is also a
-        `WaitsForAgreement`.
+        `approval` does not apply here. A mutation that needs approval produces an error that is also a
+        `ApprovalRequired`.
         """
         return await self._graphql.ask(
             document, variables, document_id=document_id, operation=operation, key=idempotency_key
@@ -792,7 +792,7 @@ class Client:
         document_id: str | None = None,
         operation: str | None = None,
         after: str | None = None,
-    ) -> AsyncGenerator[GraphQLAnswer]:
+    ) -> AsyncGenerator[GraphQLResponse]:
         """Stream the messages of a GraphQL subscription until it completes.
 
         To resume, pass the `cursor` of the last received message as `after`. Like `events`, this reconnects to another

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from functools import cached_property
 from importlib import import_module
-from typing import Any, Final, Generic, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Final
 
 LAZY_NAMES: Final = dict.fromkeys(
     ("Evaluation", "ExecutionSnapshot", "ValueLineage", "Seq", "EvaluationScope"), "api.debugging.time_travel"
@@ -29,13 +27,3 @@ def sync_sub_api(module: str, name: str, wrapped: str) -> cached_property[Any]:
     """Declare a blocking sub-API that wraps the attribute `wrapped` of the async object."""
     LAZY_NAMES[name] = f"_blocking.{module}"
     return cached_property(lambda client: load(name)(getattr(client._calls, wrapped), client._wait))
-
-
-class SubApiAlias(Generic[T]):
-    """A second name for a sub-API. Unlike a property, it can be assigned, for example to a mock."""
-
-    def __init__(self, target: cached_property[T]) -> None:
-        self._target = target
-
-    def __get__(self, client: object, owner: type | None = None) -> T:
-        return self._target.__get__(client, owner)

@@ -25,6 +25,7 @@ from typing import Any, Final, NamedTuple
 
 import aiohttp
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._backoff import backoff_s
 from thaiyyal._transport.aborted_uploads import UploadAbortingResponse
 from thaiyyal._transport.credentials import is_loopback_host
@@ -33,7 +34,7 @@ from thaiyyal._transport.failover import FailoverCandidates, RegionFailover
 from thaiyyal._transport.liveness import HostLivenessMonitor
 from thaiyyal._transport.login_store import StoredLogin, lock_login_store, parse_login, save_login
 from thaiyyal._transport.pending import PendingRequest, PendingRequests
-from thaiyyal.errors import ApiError, ClientError, NotRecorded, Unreachable, Untrusted, WaitsForAgreement
+from thaiyyal.errors import ApiError, ApprovalRequired, ClientError, NotRecorded, Unreachable, Untrusted
 from thaiyyal.files import File, from_json, to_json
 
 log = logging.getLogger("thaiyyal.connection")
@@ -46,6 +47,7 @@ _event_bytes_max: Final = 33 * 1024 * 1024
 _REASON_NEEDED: Final = b", reason needed]"  # the end of a mask that passing `why` would lift
 
 
+@with_old_names("RetrySettings")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RetrySettings:
     """The retry settings of the client. Retries stop at whichever limit is reached first."""
@@ -61,22 +63,22 @@ class RetrySettings:
     """Time after the first attempt, beyond the call's own wait, at which the client stops retrying."""
     connect_timeout_s: float = 3.0
     """Time limit for connecting to a node. It is short because a running node accepts connections immediately."""
-    answer_timeout_s: float = 30.0
+    response_timeout_s: float = 30.0
     """Time limit for a response, in addition to the time that the call asks to wait."""
-    rest_s: float = 5.0
+    cooldown_s: float = 5.0
     """Time for which a failed address is skipped while another address may respond."""
-    at_once_max: int = 256
+    concurrency_max: int = 256
     """Maximum concurrent starts and signals; further ones wait. The client lowers the limit after an HTTP 429."""
-    elsewhere: bool = True
+    region_failover: bool = True
     """Fails over to the region that a cut-off node suggests. `THAIYYAL_ELSEWHERE=0` also disables this."""
-    home_s: float = 5.0
+    failback_interval_s: float = 5.0
     """Interval at which a client that has failed over checks whether its own nodes accept writes again."""
-    late_s: float = 1.5
+    liveness_check_after_s: float = 1.5
     """Response delay after which the client checks whether the host is still reachable. Applies only to multi-region
     clusters."""
 
 
-ChangeRequestCallback = Callable[[WaitsForAgreement, str, str, Callable[[], Awaitable[Any]]], Awaitable[Any]]
+ChangeRequestCallback = Callable[[ApprovalRequired, str, str, Callable[[], Awaitable[Any]]], Awaitable[Any]]
 """A callback that returns the eventual response of a call that needs approval.
 
 It receives the error, the method, the path, and a function that resends the request.
@@ -108,26 +110,26 @@ class ClusterConnection:
         """See Client."""
         given = [addresses] if isinstance(addresses, str) else list(addresses)
         if not given:
-            raise ValueError("give at least one address")
+            raise ValueError("pass at least one node address")
         self._retry = retry or RetrySettings()
         self._addresses = AddressSelector(
-            [normalize_address(address) for address in given], self._retry.rest_s
+            [normalize_address(address) for address in given], self._retry.cooldown_s
         )
         self._ca = ca
         self._endpoints = EndpointResolver(token, tenant, ca, why, consistency, masked=masked)
-        self._is_failover_enabled = self._retry.elsewhere and os.environ.get(
+        self._is_failover_enabled = self._retry.region_failover and os.environ.get(
             "THAIYYAL_ELSEWHERE", ""
         ) not in (
             "0",
             "false",
             "no",
         )
-        self._failover = RegionFailover(rest_s=self._retry.rest_s, look_s=self._retry.home_s)
+        self._failover = RegionFailover(rest_s=self._retry.cooldown_s, look_s=self._retry.failback_interval_s)
         self._home_probe: asyncio.Task[None] | None = None
         self._is_multi_region: bool | None = None  # None until a node has responded
         self._liveness = HostLivenessMonitor(
             self._addresses.all,
-            late_s=self._retry.late_s,
+            late_s=self._retry.liveness_check_after_s,
             connect_s=self._retry.connect_timeout_s,
             rest=lambda address: self._addresses.failed(address, time.monotonic()),
             wake=self._addresses.answered,
@@ -135,7 +137,7 @@ class ClusterConnection:
         self.owes_reason = False
         self.pending = PendingRequests()
         self._session: aiohttp.ClientSession | None = None
-        self._window = ConcurrencyWindow(self._retry.at_once_max)
+        self._window = ConcurrencyWindow(self._retry.concurrency_max)
         self._renewal_lock = asyncio.Lock()
         self.after_hold: ChangeRequestCallback | None = None
 
@@ -146,7 +148,7 @@ class ClusterConnection:
 
     async def call_with_token(self, token: str, method: str, path: str) -> None:
         """Send a request with another token than this connection's, and try each address at most once."""
-        once = RetrySettings(attempts_max=len(self.addresses), answer_timeout_s=5.0)
+        once = RetrySettings(attempts_max=len(self.addresses), response_timeout_s=5.0)
         other = ClusterConnection(self.addresses, token=token, tenant=None, ca=self._ca, retry=once)
         try:
             await other.call(method, path)
@@ -202,7 +204,7 @@ class ClusterConnection:
 
         try:
             return await send()
-        except WaitsForAgreement as error:
+        except ApprovalRequired as error:
             if self.after_hold is None:
                 raise
             pending_approval = error
@@ -282,7 +284,7 @@ class ClusterConnection:
                     self._record_failure(address, candidates, repeat.error)
                     if candidates.left or failures < len(self._addresses):
                         continue  # try the remaining addresses without a delay
-            except (ApiError, WaitsForAgreement):
+            except (ApiError, ApprovalRequired):
                 if address not in self._addresses.all:
                     self._record_response(address, candidates)
                 raise
@@ -311,7 +313,7 @@ class ClusterConnection:
         elif candidates.region is not None and self._failover.answered(address, time.monotonic()):
             where = f"region {candidates.region}" if candidates.region else "another node"
             log.warning(
-                "the region of %s is cut off; %s answers at %s",
+                "the region of %s is cut off; failed over to %s at %s",
                 self._endpoints.own_of(address),
                 where,
                 address,
@@ -324,8 +326,8 @@ class ClusterConnection:
             self._failover.failed(address, now, has_answered=isinstance(error, ApiError))
             return
         self._addresses.failed(address, now)
-        if self._is_failover_enabled and isinstance(error, ApiError) and error.elsewhere:
-            suggested = [each for each in error.elsewhere if each not in self._addresses.all]
+        if self._is_failover_enabled and isinstance(error, ApiError) and error.failover_addresses:
+            suggested = [each for each in error.failover_addresses if each not in self._addresses.all]
             candidates.region = error.region
             candidates.left = self._failover.awake(self._endpoints.follow(address, suggested), now)
 
@@ -355,7 +357,7 @@ class ClusterConnection:
         is_watched: bool = False,
     ) -> Any:
         timeout = aiohttp.ClientTimeout(
-            total=self._retry.answer_timeout_s + answer_s, sock_connect=self._retry.connect_timeout_s
+            total=self._retry.response_timeout_s + answer_s, sock_connect=self._retry.connect_timeout_s
         )
         headers = {"Content-Type": kind} if data is not None else {}
         if key is not None:
@@ -385,7 +387,7 @@ class ClusterConnection:
                         if response.status == 202 and _CHANGE_REQUEST_LOCATION.search(
                             response.headers.get("Location", "")
                         ):
-                            raise WaitsForAgreement(result or {})
+                            raise ApprovalRequired(result or {})
                         return result
                     refusal = _error_for_response(response, content)
                 endpoint = self._endpoints.newer(address, endpoint) if response.status == 401 else None
@@ -459,7 +461,7 @@ class ClusterConnection:
         """Stream a response body in chunks.
 
         Retries stop once the response has started, so no chunk is delivered twice. With `body`, this sends a POST with
-        the idempotency key `key`, which can raise `WaitsForAgreement`.
+        the idempotency key `key`, which can raise `ApprovalRequired`.
         """
         with self.pending.track("GET" if body is None else "POST", path) as request:
             async with aclosing(self._parts(request, query, on_headers, body, key)) as parts:
@@ -479,7 +481,9 @@ class ClusterConnection:
         headers = {} if body is None else {"Content-Type": "application/json", "Idempotency-Key": key}
         failures, candidates = 0, FailoverCandidates()
         timeout = aiohttp.ClientTimeout(
-            total=None, sock_connect=self._retry.connect_timeout_s, sock_read=self._retry.answer_timeout_s * 2
+            total=None,
+            sock_connect=self._retry.connect_timeout_s,
+            sock_read=self._retry.response_timeout_s * 2,
         )
         while True:
             address = self._choose(candidates)
@@ -501,7 +505,7 @@ class ClusterConnection:
                     if response.status >= 300:
                         raise _error_for_response(response, await _read_body(response))
                     if response.status == 202:
-                        raise WaitsForAgreement(from_json(await _read_body(response)))
+                        raise ApprovalRequired(from_json(await _read_body(response)))
                     has_started = True
                     if address not in self._addresses.all:
                         self._record_response(address, candidates)
@@ -513,7 +517,7 @@ class ClusterConnection:
             except (aiohttp.ClientError, TimeoutError, OSError) as cause:
                 if has_started:
                     raise Unreachable(
-                        f"{address} broke off its answer: {_describe_failure(cause)}"
+                        f"the response from {address} was interrupted: {_describe_failure(cause)}"
                     ) from cause
                 self._endpoints.forget(address)
                 error: ClientError = self._unreachable_error(cause)
@@ -629,7 +633,7 @@ class ClusterConnection:
         ):
             raise unreachable from error
         if failures.in_a_row == len(self._addresses) + 1:  # every address has been tried since the break
-            log.warning("%s; trying again for up to %.0f s", unreachable, self._retry.total_max_s)
+            log.warning("%s; retrying for up to %.0f s", unreachable, self._retry.total_max_s)
         self._endpoints.forget(address)
         self._record_failure(
             address, failures.detour, error.problem if isinstance(error, _StreamRefused) else error
@@ -645,10 +649,14 @@ class ClusterConnection:
     def _unreachable_error(self, cause: BaseException) -> Unreachable:
         where = " and ".join(self._addresses.all)
         if isinstance(cause, aiohttp.ClientConnectorCertificateError):
-            return Untrusted(f"the certificate of {where} is not trusted here: {cause.certificate_error}")
+            return Untrusted(f"the certificate of {where} is not trusted: {cause.certificate_error}")
         proxied = any(address.endswith(":443") for address in self._addresses.all)
-        hint = "; https:// without a port is a proxy's address, nodes listen on 7410" if proxied else ""
-        return Unreachable(f"no node answers at {where}: {_describe_failure(cause)}{hint}")
+        hint = (
+            "; an https:// URL without a port uses port 443, but nodes listen on 7410 by default"
+            if proxied
+            else ""
+        )
+        return Unreachable(f"cannot reach a node at {where}: {_describe_failure(cause)}{hint}")
 
 
 @dataclass(slots=True)
@@ -804,14 +812,14 @@ def normalize_address(address: str) -> str:
     found = _HOST_PORT.fullmatch(authority)
     problem = ""
     if found is None or scheme.lower() not in ("", "http", "https") or re.search(r"[\s?#\\]", path):
-        problem = "give host:port, for example 127.0.0.1:7410"
+        problem = "use host:port, for example 127.0.0.1:7410"
     elif path and not (found[2] or scheme.lower() == "https"):
-        problem = f"before a path say how to get there, for example https://{found[1]}/{path}"
+        problem = f"a URL with a path needs https:// or a port, for example https://{found[1]}/{path}"
     elif found[2] and not 0 < int(found[2]) < 65536:
-        problem = "ports are from 1 to 65535"
+        problem = "the port must be between 1 and 65535"
     if found is None or problem:
         shown = re.sub(r"[^/@]*@", "…@", re.split(r"[?#]", address)[0])  # the omitted parts may be secret
-        raise ValueError(f"{shown!r} is no address of a node; {problem}")
+        raise ValueError(f"{shown!r} is not a valid node address; {problem}")
     host = found[1]
     port = found[2] or ("443" if scheme.lower() == "https" else "7410")
     scheme = scheme.lower() or ("http" if is_loopback_host(host) else "https")
@@ -834,7 +842,7 @@ class _StreamRefused(aiohttp.ClientConnectionError):
     """Raised if a stream must move to another node. `problem` may suggest which."""
 
     def __init__(self, text: str, problem: ApiError) -> None:
-        super().__init__(problem.detail if problem.elsewhere else text)
+        super().__init__(problem.detail if problem.failover_addresses else text)
         self.problem = problem
 
 
@@ -871,14 +879,15 @@ def _login_expired_error(login: StoredLogin, reason: str = "") -> ApiError:
         401,
         {
             "code": "login_expired",
-            "detail": f"the login of {login.subject} at {login.addresses[0]} is over{reason}",
-            "what_to_do": "Log in again: `thaiyyal-node access login`. Or forget it: `thaiyyal-node access logout`.",
+            "detail": f"the login of {login.subject} at {login.addresses[0]} has expired{reason}",
+            "what_to_do": "Log in again with `thaiyyal-node access login`, "
+            "or delete the saved login with `thaiyyal-node access logout`.",
         },
     )
 
 
 def _suggested_addresses(error: ClientError) -> tuple[str, ...]:
-    return error.elsewhere if isinstance(error, ApiError) else ()
+    return error.failover_addresses if isinstance(error, ApiError) else ()
 
 
 def _needs_admission(path: str) -> bool:
@@ -890,7 +899,9 @@ def _error_for_response(response: aiohttp.ClientResponse, content: bytes) -> Exc
     """Return the exception for a failed response: `_Repeatable` if it is retryable, or else `ApiError`."""
     if response.status < 400:
         location = response.headers.get("Location", "elsewhere")
-        text = f"{response.url.origin()} is no node, and leads to {location[:200]}; give the address of that server"
+        text = (
+            f"{response.url.origin()} is not a node and redirects to {location[:200]}; use that URL instead"
+        )
         return ApiError(response.status, {"code": "redirected", "detail": text})
     problem = _parse_problem(content, response.status)
     error = (NotRecorded if problem.get("code") == "not_recorded" else ApiError)(response.status, problem)
@@ -914,14 +925,14 @@ async def _read_lines(content: aiohttp.StreamReader) -> AsyncIterator[str]:
             for line in whole:
                 yield line.decode().rstrip("\r")
         if len(rest) > _event_bytes_max:
-            raise aiohttp.ClientPayloadError(f"an event has more than {_event_bytes_max} bytes")
+            raise aiohttp.ClientPayloadError(f"an event is larger than {_event_bytes_max} bytes")
 
 
 async def _read_events(response: aiohttp.ClientResponse) -> AsyncGenerator[tuple[str, dict[str, Any]]]:
     """Parse the server-sent events of a response. See `ClusterConnection.events`."""
     if response.status in _RETRYABLE_STATUSES:
         problem = ApiError(response.status, _parse_problem(await _read_body(response), response.status))
-        raise _StreamRefused("the node takes no streams now", problem)
+        raise _StreamRefused("the node is not accepting streams at the moment", problem)
     if response.status >= 300:
         raise _error_for_response(response, await _read_body(response))
     if response.status == 204:
@@ -945,7 +956,7 @@ async def _read_events(response: aiohttp.ClientResponse) -> AsyncGenerator[tuple
 
 async def _read_body(response: aiohttp.ClientResponse) -> bytes:
     if (response.content_length or 0) > _response_bytes_max:
-        raise aiohttp.ClientPayloadError(f"the answer has more than {_response_bytes_max} bytes")
+        raise aiohttp.ClientPayloadError(f"the response is larger than {_response_bytes_max} bytes")
     return await response.read()
 
 
@@ -974,10 +985,14 @@ def parse_retry_after(header: str | None) -> float:
 def _describe_failure(cause: BaseException) -> str:
     """Describe why no response arrived, using the OS message (`connection refused`) if there is one."""
     if isinstance(cause, TimeoutError):
-        return "no answer in time"
+        return "the request timed out"
     if isinstance(cause, aiohttp.ServerDisconnectedError):
-        return "the connection was closed without an answer; if the node speaks TLS, say https://HOST:PORT"
+        return (
+            "the connection was closed without a response; if the node uses TLS, connect to https://HOST:PORT"
+        )
     underneath = cause.os_error if isinstance(cause, aiohttp.ClientConnectorError) else cause
+    if getattr(underneath, "winerror", None):  # `os.strerror` does not know the socket errors of Windows
+        return str(underneath)
     if isinstance(underneath, OSError) and underneath.errno is not None and underneath.errno > 0:
         return os.strerror(underneath.errno).lower()
     return str(underneath) or type(underneath).__name__

@@ -54,11 +54,9 @@ def _ssl_context_for(ca: str | os.PathLike[str]) -> ssl.SSLContext:
     try:
         return ssl.create_default_context(cafile=ca)
     except ssl.SSLError:
-        raise CaUnreadable(f"{ca}, the CA certificate to trust (THAIYYAL_CA), holds no certificate") from None
+        raise CaUnreadable(f"the CA file {ca} (THAIYYAL_CA) contains no certificate") from None
     except OSError as error:
-        raise CaUnreadable(
-            f"{ca}, the CA certificate to trust (THAIYYAL_CA), cannot be read: {error.strerror}"
-        ) from None
+        raise CaUnreadable(f"cannot read the CA file {ca} (THAIYYAL_CA): {error.strerror}") from None
 
 
 class EndpointResolver:
@@ -89,7 +87,7 @@ class EndpointResolver:
         consistency = consistency or environment.get("THAIYYAL_CONSISTENCY") or None
         if consistency not in (None, "strong"):
             raise ConsistencyUnknown(
-                f"the consistency (THAIYYAL_CONSISTENCY) is strong or not given, not {consistency[:50]!r}"
+                f"consistency (THAIYYAL_CONSISTENCY) must be 'strong' or unset, not {consistency[:50]!r}"
             )
         self._consistency = {"X-Thaiyyal-Consistency": consistency} if consistency else {}
         self._cache: dict[str, Endpoint] = {}

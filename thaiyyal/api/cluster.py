@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Literal, cast
 from urllib.parse import quote
 
+from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode, decode_all
 from thaiyyal.api.backup import KEYS_HEADER, BackupSplitter
@@ -61,6 +62,9 @@ class Cluster:
     feature_level_held_by: Sequence[str] = ()
     trust: str = ""
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+
+    served_by = RenamedField[str]()
+    feature_level_limited_by = RenamedField[Sequence[str]]()
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +111,12 @@ class Member:
     witness: bool = False  # votes but runs no tasks; its `role` is voter
     home: str = ""  # its preferred region for the leader
 
+    drain_eta = RenamedField[ExpectedTime | None]()
+    shutdown_at = RenamedField[str | None]()
+    has_sandbox = RenamedField[bool | None]()
+    no_sandbox_reason = RenamedField[str]()
+    no_kernel_limits_reason = RenamedField[str]()
+
 
 @dataclass(frozen=True, slots=True)
 class JoinToken:
@@ -121,6 +131,7 @@ class JoinToken:
     text: str | None = field(default=None, repr=False)
 
 
+@with_old_names("ClusterCalls")
 class ClusterCalls:
     """The methods of `client.cluster`. Each can raise `ApiError` or `Unreachable`."""
 
@@ -183,7 +194,7 @@ class ClusterCalls:
         response = await self._connection.call("POST", "/v1/encryption/rewrap", answer_s=_rewrap_timeout_s)
         return cast(Mapping[str, Any], response)
 
-    async def new_data_key(self, tenant: str | None = None) -> Mapping[str, Any]:
+    async def rotate_data_key(self, tenant: str | None = None) -> Mapping[str, Any]:
         """Create a data key that encrypts the tenant's values from now on."""
         body = {} if tenant is None else {"tenant": tenant}
         response = await self._connection.call(
@@ -191,7 +202,7 @@ class ClusterCalls:
         )
         return cast(Mapping[str, Any], response)
 
-    async def new_link_key(self) -> Mapping[str, Any]:
+    async def rotate_link_key(self) -> Mapping[str, Any]:
         """Rotate the key for signed links. All existing signed links stop working."""
         response = await self._connection.call("POST", "/v1/encryption/link-key", repeatable=False)
         return cast(Mapping[str, Any], response)
@@ -269,5 +280,5 @@ class ClusterCalls:
 def _warn_if_keys_omitted(headers: Mapping[str, str]) -> None:
     if KEYS_HEADER in headers:
         logging.getLogger("thaiyyal.cluster").warning(
-            "this backup lacks the keys of its marked data; keep them too, with backup(keys=file.write)"
+            "this backup lacks the keys for its classified data; save them with backup(keys=file.write)"
         )

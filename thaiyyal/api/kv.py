@@ -33,7 +33,7 @@ class Value:
     """The data classes of the value. `value` is masked for callers who may not read them."""
 
 
-class ValueCalls:
+class KeyValueCalls:
     """The methods of `client.kv`. Each can raise `ApiError` or `Unreachable`.
 
     Every write has its own idempotency key, so a retry after a lost response is safe.

@@ -1,7 +1,7 @@
 """`client.optimizer`: optimizer suggestions, experiments and simulations.
 
-    found = await client.optimizer.look("order")
-    await client.optimizer.try_out("order", [each["number"] for each in found["suggestions"][:2]])
+    found = await client.optimizer.analyze("order")
+    await client.optimizer.start_experiment("order", [each["number"] for each in found["suggestions"][:2]])
     await client.optimizer.what_if("order", workers=6, rate=2)
 
 Results are the JSON objects of the HTTP API. A suggestion's number identifies one change, and is never reused.
@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from typing import Any, Final, TypedDict, Unpack, cast
 from urllib.parse import quote
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal.api.analytics.queries import JsonObject, query_tables
 from thaiyyal.api.executions.starts import Payload, parse_payload
@@ -29,6 +30,7 @@ class ExperimentOptions(TypedDict, total=False):
     by_key: str | None
 
 
+@with_old_names("OptimizerCalls")
 class OptimizerCalls:
     """The methods of `client.optimizer`. Each can raise `ApiError` or `Unreachable`."""
 
@@ -39,7 +41,7 @@ class OptimizerCalls:
         """Return the suggestions of the last analysis, the running experiment, and earlier `outcomes`."""
         return await self._call("GET", _path(workflow_id))
 
-    async def look(self, workflow_id: str) -> JsonObject:
+    async def analyze(self, workflow_id: str) -> JsonObject:
         """Analyze the workflow now, and return the same result as `suggestions`."""
         return cast(
             JsonObject,
@@ -53,11 +55,11 @@ class OptimizerCalls:
     async def plan(
         self, workflow_id: str, numbers: Sequence[int], **terms: Unpack[ExperimentOptions]
     ) -> JsonObject:
-        """Report what `try_out` would do and how long it would take (`takes_s`), without changing anything."""
+        """Report what `start_experiment` would do and how long it would take (`takes_s`). Nothing changes."""
         body = _without_none(numbers=list(numbers), **terms)
         return await query_tables(self._connection, "POST", _path(workflow_id, "plan"), {}, body)
 
-    async def try_out(
+    async def start_experiment(
         self,
         workflow_id: str,
         numbers: Sequence[int],

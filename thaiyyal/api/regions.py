@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 from urllib.parse import quote
 
+from thaiyyal._aliases import RenamedField
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import computed, decode
 from thaiyyal.errors import ApiError, ClientError, Unreachable
@@ -78,6 +79,8 @@ class Drill:
     detail: str = ""
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
 
+    requested_at = RenamedField[str]()
+
     @property
     def has_ended(self) -> bool:
         """Whether the drill has ended and its report is complete."""
@@ -113,7 +116,7 @@ class RegionsOverview:
     """The status of all regions. `regions` is empty if no node has a region.
 
     `fatal` lists the regions whose loss would stop the cluster, and `missing` says what would fix that. Without a
-    `leader_id`, this is the view of the node `answered_by`, and the fields that only a leader knows are None.
+    `leader_id`, this is the view of the node `served_by`, and the fields that only a leader knows are None.
     """
 
     regions: tuple[Region, ...]
@@ -131,6 +134,9 @@ class RegionsOverview:
     silent: bool = False  # the responding node is silenced by a drill
     time: str = ""
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+
+    served_by = RenamedField[str]()
+    served_in = RenamedField[str]()
 
     @property
     def drill(self) -> Drill | None:
@@ -198,11 +204,11 @@ class RegionCalls:
                 if view.leader_id is not None:
                     heard_at = time.monotonic()
                     if found is None:
-                        raise ClientError(f"the cluster does not know the drill {drill.number} any more")
+                        raise ClientError(f"the cluster no longer has a record of drill {drill.number}")
             if not drill.has_ended and time.monotonic() - heard_at > drill.for_s + _leader_silence_s_max:
                 raise Unreachable(
-                    f"no leader has told of the drill of {drill.region} for {time.monotonic() - heard_at:.0f} s; "
-                    "ask a node of another region"
+                    f"no leader has reported on the drill in {drill.region} for {time.monotonic() - heard_at:.0f} s; "
+                    "connect to a node in another region"
                 )
 
     async def _try_view(self) -> RegionsOverview | None:
@@ -226,5 +232,5 @@ def _has_progressed(found: Drill, previous: Drill, *, is_from_leader: bool) -> b
 
 def _path(region: str, action: str) -> str:
     if not region:
-        raise ValueError("a region is named as `--region` of its nodes has it; the name is empty")
+        raise ValueError("the region name is empty; use the `--region` value of the region's nodes")
     return f"/v1/regions/{quote(region, safe='')}/{action}"

@@ -85,7 +85,7 @@ class StepCertificate:
     def _file(self, name: str, text: str) -> str:
         with self._lock:
             if self._is_closed:
-                why = "this certificate has ended, or its step has returned: call ctx.certificate() again"
+                why = "this certificate has expired, or its step has returned; call ctx.certificate() again"
                 raise StepFailed(why, code="attempt_over", retryable=False)
             self._folder = self._folder or tempfile.mkdtemp(prefix=FOLDER_PREFIX)
             path = os.path.join(self._folder, name)

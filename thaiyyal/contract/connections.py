@@ -70,13 +70,13 @@ class Connection:
         ]
         if taken := [field for field in own if hasattr(Connection, field)]:
             raise StepTypeError(
-                f"connection {cls.__name__}: no field can be named {taken[0]}; choose another name"
+                f"connection {cls.__name__}: the field name {taken[0]} is reserved; choose another name"
             )
         for method in ("open", "close", "test"):
             implementation = getattr(cls, method)
             if not any(map(inspect.iscoroutinefunction, (implementation, inspect.unwrap(implementation)))):
                 raise StepTypeError(
-                    f"connection {cls.__name__}: write `async def {method}`, with what blocks in asyncio.to_thread"
+                    f"connection {cls.__name__}: use `async def {method}`, and run blocking code in asyncio.to_thread"
                 )
         inherited = [field for base in cls.__bases__ for field in getattr(base, "field_names", ())]
         cls.field_names = tuple(dict.fromkeys([*inherited, *own]))
@@ -85,7 +85,8 @@ class Connection:
         cls.type_name = name or cls.__name__.lower()
         if not NAME_PATTERN.match(cls.type_name):
             raise StepTypeError(
-                f"{cls.type_name!r} is no name for a type of connection: lower-case letters, digits, `_`, `-` and `.`"
+                f"{cls.type_name!r} is not a valid connection type name; "
+                "use lowercase letters, digits, `_`, `-` and `.`"
             )
         other = _registered.get(cls.type_name, cls)
         if repr(other) != repr(cls):
@@ -134,7 +135,7 @@ class Connection:
                 host = None
             if not host:
                 raise ConnectionFailed(
-                    "url is no address such as https://example.com", field="url", retryable=False
+                    "url must be a URL such as https://example.com", field="url", retryable=False
                 )
             found.append((host, port))
         return found

@@ -99,7 +99,7 @@ def describe_connection(kind: type[Connection]) -> Json:
             field.pop("default", None)
         elif "Secret" in str(hint):
             raise StepTypeError(
-                f"connection {kind.type_name}: write the type of {name} with thaiyyal's Secret, not {hint}"
+                f"connection {kind.type_name}: annotate {name} with thaiyyal.Secret, not {hint}"
             )
     return {
         "does": read_docstring(inspect.cleandoc(kind.__doc__ or "")).summary,
@@ -112,17 +112,19 @@ def check_for_package(name: str, described: Json) -> None:
     for field, schema in described["schema"]["properties"].items():
         if schema.get("x-input") and ("x-connection" in schema or has_flag(schema, "x-code")):
             raise StepTypeError(
-                f"{name}: an edge would fill {field}, the first parameter; put a `*` before it"
+                f"{name}: the first parameter, {field}, would receive its value from an edge; put a `*` before it"
             )
         if "x-connection" in schema and field != "connection":
-            raise StepTypeError(f"{name}: name the parameter {field} `connection`; there is one at most")
+            raise StepTypeError(
+                f"{name}: rename the parameter {field} to `connection`; only one connection is allowed"
+            )
         if field == "connection" and not schema.get("x-connection"):
             raise StepTypeError(
                 f"{name}: annotate the parameter `connection` with one of the package's connections"
             )
         if has_flag(schema, "x-secret"):
             raise StepTypeError(
-                f"{name}: the Secret {field} would be there for all to read; move it to a connection"
+                f"{name}: the Secret {field} would be visible to anyone who reads the workflow; move it to a connection"
             )
 
 

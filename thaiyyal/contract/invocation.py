@@ -80,7 +80,8 @@ async def list_partitions(
     names = list(dict.fromkeys(map(str, found)))
     if len(names) > partitions_max or any(len(name) > partition_chars_max for name in names):
         raise _trigger_error(
-            f"a trigger has up to {partitions_max} partitions, with names of {partition_chars_max} characters"
+            f"a trigger can have at most {partitions_max} partitions, "
+            f"with names of at most {partition_chars_max} characters"
         )
     return names
 
@@ -88,14 +89,16 @@ async def list_partitions(
 def validate_yielded(yielded: object, *, has_positions: bool) -> Event | Progress:
     """Return the item that a trigger yielded, or raise `StepFailed` if it is invalid."""
     if not isinstance(yielded, Event | Progress):
-        raise _trigger_error(f"the trigger has yielded a {type(yielded).__name__}: yield Event(…)")
+        raise _trigger_error(f"the trigger yielded a {type(yielded).__name__}; it must yield Event(…)")
     if yielded.position is None and has_positions and isinstance(yielded, Event):
         raise _trigger_error("the trigger takes a position, so each of its events needs one")
     if yielded.position is not None and not has_positions:
         raise _trigger_error("the trigger yields a position, so it needs the parameter `position`")
     for name, text in (("position", yielded.position), ("id", getattr(yielded, "id", None))):
         if text is not None and (not isinstance(text, str) or len(text.encode()) > position_bytes_max):
-            raise _trigger_error(f"the {name} of an event is a text of {position_bytes_max} bytes at most")
+            raise _trigger_error(
+                f"the {name} of an event must be a string of at most {position_bytes_max} bytes"
+            )
     return yielded
 
 

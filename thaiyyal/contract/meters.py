@@ -24,7 +24,7 @@ def add_metered(sums: dict[str, float], name: object, amount: object) -> float:
     if not isinstance(name, str) or not NAME.fullmatch(name):
         given = repr(name[:60]) if isinstance(name, str) else f"a value of type {type(name).__name__}"
         raise _meter_error(
-            f"{given} is no name of a meter: write up to 40 small letters, digits and _, such as 'llm_tokens'"
+            f"{given} is not a valid meter name; use up to 40 lowercase letters, digits and _, such as 'llm_tokens'"
         )
     name = str.__str__(name)  # converts a string enum to its value
     if isinstance(amount, bool) or not isinstance(amount, Real | Decimal):
@@ -39,11 +39,11 @@ def add_metered(sums: dict[str, float], name: object, amount: object) -> float:
         total = sums.get(name, 0.0) + number
         if not (number >= 0 and total <= amount_max):
             raise _meter_error(
-                f"the amount of {name} must be from 0 to {amount_max:g}, as its sum in one attempt"
+                f"the amount of {name}, and its total in one attempt, must be from 0 to {amount_max:g}"
             )
         if name not in sums and len(sums) >= meters_max:
             raise _meter_error(
-                f"{name} is one name too many: an attempt has {meters_max} ({', '.join(sums)})"
+                f"cannot add the meter {name}: an attempt can have at most {meters_max} meters ({', '.join(sums)})"
             )
         sums[name] = total
     return number

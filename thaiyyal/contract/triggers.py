@@ -115,7 +115,9 @@ def trigger(name: str, /, *, partitions: Partitions | None = None) -> Callable[[
     names. It is called periodically. An invalid declaration raises `StepTypeError`.
     """
     if not isinstance(name, str) or not NAME_PATTERN.match(name) or "." not in name:
-        raise StepTypeError(f"{name!r} is no name for a trigger: write one such as @trigger('acme.tickets')")
+        raise StepTypeError(
+            f"{name!r} is not a valid trigger name; use a name such as @trigger('acme.tickets')"
+        )
 
     def register(function: _F) -> _F:
         if not inspect.isasyncgenfunction(inspect.unwrap(function)):
@@ -124,10 +126,12 @@ def trigger(name: str, /, *, partitions: Partitions | None = None) -> Callable[[
         for each in parameters.values():
             if each.kind not in (each.KEYWORD_ONLY, each.POSITIONAL_OR_KEYWORD):
                 raise StepTypeError(
-                    f"trigger {name}: {each} cannot be filled; its parameters are passed by name"
+                    f"trigger {name}: the parameter {each} is not supported, because arguments are passed by name"
                 )
         if ("partition" in parameters) != (partitions is not None):
-            raise StepTypeError(f"trigger {name}: a parameter `partition` and `partitions=` go together")
+            raise StepTypeError(
+                f"trigger {name}: the parameter `partition` and `partitions=` must be used together"
+            )
         other = _registered[name].function if name in _registered else function
         if (other.__module__, other.__qualname__) != (function.__module__, function.__qualname__):
             raise StepTypeError(

@@ -115,7 +115,7 @@ class HostServer:
                 await reader.read(events, has_positions="position" in inspect.signature(function).parameters)
             case ["acknowledge", of, count]:
                 if of not in self._readers:
-                    raise StepFailed("the trigger has failed before its events were acknowledged")
+                    raise StepFailed("the trigger failed before its events were acknowledged")
                 await self._readers[of].acknowledge(count)
             case ["close"]:
                 for shared in self._connections.values():

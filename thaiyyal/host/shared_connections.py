@@ -95,7 +95,7 @@ class SharedConnection:
             async with asyncio.timeout(open_s_max):
                 await open_guarded(connection, self)
         except TimeoutError:
-            raise ConnectionFailed(f"the connection was not open after {open_s_max:g} s") from None
+            raise ConnectionFailed(f"the connection did not open within {open_s_max:g} s") from None
         return connection
 
     def _report_open_result(self, task: asyncio.Task[Connection]) -> None:

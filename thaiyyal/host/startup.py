@@ -77,7 +77,7 @@ def _load(name: str, folder: str) -> dict[str, str]:
     entries = found.entry_points.select(group=ENTRY_POINTS)
     if not entries:
         raise StepFailed(
-            f'it is no step package: its pyproject.toml needs [project.entry-points."{ENTRY_POINTS}"]'
+            f'it is not a step package: its pyproject.toml needs [project.entry-points."{ENTRY_POINTS}"]'
         )
     for entry in entries:
         try:
@@ -93,6 +93,6 @@ def _load(name: str, folder: str) -> dict[str, str]:
                 else ""
             )
             raise StepFailed(
-                f"module {entry.module} does not load: {type(error).__name__}: {error}{location}{advice}"
+                f"module {entry.module} failed to load: {type(error).__name__}: {error}{location}{advice}"
             ) from None
     return {"summary": str(found.metadata.json.get("summary", ""))}

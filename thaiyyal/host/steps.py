@@ -132,7 +132,7 @@ class HostStepCall:
         try:
             return call_step(declared, self.inputs, self.data, connection, self)
         except StopIteration as error:  # a future cannot carry this exception
-            raise RuntimeError("the function has raised StopIteration") from error
+            raise RuntimeError("the function raised StopIteration") from error
 
     def cancel(self) -> None:
         """Interrupt the step and fail its pending requests, because a blocked thread cannot check `cancelled`."""
@@ -228,7 +228,7 @@ class HostStepCall:
 
     def _wait_for(self, kind: str, target: str) -> Any:
         if threading.get_ident() == self._channel.thread:
-            text = f"ctx.{kind}() would hold up all steps of the package: write `await ctx.a{kind}(…)`"
+            text = f"ctx.{kind}() would block all steps of the package; use `await ctx.a{kind}(…)`"
             raise StepFailed(text, code="request_invalid", retryable=False)
         return self._request(kind, target).result()
 
@@ -243,5 +243,7 @@ class HostStepCall:
 
 def _attempt_over_error() -> StepFailed:
     return StepFailed(
-        "the attempt is over: `ctx` is valid until its step returns", code="attempt_over", retryable=False
+        "the attempt is over: `ctx` is valid only until its step returns",
+        code="attempt_over",
+        retryable=False,
     )

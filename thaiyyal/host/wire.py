@@ -95,7 +95,7 @@ def take_frames(buffer: bytearray) -> list[tuple[int, int, bytes]]:
     while end - start >= size:
         length, kind, number = HEAD.unpack_from(buffer, start)
         if length > body_bytes_max + CALL_HEAD.size:
-            raise ValueError(f"a frame of {length} bytes")
+            raise ValueError(f"invalid frame length: {length} bytes")
         if end - start - size < length:
             break
         start += size + length

@@ -120,7 +120,7 @@ def list_command(everything: bool, addresses: list[str], as_json: bool) -> None:
 
     calls, approvals = call_node(addresses, request)
     if as_json:
-        found = [{"id": each.id, "question": each.question, **each.raw} for each in approvals]
+        found = [{"id": each.id, "question": each.details_id, **each.raw} for each in approvals]
         print_json({"decisions": [dict(each.raw) for each in calls], "approvals": found})
     elif calls or approvals:
         _print_list(calls, approvals)
@@ -139,7 +139,7 @@ async def _with_details(client: Client, decision: ChangeRequest) -> ChangeReques
 def _print_list(calls: Sequence[ChangeRequest], approvals: Sequence[Approval]) -> None:
     """Print change requests and approvals, starting with those that the caller can decide."""
     rows = [(not each.may_agree, each.id, _call_text(each), each.at, _state(each)) for each in calls]
-    rows += [(False, each.question, _approval_text(each), each.at, _awaited(each)) for each in approvals]
+    rows += [(False, each.details_id, _approval_text(each), each.at, _awaited(each)) for each in approvals]
     rows.sort(key=lambda row: row[0])
     print_table(
         ("ID", "ABOUT", "ASKED", "WAITS FOR"),
@@ -277,7 +277,7 @@ def agree_command(
         _answer(id, "approved", ApprovalInput(pairs, files, comment), addresses, as_json=as_json)
         return
     _check_no_form(pairs, files)
-    decision = call_node(addresses, lambda client: client.approvals.agree(id, comment=comment))
+    decision = call_node(addresses, lambda client: client.approvals.approve(id, comment=comment))
     _print_outcome(decision, as_json=as_json)
     _check_done(decision)
 
@@ -303,7 +303,7 @@ def refuse_command(
     else:
         _check_no_form(pairs, files)
         _print_outcome(
-            call_node(addresses, lambda client: client.approvals.refuse(id, comment=comment)), as_json=as_json
+            call_node(addresses, lambda client: client.approvals.reject(id, comment=comment)), as_json=as_json
         )
 
 
@@ -348,7 +348,7 @@ def hand_on_command(id: str, to: str, comment: str, addresses: list[str], as_jso
 
     WHOM is a login such as ann, or a group such as group:finance.
     """
-    question = call_node(addresses, lambda client: client.approvals.hand_on(id, to, text=comment))
+    question = call_node(addresses, lambda client: client.approvals.delegate(id, to, text=comment))
     report_result(f"{id}: handed on to {to}", question.raw, as_json=as_json)
 
 
@@ -363,7 +363,7 @@ def ask_back_command(id: str, text: str, addresses: list[str], as_json: bool) ->
 
     Their reply appears in `show`.
     """
-    question = call_node(addresses, lambda client: client.approvals.ask_back(id, text))
+    question = call_node(addresses, lambda client: client.approvals.ask(id, text))
     report_result(f"{id}: asked back, and waits on", question.raw, as_json=as_json)
 
 
@@ -401,7 +401,7 @@ def urgent_command(id: str, reason: str, addresses: list[str], as_json: bool) ->
 
     The policy must allow this, and approval is still required within a day.
     """
-    decision = call_node(addresses, lambda client: client.approvals.urgent(id, reason=reason))
+    decision = call_node(addresses, lambda client: client.approvals.break_glass(id, reason=reason))
     _print_outcome(decision, as_json=as_json)
     _check_done(decision)
 

@@ -20,7 +20,7 @@ from cli.ui.output import note
 from thaiyyal._transport.credentials import find_local_access
 from thaiyyal._transport.endpoints import EndpointResolver
 from thaiyyal.api.access.control import ApiToken
-from thaiyyal.client import ApiError, Client, Unreachable, Untrusted, WaitsForAgreement
+from thaiyyal.client import ApiError, ApprovalRequired, Client, Unreachable, Untrusted
 
 SECTION = "Everyday commands"
 ORDER = 120
@@ -61,7 +61,7 @@ def _first_reachable(addresses: list[str]) -> str:
         except Unreachable:
             continue
         return address
-    raise Unreachable(f"no node answers at {' and '.join(addresses)}")
+    raise Unreachable(f"cannot reach a node at {' and '.join(addresses)}")
 
 
 def _create_proxy_token(addresses: list[str]) -> str:
@@ -80,7 +80,7 @@ def _create_proxy_token(addresses: list[str]) -> str:
 
     try:
         made = call_node(addresses, renew, retry=WAIT_FOR_DIAGNOSIS)
-    except (ApiError, WaitsForAgreement) as error:
+    except (ApiError, ApprovalRequired) as error:
         why = error.detail if isinstance(error, ApiError) else pending_approval_text(error)
         note(
             f"no token for the way through the proxy can be made now, so this leads to the node itself: {why}"

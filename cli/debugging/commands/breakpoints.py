@@ -66,7 +66,7 @@ def add_command(
     try:
         point = call_node(
             addresses,
-            lambda client: client.breakpoints.add(workflow_id, step, when=when, for_s=for_s, most=most),
+            lambda client: client.breakpoints.add(workflow_id, step, when=when, for_s=for_s, paused_max=most),
         )
     except ApiError as error:
         if when is None or error.position is None:
@@ -214,7 +214,7 @@ def continue_command(
         warn_first(addresses, partial(breakpoint_warning, execution_id, step, path), yes=yes)
     execution = call_node(
         addresses,
-        lambda client: client.breakpoints.go_on(
+        lambda client: client.breakpoints.resume(
             execution_id, step=step, path=path, reason=reason, by=by, **options
         ),
     )

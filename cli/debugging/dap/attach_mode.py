@@ -32,10 +32,10 @@ from cli.debugging.time_travel.formatting import escape_unprintable
 from cli.executions.write_advice import breakpoint_warning
 from node.language.values import to_json
 from thaiyyal.api.debugging.breakpoints import PausedStep
-from thaiyyal.client import ApiError, Client, ClientError, RetrySettings, WaitsForAgreement
+from thaiyyal.client import ApiError, ApprovalRequired, Client, ClientError, RetrySettings
 
 POLL_INTERVAL_S: Final = 0.5
-_RETRY: Final = RetrySettings(total_max_s=12.0, delay_max_s=1.0, answer_timeout_s=12.0)
+_RETRY: Final = RetrySettings(total_max_s=12.0, delay_max_s=1.0, response_timeout_s=12.0)
 """Retries long enough to outlast an election, but leaves time for another try before a breakpoint expires."""
 _UNSUPPORTED: Final = {"supportsStepBack": False, "supportsRestartRequest": False}
 
@@ -326,10 +326,10 @@ class AttachMode:
             paused = self._paused_step(thread)
             held, given = paused.held, {} if paused.edited is None else {"input": to_json(paused.edited[0])}
             try:
-                await self._client.breakpoints.go_on(
+                await self._client.breakpoints.resume(
                     held.execution_id, step=held.step, path=held.path, **given
                 )
-            except WaitsForAgreement as waiting:
+            except ApprovalRequired as waiting:
                 paused.change_request = waiting.request
                 request.fail(
                     f"{describe_error(waiting)}. The step continues when {waiting.request} is approved."

@@ -9,7 +9,7 @@ import click
 from cli.debugging.dap.editor import DapRequestError
 from node.errors import ThaiyyalError
 from thaiyyal._transport.endpoints import CaUnreadable
-from thaiyyal.errors import ApiError, ClientError, Unreachable, Untrusted, WaitsForAgreement
+from thaiyyal.errors import ApiError, ApprovalRequired, ClientError, Unreachable, Untrusted
 
 
 def describe_error(error: Exception) -> str:
@@ -23,7 +23,7 @@ def describe_error(error: Exception) -> str:
             return " ".join(
                 filter(None, [f"{error.detail or error.title} ({error.code}).", error.what_to_do])
             )
-        case WaitsForAgreement():
+        case ApprovalRequired():
             return f"{error}; see `thaiyyal-node approvals list`"
         case Untrusted():
             return f"{error}; name its CA by THAIYYAL_CA=FILE where the editor is started"

@@ -13,7 +13,7 @@ from typing import Final
 
 from cli.debugging.dap.failures import describe_error
 from thaiyyal.api.debugging.breakpoints import BreakpointCalls, PausedStep
-from thaiyyal.errors import ApiError, ClientError, WaitsForAgreement
+from thaiyyal.errors import ApiError, ApprovalRequired, ClientError
 
 lease_s_max: Final = 60.0
 """How long a breakpoint can outlive its session. It is renewed after a third of this time."""
@@ -111,9 +111,9 @@ class BreakpointLeases:
         now = self._monotonic()
         try:
             added = await self._calls.add(
-                self._workflow_id, spec[0], when=spec[1] or None, for_s=lease_s_max, most=self._most
+                self._workflow_id, spec[0], when=spec[1] or None, for_s=lease_s_max, paused_max=self._most
             )
-        except (ApiError, WaitsForAgreement) as error:
+        except (ApiError, ApprovalRequired) as error:
             if _is_transient(error):
                 raise
             lease.refusal, lease.is_given_up = describe_error(error), True
@@ -123,7 +123,7 @@ class BreakpointLeases:
     async def _extend(self, lease: BreakpointLease, now: float) -> None:
         try:
             await self._calls.extend(lease.id, for_s=lease_s_max)
-        except (ApiError, WaitsForAgreement) as error:
+        except (ApiError, ApprovalRequired) as error:
             if _is_transient(error):
                 raise
             # a 404 is handled after the next listing
@@ -141,7 +141,7 @@ class BreakpointLeases:
         for id in sorted(self._dropped):
             try:
                 await self._calls.remove(id)
-            except (ApiError, WaitsForAgreement) as error:  # it is gone, or will expire
+            except (ApiError, ApprovalRequired) as error:  # it is gone, or will expire
                 if _is_transient(error):
                     raise
             self._dropped.discard(id)

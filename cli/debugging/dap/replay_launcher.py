@@ -131,7 +131,7 @@ async def load_bundle(config: LaunchArguments, connect: Callable[[], Client]) ->
         packed = bundle_bytes(str(paths[0]), [str(path) for path in paths[1:]])
     else:
         async with connect() as client:
-            packed = await client.bundle((config.execution or "").strip(), values=[ALL_VALUES])
+            packed = await client.debug_bundle((config.execution or "").strip(), values=[ALL_VALUES])
     try:
         return packed, unpack_bundle(packed)
     except BundleInvalid as error:

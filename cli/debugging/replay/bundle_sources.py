@@ -111,7 +111,7 @@ async def _fetch_bundle(
 ) -> bytes | ReplayJobResult:
     """Fetch one bundle, raising errors that would affect all others too. `if_gone` is None for a single target."""
     try:
-        return await _retry_rate_limited(partial(client.bundle, id, values=["*"]))
+        return await _retry_rate_limited(partial(client.debug_bundle, id, values=["*"]))
     except NotRecorded as error:
         return _missing(id, "not_recorded", error.detail, workflow_id)
     except ApiError as error:

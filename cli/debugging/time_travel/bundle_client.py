@@ -99,10 +99,10 @@ class BundleClient:
         kind = FindFirstEventJob if first else EvaluateJob
         return await self._request(kind(execution_id, expression, *_position(where)), parse_evaluation)
 
-    async def origin(
+    async def lineage(
         self, execution_id: str, expression: str, **where: Unpack[EvaluationScope]
     ) -> ValueLineage:
-        """See `Client.origin`."""
+        """See `Client.lineage`."""
         request = LineageJob(execution_id, expression, *_position(where))
         return await self._request(
             request, lambda answer: replace(parse_lineage(answer["origin"]), raw=answer)

@@ -38,7 +38,7 @@ def export_to(
         else create_private_file(path, replaces=replaces)
     ) as file:
         data = call_node(
-            addresses, lambda client: client.bundle(execution_id, values=list(values), logs=True)
+            addresses, lambda client: client.debug_bundle(execution_id, values=list(values), logs=True)
         )
         try:
             bundle = unpack_bundle(data)

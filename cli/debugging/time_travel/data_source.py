@@ -46,7 +46,7 @@ class TimeTravelSource(Protocol):
     ) -> Evaluation:
         """Evaluate an expression at an event."""
 
-    async def origin(
+    async def lineage(
         self, execution_id: str, expression: str, **where: Unpack[EvaluationScope]
     ) -> ValueLineage:
         """Return the lineage of an expression's value."""

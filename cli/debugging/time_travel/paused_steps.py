@@ -85,7 +85,7 @@ async def resume_or_skip(
         one = selected[0]
         step = None if command.target is None and len(selected) > 1 else one.step
         path = one.path if len(selected) == 1 else None
-        after = await client.breakpoints.go_on(execution_id, step=step, path=path, **value)
+        after = await client.breakpoints.resume(execution_id, step=step, path=path, **value)
         done = "go on" if len(selected) > 1 else "goes on with this input" if value else "goes on"
     lines = [f"{_names(selected)} {done}; `goto last` shows how far the execution has come"]
     if left := [each for each in paused if each not in selected]:

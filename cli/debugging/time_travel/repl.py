@@ -41,7 +41,7 @@ from cli.executions.write_advice import warn_first
 from cli.ui.hints import with_node
 from cli.ui.output import note, print_json_line
 from node.language.loading.source import encoding_of
-from thaiyyal.client import ApiError, ClientError, Unreachable, WaitsForAgreement
+from thaiyyal.client import ApiError, ApprovalRequired, ClientError, Unreachable
 
 _line_chars_max: Final = 1 << 20  # per script line; a node accepts far shorter expressions
 
@@ -84,7 +84,7 @@ def report_failure(error: Exception, order: DebugCommand | None = None, steps: C
     """Print an error to standard error and return its exit status. `steps` is used for suggestions."""
     if isinstance(error, click.ClickException):
         lines, status = [formatting.escape_unprintable(error.format_message())], error.exit_code
-    elif isinstance(error, WaitsForAgreement):
+    elif isinstance(error, ApprovalRequired):
         print_pending_approval(error)
         lines, status = next_steps_text(error).splitlines(), exits.WAITS
     elif isinstance(error, ApiError):

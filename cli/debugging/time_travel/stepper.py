@@ -81,7 +81,7 @@ class Stepper:
             case ExpressionCommand("first", expression):
                 return await self._first(source, expression)
             case ExpressionCommand("origin", expression):
-                origin = await source.origin(self.position.execution, expression, **self._where())
+                origin = await source.lineage(self.position.execution, expression, **self._where())
                 return DebugReply(formatting.lineage_lines(origin, self.width), origin.raw)
         found = await source.evaluate(self.position.execution, command.expression, **self._where())
         whole = command.what == "print"

@@ -37,7 +37,7 @@ from cli.ui.hints import with_node
 from cli.ui.output import one_line, print_json, print_json_line
 from thaiyyal.api.graphql.calls import check_key
 from thaiyyal.api.graphql.documents import Operation, find_operation
-from thaiyyal.client import Client, GraphQLAnswer, GraphQLError, WaitsForAgreement
+from thaiyyal.client import ApprovalRequired, Client, GraphQLError, GraphQLResponse
 from thaiyyal.files import File
 
 SECTION = "Operate"
@@ -140,8 +140,8 @@ def command(
     try:
         return call_node(addresses, follow if is_subscription else execute)
     except GraphQLError as error:
-        (print_json_line if is_subscription else print_json)(error.answer.raw)
-        return _print_errors(error.answer, source, exits.REFUSED)
+        (print_json_line if is_subscription else print_json)(error.response.raw)
+        return _print_errors(error.response, source, exits.REFUSED)
 
 
 def _requires_subscription(error: GraphQLError) -> bool:
@@ -150,7 +150,7 @@ def _requires_subscription(error: GraphQLError) -> bool:
 
 
 def _print_schema(addresses: list[str], *, as_json: bool) -> None:
-    sdl = call_node(addresses, lambda client: client.graphql(_SCHEMA)).whole()["_service"]["sdl"]
+    sdl = call_node(addresses, lambda client: client.graphql(_SCHEMA)).data_or_raise()["_service"]["sdl"]
     if as_json:
         print_json({"sdl": sdl})
     else:
@@ -184,9 +184,9 @@ def _variables(pairs: InputPairs, files: dict[str, File], known: Operation | Non
     return {**pairs, **typed, **files}
 
 
-def _print_errors(response: GraphQLAnswer, source: str, status: int) -> int:
+def _print_errors(response: GraphQLResponse, source: str, status: int) -> int:
     """Print errors with their locations, grouped by advice. Return the exit status, which is `status` on failure."""
-    failed = [error for error in response.errors if not isinstance(error, WaitsForAgreement)]
+    failed = [error for error in response.errors if not isinstance(error, ApprovalRequired)]
     by_advice: dict[str, list[GraphQLError]] = {}
     for error in failed[:_errors_shown_max]:
         by_advice.setdefault(error.what_to_do.replace("in `operationName`", "by --operation"), []).append(
@@ -199,7 +199,7 @@ def _print_errors(response: GraphQLAnswer, source: str, status: int) -> int:
     if len(failed) > _errors_shown_max:
         click.echo(f"… and {len(failed) - _errors_shown_max} more errors, which the answer has", err=True)
     for error in response.errors:
-        if isinstance(error, WaitsForAgreement):
+        if isinstance(error, ApprovalRequired):
             print_pending_approval(error, before=f"{_error_location(error, source)}: ")
             click.echo(with_node(next_steps_text(error)), err=True)
     return status if failed else exits.WAITS if response.errors else exits.OK

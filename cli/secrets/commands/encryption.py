@@ -64,7 +64,7 @@ def new_data_key_command(tenant: str | None, addresses: list[str], as_json: bool
 
     New values are encrypted with the new key. Existing values stay readable.
     """
-    _show(call_node(addresses, lambda client: client.cluster.new_data_key(tenant)), as_json=as_json)
+    _show(call_node(addresses, lambda client: client.cluster.rotate_data_key(tenant)), as_json=as_json)
 
 
 @command.command("rotate-link-key")
@@ -76,7 +76,7 @@ def new_link_key_command(addresses: list[str], as_json: bool) -> None:
 
     All existing links that steps created with `link(…)` stop working.
     """
-    _show(call_node(addresses, lambda client: client.cluster.new_link_key()), as_json=as_json)
+    _show(call_node(addresses, lambda client: client.cluster.rotate_link_key()), as_json=as_json)
 
 
 def _show(found: Mapping[str, Any], *, as_json: bool) -> None:

@@ -114,7 +114,7 @@ def register_command(
             name=name,
             description=description,
             signatures=texts,
-            hold=hold,
+            stage=hold,
             reason=reason,
         )
         try:
@@ -174,7 +174,7 @@ def _warn_of_ignored_id(content: str, registered_id: str) -> None:
 
 async def _lacks_nodes(workflow: Workflow, client: Client) -> bool:
     with suppress(ClientError):  # Registration succeeded, even if the caller may not read the workflow.
-        needed = (await client.releases.use(workflow.id)).node_labels
+        needed = (await client.releases.usage(workflow.id)).node_labels
         return any(workflow.version in each.versions and not each.nodes for each in needed)
     return False
 
@@ -275,14 +275,14 @@ def show_command(
 
     async def fetch_data_flow(client: Client) -> DataFlow:
         number = (await client.get_workflow(id, version=pin)).version if isinstance(pin, str) else pin
-        return await client.classification.way(id, version=number)
+        return await client.classification.data_flow(id, version=number)
 
     async def fetch_details(client: Client) -> tuple[Workflow, list[str], VersionUsage]:
         workflow = await client.get_workflow(id, version=pin)
         if workflow.newest_version is None:  # The leader runs an older release.
             return workflow, [], VersionUsage({}, ())
         try:
-            labels, use = await client.releases.labels(id), await client.releases.use(id)
+            labels, use = await client.releases.labels(id), await client.releases.usage(id)
         except ApiError as refusal:
             # These mean that the cluster does not support labels yet.
             if refusal.code not in ("conflict", "no_such_route"):

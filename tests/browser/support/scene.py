@@ -12,7 +12,7 @@ import pytest
 from tests.waiting import eventually
 from thaiyyal.api.access.control import Role
 from thaiyyal.client import Execution, Start, SyncClient
-from thaiyyal.errors import WaitsForAgreement
+from thaiyyal.errors import ApprovalRequired
 
 STEPS = "tests.browser.shop_steps"
 OPTIONS = (
@@ -298,7 +298,7 @@ def set_up_access(client: SyncClient, address: str) -> tuple[str, str]:
     client.access.put_rules(RULES)
     higher = {"data": {"condition": "input.total > 5000"}}
     nodes = [node | higher if node["id"] == "is_big" else node for node in CHECKOUT["nodes"]]
-    with SyncClient(address, token=tokens["art"]) as art, pytest.raises(WaitsForAgreement) as held:
+    with SyncClient(address, token=tokens["art"]) as art, pytest.raises(ApprovalRequired) as held:
         art.register_workflow(CHECKOUT | {"nodes": nodes}, workflow_id="checkout")
     with SyncClient(address, token=tokens["olga"]) as olga:
         olga.decisions.agree(held.value.request, comment="as discussed with finance")

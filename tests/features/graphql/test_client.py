@@ -15,7 +15,7 @@ from aiohttp import web
 
 from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node
 from tests.transcripts import transcribed
-from thaiyyal import ApiError, Client, GraphQLError, SyncClient, Unreachable, WaitsForAgreement
+from thaiyyal import ApiError, ApprovalRequired, Client, GraphQLError, SyncClient, Unreachable
 from thaiyyal.api.graphql.calls import IDEMPOTENT_MUTATIONS
 from thaiyyal.api.graphql.documents import find_operation
 from thaiyyal.client import RetrySettings
@@ -287,7 +287,7 @@ async def test_a_trusted_document_is_sent_again_when_the_node_says_that_it_only_
 async def test_a_mutation_that_needs_approval_raises_the_usual_error() -> None:
     held = failed("waits_for_agreement", request="rq-7", waits_for=["1 of finance"], send_again=True)
     async with scripted(held) as (client, _):
-        with pytest.raises(WaitsForAgreement) as caught:
+        with pytest.raises(ApprovalRequired) as caught:
             await client.graphql(TOKEN)
     assert (caught.value.request, caught.value.waits_for, caught.value.send_again) == (
         "rq-7",

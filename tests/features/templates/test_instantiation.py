@@ -25,7 +25,7 @@ from tests.support.rigs.approvals_rig import Missing, approvals_node
 from tests.support.system.terminal import Screen
 from tests.transcripts import transcribed
 from tests.waiting import wait_for_process
-from thaiyyal import SyncClient, WaitsForAgreement
+from thaiyyal import ApprovalRequired, SyncClient
 from thaiyyal.client import ApiError
 
 LOOKUP = {
@@ -315,7 +315,7 @@ async def test_approvers_see_the_workflow_and_a_viewer_cannot_create_one(tmp_pat
             assert (await art.templates.use("order", workflow_id="payout", dry_run=True))[
                 "registered"
             ] is None
-            with pytest.raises(WaitsForAgreement) as waits:
+            with pytest.raises(ApprovalRequired) as waits:
                 await art.templates.use("order", workflow_id="payout")
             async with there.client("fay", "finance") as fay:
                 with pytest.raises(ApiError, match="forbidden"):

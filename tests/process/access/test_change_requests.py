@@ -20,7 +20,7 @@ from tests.support.servers.oidc_issuer import Issuer, running_issuer
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal import SyncClient
-from thaiyyal.api.approvals.change_requests import WaitsForAgreement
+from thaiyyal.api.approvals.change_requests import ApprovalRequired
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -85,7 +85,7 @@ def test_a_package_is_not_unpacked_before_approval(cluster: Cluster, issuer: Iss
     )
     wheel = make_wheel(tmp_path, "acme", source("acme.say"))
     with SyncClient(node.address, token=junior.token) as client:
-        with pytest.raises(WaitsForAgreement) as waits:
+        with pytest.raises(ApprovalRequired) as waits:
             client.packages.add([wheel])
         assert not (node.data_dir / "packages").exists()
         agree(node, finance, {"request": waits.value.request})

@@ -21,7 +21,7 @@ from tests.support.rigs.approvals_rig import ApprovalsNode, approvals_node, toke
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command, Result
 from tests.waiting import until
-from thaiyyal import ApiError, WaitsForAgreement
+from thaiyyal import ApiError, ApprovalRequired
 
 RULES = """
 @id("payouts") @agree("1 of finance")
@@ -333,7 +333,7 @@ async def test_request_content_is_shown_as_escaped_text(node: ApprovalsNode, ask
             art.start(workflow_id="payout", inputs={"logo": b"\x89PNG", "to": "[red]\u202eeve\x9b2J"}),
             art.register_workflow({"nodes": [7, {"id": []}]}, workflow_id="payout"),
         ):
-            with pytest.raises((WaitsForAgreement, ApiError)):
+            with pytest.raises((ApprovalRequired, ApiError)):
                 await call
     assert (await asked_by("fay/finance", "decisions")).status == 0
     status, out, _ = await asked_by("fay/finance", "decisions", "show", "rq-1")

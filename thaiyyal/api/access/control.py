@@ -8,6 +8,7 @@ from types import EllipsisType
 from typing import Any, Final, Literal, cast
 from urllib.parse import quote
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode, decode_all
 from thaiyyal._transport.paging import all_items
@@ -50,6 +51,7 @@ class TrustedDocument:
     text: str | None = field(default=None, repr=False)
 
 
+@with_old_names("AccessCalls")
 class AccessCalls:
     """The methods of `client.access`. Each can raise `ApiError` or `Unreachable`."""
 
@@ -163,17 +165,17 @@ class AccessCalls:
         path = f"/v1/access/quotas/{quote(tenant, safe='')}"
         return cast(Mapping[str, Any], await self._connection.call("PUT", path, body=body))
 
-    async def rules(self, *, everywhere: bool = False, built_in: bool = False) -> Mapping[str, Any]:
+    async def rules(self, *, all_tenants: bool = False, built_in: bool = False) -> Mapping[str, Any]:
         """Return the tenant's access policy as `{"text", "revision", "rules", …}`.
 
-        `everywhere` selects the policy for all tenants. `built_in` selects the built-in permissions of the roles.
+        `all_tenants` selects the policy for all tenants. `built_in` selects the built-in permissions of the roles.
         """
         query = {"built_in": "1"} if built_in else None
-        path = _rules_path(everywhere and not built_in)
+        path = _rules_path(all_tenants and not built_in)
         return cast(Mapping[str, Any], await self._connection.call("GET", path, query=query))
 
     async def put_rules(
-        self, text: str, *, everywhere: bool = False, if_revision: int | None = None
+        self, text: str, *, all_tenants: bool = False, if_revision: int | None = None
     ) -> Mapping[str, Any]:
         """Replace the access policy. An empty `text` removes it.
 
@@ -181,7 +183,7 @@ class AccessCalls:
         """
         body = {"text": text, "if_revision": if_revision}
         response = await self._connection.call(
-            "PUT", _rules_path(everywhere), body=_without_none(body), repeatable=False
+            "PUT", _rules_path(all_tenants), body=_without_none(body), repeatable=False
         )
         return cast(Mapping[str, Any], response)
 
@@ -195,7 +197,7 @@ class AccessCalls:
             Mapping[str, Any], await self._connection.call("POST", "/v1/access/rules:plan", body=body)
         )
 
-    async def reach(
+    async def egress_log(
         self,
         workflow: str | None = None,
         *,
@@ -212,7 +214,7 @@ class AccessCalls:
         query |= {} if workflow is None else {"workflow": workflow}
         return cast(Mapping[str, Any], await self._connection.call("GET", "/v1/access/reach", query=query))
 
-    async def plan_reach(self, text: str, *, days: float = 30.0) -> Mapping[str, Any]:
+    async def plan_egress(self, text: str, *, days: float = 30.0) -> Mapping[str, Any]:
         """Report the recorded accesses of steps that this policy would block.
 
         The result is `{"changes", "behind_walls", …}`.
@@ -239,7 +241,7 @@ class AccessCalls:
     ) -> Mapping[str, Any]:
         """Explain whether the caller, or `who`, has a permission.
 
-        The result is `{"answer", "rules", "role", "grants", …}`, where `response` is `yes`, `no` or `held` (needs
+        The result is `{"answer", "rules", "role", "grants", …}`, where `answer` is `yes`, `no` or `held` (needs
         approval). With `intervention`, the rules are evaluated for a manual intervention, such as a skip or an edited
         input.
         """
@@ -258,13 +260,13 @@ class AccessCalls:
             await self._connection.call("GET", "/v1/access/why", query=_without_none(query)),
         )
 
-    async def why_step(self, step: str, action: str, thing: str) -> Mapping[str, Any]:
-        """Explain whether a step, given as `WORKFLOW/STEP_ID`, may perform `action` on `thing`.
+    async def why_step(self, step: str, action: str, resource: str) -> Mapping[str, Any]:
+        """Explain whether a step, given as `WORKFLOW/STEP_ID`, may perform `action` on `resource`.
 
         The actions are `connect` (to `HOST:PORT`), `secret` (read a secret), `identity` (present it to an audience) and
         `write` (to a folder). The result is `{"answer": "yes" or "no", "rules", "notes", …}`.
         """
-        query = {"permission": action, "step": step, "thing": thing}
+        query = {"permission": action, "step": step, "thing": resource}
         return cast(Mapping[str, Any], await self._connection.call("GET", "/v1/access/why", query=query))
 
     async def add_key(self, name: str, key: str | bytes) -> SigningKey:
@@ -331,12 +333,12 @@ class AccessCalls:
             await self._connection.call("GET", "/v1/access/identity", query=_without_none(query)),
         )
 
-    async def rotate_identity(self, *, at_once: bool = False) -> Mapping[str, Any]:
+    async def rotate_identity(self, *, immediately: bool = False) -> Mapping[str, Any]:
         """Publish a new signing key for workload identity.
 
-        With `at_once`, the new key signs immediately and all other keys are withdrawn.
+        With `immediately`, the new key signs immediately and all other keys are withdrawn.
         """
-        path, body = "/v1/access/identity:rotate", {"at_once": at_once}
+        path, body = "/v1/access/identity:rotate", {"at_once": immediately}
         return cast(Mapping[str, Any], await self._connection.call("POST", path, body=body, repeatable=False))
 
 

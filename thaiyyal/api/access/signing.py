@@ -31,30 +31,28 @@ def public_key_text(key: str | bytes) -> str:
     """Return the content of a `.pub` file as text, or raise a `ValueError` that does not quote the input."""
     text = _decode(key)
     if _PRIVATE.search(text):
-        raise ValueError(
-            "this is a private key, and was not sent: give the file beside it that ends with .pub"
-        )
+        raise ValueError("this is a private key, so it was not sent; use the matching .pub file")
     if not _PUBLIC.search(text):
-        hint = "; `ssh-keygen -i -m PKCS8 -f FILE` makes one of it" if "BEGIN PUBLIC KEY" in text else ""
-        raise ValueError(f"this is no public key of SSH, a line as `ssh-ed25519 AAAA…`{hint}")
+        hint = "; convert it with `ssh-keygen -i -m PKCS8 -f FILE`" if "BEGIN PUBLIC KEY" in text else ""
+        raise ValueError(f"this is not an SSH public key, which looks like `ssh-ed25519 AAAA…`{hint}")
     return text
 
 
 def signature_text(signature: str | bytes) -> str:
     """Return the content of a `.sig` file as text, or raise a `ValueError` that does not quote the input."""
     text = _decode(signature)
-    advice = "give the .sig file that `ssh-keygen -Y sign -n thaiyyal-workflow -f KEY FILE` writes"
+    advice = "use the .sig file that `ssh-keygen -Y sign -n thaiyyal-workflow -f KEY FILE` writes"
     if _PRIVATE.search(text):
-        raise ValueError(f"this is a private key, and was not sent: {advice}")
+        raise ValueError(f"this is a private key, so it was not sent; {advice}")
     if "BEGIN SSH SIGNATURE" not in text:
-        raise ValueError(f"this is no signature of SSH: {advice}")
+        raise ValueError(f"this is not an SSH signature; {advice}")
     return text
 
 
 def reject_private_key(file: bytes) -> None:
     """Raise `ValueError` if a private key was passed instead of the signed file."""
     if _BEGINS_PRIVATE.match(_decode(file[:1000])):
-        raise ValueError("this is a private key, and was not sent: give the workflow that it has signed")
+        raise ValueError("this is a private key, so it was not sent; use the signed workflow file")
 
 
 def signed_fields(
@@ -62,7 +60,7 @@ def signed_fields(
 ) -> dict[str, Any]:
     """Return the request fields that register a signed file. Raises `TypeError` or `ValueError`."""
     if not isinstance(file, bytes):  # reading as text loses the line endings and the BOM
-        raise TypeError("a signature is of the very bytes of a file: give Path(…).read_bytes()")
+        raise TypeError("a signature covers the exact bytes of a file; pass Path(…).read_bytes()")
     reject_private_key(file)
     several = [signatures] if isinstance(signatures, str | bytes) else signatures
     return {"file": base64.b64encode(file).decode(), "signatures": [signature_text(each) for each in several]}

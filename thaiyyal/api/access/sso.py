@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
+from thaiyyal._aliases import RenamedField
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode
 from thaiyyal._transport.login_store import (
@@ -26,7 +27,7 @@ _SLOW_DOWN_S: Final = 5.0  # RFC 8628, 3.5
 
 @dataclass(frozen=True, slots=True)
 class LoginCode:
-    """The code that the user enters in a browser at `address`. `address_with_code` has it filled in."""
+    """The code that the user enters in a browser at `url`. `url_with_code` has it filled in."""
 
     user_code: str
     address: str
@@ -34,6 +35,9 @@ class LoginCode:
     expires_in_s: float
     interval_s: float
     device_code: str = field(repr=False)
+
+    url = RenamedField[str]()
+    url_with_code = RenamedField[str | None]()
 
 
 class LoginCalls:
@@ -76,7 +80,7 @@ class LoginCalls:
                 return login.subject
             if response["slow_down"]:
                 pause_s += _SLOW_DOWN_S
-        raise ApiError(410, {"code": "login_expired", "detail": "nobody has entered the code in time"})
+        raise ApiError(410, {"code": "login_expired", "detail": "the login code was not entered in time"})
 
     async def log_out(self) -> bool | None:
         """Delete the saved login for the client's addresses, and ask the issuer to revoke it.

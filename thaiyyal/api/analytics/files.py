@@ -114,7 +114,7 @@ class AnalyticsFiles:
         - `ocel` exports an object-centric log, in which `tags` become objects.
 
         The node builds the whole file before it sends the first chunk, which can take up to five minutes. For an export
-        that takes more than a minute, increase `RetrySettings.answer_timeout_s`.
+        that takes more than a minute, increase `RetrySettings.response_timeout_s`.
         """
         given = {"workflow": workflow, "table": table, "last": last, "since": since, "until": until}
         given |= {"format": format, "tags": ",".join(tags) or None, "starts": "1" if starts else None}

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from typing import Any, Final, TypedDict, Unpack, cast
 from urllib.parse import quote
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode
 from thaiyyal._transport.paging import all_items, pages
@@ -73,6 +74,7 @@ class Rows:
         return [dict(zip(names, row, strict=True)) for row in self.rows]
 
 
+@with_old_names("Analytics")
 class Analytics(AnalyticsFiles):
     """The methods of `client.analytics`. Each can raise `ApiError` or `Unreachable`.
 
@@ -134,7 +136,7 @@ class Analytics(AnalyticsFiles):
 
     # --- SLOs
 
-    async def goals(self, *, all_tenants: bool = False) -> JsonObject:
+    async def slos(self, *, all_tenants: bool = False) -> JsonObject:
         """Return all SLOs as `items`, each with its status (`standing`) and its last `breach`."""
         query = {"limit": _PAGE_SIZE, "all_tenants": "1" if all_tenants else None}
         responses = pages(lambda cursor: self._query_tables("GET", "goals", None, cursor=cursor, **query))
@@ -150,11 +152,11 @@ class Analytics(AnalyticsFiles):
             "node": first["node"],
         }
 
-    async def goal(self, name: str) -> JsonObject:
+    async def slo(self, name: str) -> JsonObject:
         """Return an SLO, or fail with `not_found`."""
         return await self._query_tables("GET", _item_path("goals", name))
 
-    async def put_goal(
+    async def put_slo(
         self,
         name: str,
         *,
@@ -174,7 +176,7 @@ class Analytics(AnalyticsFiles):
         body = {"share": share} | {field: value for field, value in given.items() if value is not None}
         return await self._put("goals", name, body)
 
-    async def delete_goal(self, name: str) -> None:
+    async def delete_slo(self, name: str) -> None:
         """Delete an SLO, or fail with `not_found`."""
         await self._connection.call("DELETE", f"/v1/analytics/{_item_path('goals', name)}")
 

@@ -1,19 +1,19 @@
 """`client.approvals`: change requests and approval steps.
 
 A policy (`client.access.put_rules`) can require that other people approve an API call. The call then becomes a change
-request, such as `rq-17`, which the cluster executes once it is approved. `Client(when_held=…)` makes every call wait
+request, such as `rq-17`, which the cluster executes once it is approved. `Client(approval=…)` makes every call wait
 for this automatically.
 
     try:
         await client.register_workflow(workflow, workflow_id="payout")
-    except WaitsForAgreement as pending:
+    except ApprovalRequired as pending:
         await client.approvals.wait(pending.request)
 
 An `approval` step waits for a person to respond:
 
     for approval in (await client.approvals.list())[1]:
-        question = await client.approvals.question(approval.question)
-        await client.approvals.answer(question, "voucher", {"limit": 50})
+        details = await client.approvals.details(approval.details_id)
+        await client.approvals.decide(details, "voucher", {"limit": 50})
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 from urllib.parse import quote
 
+from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._backoff import Backoff
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode, decode_all
@@ -57,7 +58,7 @@ class ChangeRequest:
 
     - `urgent`: the reason for executing it before it was approved.
     - `send_again`: the cluster did not store the call, so the requester must resend it once the status is `agreed`.
-    - `answer`: the response of the executed call, as `{"status", "body", "whole"}`. Only the requester sees it.
+    - `response`: the response of the executed call, as `{"status", "body", "whole"}`. Only the requester sees it.
     - `raw`: the object as the API sent it.
     """
 
@@ -76,6 +77,10 @@ class ChangeRequest:
     raw: Mapping[str, Any] = field(repr=False)
     send_again: bool = False
     answer: Mapping[str, Any] | None = field(default=None, repr=False)
+
+    response = RenamedField[Mapping[str, Any] | None]()
+    may_approve = RenamedField[bool]()
+    resource = RenamedField[str]()
 
     @property
     def has_ended(self) -> bool:
@@ -102,21 +107,20 @@ class ChangeRequest:
     def end_text(self) -> str:
         """The status and its reason as display text, such as `refused by jwt:fay: too much`."""
         if self.status == "expired" and not self.outcome:
-            return (
-                "expired, since it was not " + ("agreed to" if self.waits_for else "sent again") + " in time"
-            )
+            return "expired because it was not " + ("approved" if self.waits_for else "resent") + " in time"
         if self.status == "done" or not self.outcome:
             return self.status
         includes_status = self.status == "agreed" or self.outcome.startswith(self.status)
         return self.outcome if includes_status else f"{self.status} {self.outcome}"
 
 
+@with_old_names("Approval")
 @dataclass(frozen=True, slots=True)
 class Approval:
     """A waiting `approval` step that the caller may decide.
 
     With `may_reply`, an approver has instead asked the caller for more information. If several approvals are required,
-    `agreed` lists the approvers so far, and `missing` is the number still needed.
+    `approved_by` lists the approvers so far, and `missing` is the number still needed.
     """
 
     execution_id: str
@@ -132,9 +136,11 @@ class Approval:
     path: tuple[int, ...] = ()
     may_reply: bool = False
 
+    approved_by = RenamedField[tuple[str, ...]]()
+
     @property
-    def question(self) -> str:
-        """The id for `decisions.question`, which includes the loop iteration, such as `0001a2…/boss@2`."""
+    def details_id(self) -> str:
+        """The id for `approvals.details`, which includes the loop iteration, such as `0001a2…/boss@2`."""
         return format_approval_step_id(self.execution_id, self.step, self.path)
 
     @property
@@ -153,7 +159,8 @@ def parse_approval_id(id: str) -> tuple[str, str]:
     return execution_id, name and _APPROVAL_PREFIX + name
 
 
-class DecisionCalls:
+@with_old_names("ApprovalCalls")
+class ApprovalCalls:
     """The methods of `client.approvals`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
@@ -174,11 +181,11 @@ class DecisionCalls:
         """Return a change request. Its `raw` has the proposed call (`request`) and the current state (`before`)."""
         return decode(ChangeRequest, await self._connection.call("GET", _path(request)))
 
-    async def agree(self, request: str, *, comment: str = "") -> ChangeRequest:
+    async def approve(self, request: str, *, comment: str = "") -> ChangeRequest:
         """Approve a change request. The last required approval executes the call, and `outcome` has the result."""
         return await self._decide(request, "agree", {"comment": comment})
 
-    async def refuse(self, request: str, *, comment: str = "") -> ChangeRequest:
+    async def reject(self, request: str, *, comment: str = "") -> ChangeRequest:
         """Reject a change request, so that its call is not executed."""
         return await self._decide(request, "refuse", {"comment": comment})
 
@@ -186,7 +193,7 @@ class DecisionCalls:
         """Withdraw one of the caller's own change requests."""
         return await self._decide(request, "withdraw", {"comment": comment})
 
-    async def urgent(self, request: str, *, reason: str) -> ChangeRequest:
+    async def break_glass(self, request: str, *, reason: str) -> ChangeRequest:
         """Execute the caller's own change request before it is approved, if its policy rule allows that."""
         return await self._decide(request, "urgent", {"reason": reason})
 
@@ -204,7 +211,7 @@ class DecisionCalls:
             await asyncio.sleep(min(next(delays), left_s))
         return await wait_for_stored_response(self, found) if await self._expects_response(found) else found
 
-    async def question(self, id: str) -> ApprovalDetails:
+    async def details(self, id: str) -> ApprovalDetails:
         """Return the details of an approval, even if it has already been decided.
 
         `id` is `EXECUTION/STEP`, or `EXECUTION/STEP@2` in a loop. Any other form raises `ValueError`. Large values are
@@ -215,9 +222,9 @@ class DecisionCalls:
         url = _execution_path(execution_id, "questions", step)
         return parse_approval_details(await self._connection.call("GET", url, query=query))
 
-    async def answer(
+    async def decide(
         self,
-        question: ApprovalDetails | str,
+        approval: ApprovalDetails | str,
         choice: str,
         fields: Mapping[str, Any] | None = None,
         *,
@@ -230,24 +237,24 @@ class DecisionCalls:
 
         An invalid response fails with `decision_invalid`, whose `problems` name the fields, and the step keeps waiting.
         """
-        approval = await self.question(question) if isinstance(question, str) else question
+        approval = await self.details(approval) if isinstance(approval, str) else approval
         payload = await upload_if_large(self._connection, approval.payload(choice, fields))
         key = key or new_idempotency_key()
         body = {"payload": payload, "key": key, "step": approval.step, "path": approval.path}
         url = _execution_path(approval.execution_id, "signals", approval.signal)
         return parse_execution(await self._connection.call("POST", url, body=body, key=key))
 
-    async def hand_on(self, question: ApprovalDetails | str, to: str, *, text: str = "") -> ApprovalDetails:
+    async def delegate(self, approval: ApprovalDetails | str, to: str, *, text: str = "") -> ApprovalDetails:
         """Delegate an approval to a user or group, written as in `approvers`."""
-        return await self._post_message(question, "hand-on", {"to": to, "text": text})
+        return await self._post_message(approval, "hand-on", {"to": to, "text": text})
 
-    async def ask_back(self, question: ApprovalDetails | str, text: str) -> ApprovalDetails:
+    async def ask(self, approval: ApprovalDetails | str, text: str) -> ApprovalDetails:
         """Ask the person who started the execution for more information. The approval keeps waiting."""
-        return await self._post_message(question, "ask-back", {"text": text})
+        return await self._post_message(approval, "ask-back", {"text": text})
 
-    async def reply(self, question: ApprovalDetails | str, text: str) -> ApprovalDetails:
+    async def reply(self, approval: ApprovalDetails | str, text: str) -> ApprovalDetails:
         """Reply to an approver's request for more information."""
-        return await self._post_message(question, "reply", {"text": text})
+        return await self._post_message(approval, "reply", {"text": text})
 
     async def _post_message(
         self, question: ApprovalDetails | str, action: str, body: Mapping[str, str]
@@ -279,7 +286,7 @@ def poll_delays_s() -> Iterator[float]:
         yield backoff.advance()
 
 
-async def wait_for_stored_response(calls: DecisionCalls, decision: ChangeRequest) -> ChangeRequest:
+async def wait_for_stored_response(calls: ApprovalCalls, decision: ChangeRequest) -> ChangeRequest:
     """Poll the caller's own change request briefly, until the response of its call has been stored."""
     deadline = time.monotonic() + _response_wait_s
     while _lacks_response(decision) and time.monotonic() < deadline:
@@ -289,7 +296,7 @@ async def wait_for_stored_response(calls: DecisionCalls, decision: ChangeRequest
 
 
 def _lacks_response(decision: ChangeRequest) -> bool:
-    return decision.was_done and decision.answer is None and not decision.send_again
+    return decision.was_done and decision.response is None and not decision.send_again
 
 
 def _path(request: str) -> str:

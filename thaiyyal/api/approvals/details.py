@@ -1,4 +1,4 @@
-"""The form and status of an `approval` step, as `client.approvals.question` returns them."""
+"""The form and status of an `approval` step, as `client.approvals.details` returns them."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from thaiyyal._aliases import RenamedField
 from thaiyyal._transport.decoding import computed, decode, json_key
 
 DEFAULT_CHOICES: Final = ("approved", "rejected")
@@ -23,7 +24,7 @@ class ApprovalDetails:
     - `form`: the field declarations, by name.
     - `choices`: None if the approval can only be approved or rejected.
     - `decisions`: `{"by", "at", "answer"}` for each approver who has responded.
-    - `talk`: `{"kind", "by", "to", "text", "at"}` for other activity, such as delegations and replies.
+    - `activity`: `{"kind", "by", "to", "text", "at"}` for other activity, such as delegations and replies.
     """
 
     execution_id: str = field(metadata=json_key("execution"))
@@ -52,6 +53,9 @@ class ApprovalDetails:
     may_reply: bool
     raw: Mapping[str, Any] = field(repr=False)
 
+    may_decide = RenamedField[bool]()
+    activity = RenamedField[tuple[Mapping[str, Any], ...]]()
+
     @property
     def id(self) -> str:
         """The id of this approval. See `format_approval_step_id`."""
@@ -79,7 +83,9 @@ def parse_approval_step_id(id: str) -> tuple[str, str, tuple[int, ...]]:
     if (found := _STEP_WITH_PATH.fullmatch(step)) is not None:
         step, path = found[1], tuple(int(part) for part in found[2].split(",") if part)
     if not execution_id or not step:
-        raise ValueError(f"{id[:100]!r} is no question: that is EXECUTION/STEP, in a loop EXECUTION/STEP@0")
+        raise ValueError(
+            f"{id[:100]!r} is not an approval ID; use EXECUTION/STEP, or EXECUTION/STEP@0 in a loop"
+        )
     return execution_id, step, path
 
 

@@ -13,6 +13,7 @@ from datetime import date
 from typing import Any, Final
 from urllib.parse import quote
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.paging import get_pages
 
@@ -22,6 +23,7 @@ _REVIEW_BATCH_MAX: Final = 100
 """The most entries that a node accepts in each list of a review request."""
 
 
+@with_old_names("ComplianceCalls")
 class ComplianceCalls:
     """The methods of `client.compliance`."""
 
@@ -92,12 +94,12 @@ class ComplianceCalls:
         del found[0]["cursor"]
         return {**found[0], "entries": [entry for page in found for entry in page["entries"]]}
 
-    async def answer_review(self, *, keep: Iterable[str] = (), take_away: Iterable[str] = ()) -> None:
-        """Confirm (`keep`) or revoke (`take_away`) access review entries by id.
+    async def submit_review(self, *, confirm: Iterable[str] = (), revoke: Iterable[str] = ()) -> None:
+        """Confirm (`confirm`) or revoke (`revoke`) access review entries by id.
 
         Revocations take effect before this returns. Each decision is recorded in the audit log.
         """
-        keep_ids, revoke_ids = list(keep), list(take_away)
+        keep_ids, revoke_ids = list(confirm), list(revoke)
         for at in range(0, max(len(keep_ids), len(revoke_ids)), _REVIEW_BATCH_MAX):
             body = {
                 "keep": keep_ids[at : at + _REVIEW_BATCH_MAX],

@@ -12,12 +12,14 @@ from collections.abc import AsyncIterator, Mapping
 from typing import Any
 from urllib.parse import quote, urlencode
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal.api.audit.streams import StreamCalls
 
 Record = Mapping[str, Any]
 
 
+@with_old_names("AuditCalls")
 class AuditCalls:
     """The methods of `client.audit`."""
 
@@ -73,7 +75,7 @@ class AuditCalls:
         found: Mapping[str, Any] = await self._connection.call("GET", f"/v1/audit/records/{number:d}/proof")
         return found
 
-    async def seal(self) -> Mapping[str, Any]:
+    async def finalize(self) -> Mapping[str, Any]:
         """Finalize the open segment, and return its `number`, `first` and `last`."""
         found: Mapping[str, Any] = await self._connection.call("POST", "/v1/audit:seal")
         return found

@@ -1,8 +1,8 @@
 """`client.breakpoints`: pauses live executions before a step.
 
     point = await client.breakpoints.add("order", "charge", when="input.total > 1000", for_s=600)
-    for paused in (await client.breakpoints.get(point.id)).held:
-        await client.breakpoints.go_on(paused.execution_id, step=paused.step, path=paused.path)
+    for paused in (await client.breakpoints.get(point.id)).paused:
+        await client.breakpoints.resume(paused.execution_id, step=paused.step, path=paused.path)
     await client.breakpoints.remove(point.id)
 
 Use `client.at` to inspect a paused step, and `client.skip` to skip it.
@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 from urllib.parse import quote
 
+from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode, decode_all
 from thaiyyal._transport.payloads import upload_if_large
@@ -36,7 +37,7 @@ class PausedStep:
 
 @dataclass(frozen=True, slots=True)
 class Breakpoint:
-    """A breakpoint, which pauses up to `most` executions at a time.
+    """A breakpoint, which pauses up to `paused_max` executions at a time.
 
     `problem` is the first error from evaluating `when`. `raw` is the full response.
     """
@@ -53,7 +54,11 @@ class Breakpoint:
     held: tuple[PausedStep, ...]
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
 
+    paused = RenamedField[tuple[PausedStep, ...]]()
+    paused_max = RenamedField[int]()
 
+
+@with_old_names("BreakpointCalls")
 class BreakpointCalls:
     """The methods of `client.breakpoints`. Each can raise `ApiError` or `Unreachable`."""
 
@@ -67,14 +72,14 @@ class BreakpointCalls:
         *,
         when: str | None = None,
         for_s: float | None = None,
-        most: int | None = None,
+        paused_max: int | None = None,
     ) -> Breakpoint:
         """Pause the workflow's executions before `step` if the expression `when` is true.
 
         By default, the breakpoint lasts an hour and pauses up to 10 executions at a time. An invalid expression is
         rejected with the `position` of the error.
         """
-        given = {"when": when, "for_s": for_s, "most": most}
+        given = {"when": when, "for_s": for_s, "most": paused_max}
         body = {"workflow_id": workflow_id, "step": step} | {k: v for k, v in given.items() if v is not None}
         return decode(Breakpoint, await self._connection.call("POST", "/v1/breakpoints", body=body))
 
@@ -96,11 +101,11 @@ class BreakpointCalls:
     async def remove(self, breakpoint_id: str) -> Breakpoint:
         """Remove a breakpoint, or fail with `not_found` if it has ended.
 
-        Its paused steps resume, and the result lists them in `held`.
+        Its paused steps resume, and the result lists them in `paused`.
         """
         return decode(Breakpoint, await self._connection.call("DELETE", _path(breakpoint_id)))
 
-    async def go_on(
+    async def resume(
         self,
         execution_id: str,
         *,

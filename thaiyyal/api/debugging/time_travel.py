@@ -1,8 +1,8 @@
-"""Time travel: the implementation and result types of `Client.at`, `evaluate` and `origin`.
+"""Time travel: the implementation and result types of `Client.at`, `evaluate` and `lineage`.
 
     found = await client.evaluate(id, "node.discount.total < 0", first=True)
     snapshot = await client.at(id, found.at)
-    for line in (await client.origin(id, "node.discount.total", at=found.at)).walk():
+    for line in (await client.lineage(id, "node.discount.total", at=found.at)).walk():
         print(line.value, line.text)
 
 An event is identified by its `seq` in the history. `path` selects a loop iteration, outermost loop first, and defaults
@@ -16,6 +16,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Literal, TypedDict
 from urllib.parse import quote
 
+from thaiyyal._aliases import RenamedField
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import computed, decode
 from thaiyyal.models import Event, Execution
@@ -60,7 +61,7 @@ class ValueChange:
 
 @dataclass(frozen=True, slots=True)
 class StepValues:
-    """A step's inputs keyed by expression (`got`), and its result (`gave`, if `has_result`) or `error`."""
+    """A step's inputs keyed by expression (`inputs`), and its result (`result`, if `has_result`) or `error`."""
 
     step: str
     path: tuple[int, ...]
@@ -72,6 +73,9 @@ class StepValues:
     error: Mapping[str, Any] | None
     # its input was edited for a redrive
     edited: bool = field(default=False, metadata=computed(lambda item: bool(item.get("edited"))))
+
+    result = RenamedField[Any]()
+    inputs = RenamedField[Mapping[str, Any]]()
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +102,8 @@ class ExecutionSnapshot:
     changed: tuple[ValueChange, ...]
     step_values: StepValues | None
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+
+    iterations = RenamedField[tuple[LoopIteration, ...]]()
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,13 +179,13 @@ class TimeTravelCalls:
         )
 
     async def origin(self, execution_id: str, expression: str, where: EvaluationScope) -> ValueLineage:
-        """See `Client.origin`."""
+        """See `Client.lineage`."""
         body = _body(expression, **where)
         response = await self._connection.call("POST", _route(execution_id, "origin"), body=body)
         return replace(parse_lineage(response["origin"]), raw=response)
 
     async def bundle(self, execution_id: str, values: str | Iterable[str], *, logs: bool) -> bytes:
-        """See `Client.bundle`."""
+        """See `Client.debug_bundle`."""
         names = values if isinstance(values, str) else ",".join(values)
         query = ({"values": names} if names else {}) | ({"logs": "1"} if logs else {})
         parts = self._connection.parts(_route(execution_id, "bundle"), query=query)

@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, TypedDict, Unpack
 from urllib.parse import quote
 
+from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode, json_key
 from thaiyyal._transport.payloads import upload_large_fields
@@ -40,14 +41,16 @@ class SampleDataSource(TypedDict, total=False):
 class StepScope:
     """The values that the expressions of a step can read.
 
-    `sources` lists the steps that feed it, and `missing` the upstream steps that have no value. `cut` means that long
-    values were truncated.
+    `sources` lists the steps that feed it, and `missing` the upstream steps that have no value. `truncated` means that
+    long values were shortened.
     """
 
     names: Mapping[str, Any]
     sources: tuple[str, ...] = field(metadata=json_key("from"))
     missing: tuple[str, ...]
     cut: bool
+
+    truncated = RenamedField[bool]()
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +65,8 @@ class ExpressionResult:
     error: str | None = None
     position: int | None = None
     missing: bool = False
+
+    truncated = RenamedField[bool]()
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,6 +117,7 @@ def parse_verdict(answer: Mapping[str, Any]) -> SampleVerdict:
     return decode(SampleVerdict, answer)
 
 
+@with_old_names("TestRunCalls")
 class TestRunCalls:
     """The methods of `client.test_runs`. Each can raise `ApiError` or `Unreachable`."""
 
@@ -120,7 +126,7 @@ class TestRunCalls:
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
 
-    async def look(self, workflow: Payload, step: str, **source: Unpack[SampleDataSource]) -> StepScope:
+    async def scope(self, workflow: Payload, step: str, **source: Unpack[SampleDataSource]) -> StepScope:
         """Return the values that a step can read. Nothing runs on a worker, and nothing is stored."""
         body = {"workflow": parse_payload(workflow), "step": step, **_without_none(source)}
         response = await self._connection.call("POST", "/v1/trials:look", body=body)
@@ -184,10 +190,10 @@ class TestRunCalls:
         body |= {"send": list(send), "idempotency_key": key} | ({"draft_of": draft_of} if draft_of else {})
         return parse_execution(await self._connection.call("POST", "/v1/trials", body=body, key=key))
 
-    async def get(self, trial_id: str, *, wait_s: float = 0.0) -> TestRun:
+    async def get(self, test_run_id: str, *, wait_s: float = 0.0) -> TestRun:
         """Return a test run. With `wait_s`, first wait up to that long for it to end."""
         query = {"wait_s": f"{min(wait_s, 300.0):.3f}"} if wait_s > 0 else {}
-        path = f"/v1/trials/{quote(trial_id, safe='')}"
+        path = f"/v1/trials/{quote(test_run_id, safe='')}"
         response = await self._connection.call("GET", path, query=query, answer_s=wait_s)
         return decode(TestRun, response)
 
@@ -220,10 +226,10 @@ class TestRunCalls:
             verdict = await self.verdict(response["id"], wait_s=_WAIT_SLICE_S)
         return verdict
 
-    async def verdict(self, trial_id: str, *, wait_s: float = 0.0) -> SampleVerdict:
+    async def verdict(self, test_run_id: str, *, wait_s: float = 0.0) -> SampleVerdict:
         """Return the verdict of a test run on sample data. Until the run ends, only `status` is meaningful."""
         query = {"wait_s": f"{min(wait_s, 300.0):.3f}"} if wait_s > 0 else {}
-        path = f"/v1/trials/{quote(trial_id, safe='')}/verdict"
+        path = f"/v1/trials/{quote(test_run_id, safe='')}/verdict"
         return parse_verdict(await self._connection.call("GET", path, query=query, answer_s=wait_s))
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any, TypedDict
 from urllib.parse import quote
 
+from thaiyyal._aliases import RenamedField
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode
 from thaiyyal._transport.payloads import upload_large_fields
@@ -67,6 +68,8 @@ class ForkPreview:
     lines: tuple[str, ...]
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
 
+    reused = RenamedField[tuple[ForkPreviewStep, ...]]()
+
 
 async def fork(
     connection: ClusterConnection,
@@ -87,7 +90,7 @@ async def fork(
     """Fork an execution. Unset options are not sent, because older nodes reject unknown fields."""
     if (from_step is None) == (at is None):
         raise ValueError(
-            "a fork begins either before a step or at an event: give one of `from_step` and `at`"
+            "a fork starts either before a step or at an event; pass exactly one of `from_step` and `at`"
         )
     key = new_idempotency_key()
     given = {

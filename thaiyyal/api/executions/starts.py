@@ -44,7 +44,7 @@ def new_idempotency_key() -> str:
 def start_body(one: Start) -> dict[str, Any]:
     """Build the body of a start. Raises `ValueError` unless exactly one of `workflow` and `workflow_id` is set."""
     if (one.workflow is None) == (one.workflow_id is None):
-        raise ValueError("give either a workflow (its payload) or a workflow_id (a registered one)")
+        raise ValueError("pass either workflow (a definition) or workflow_id (a registered workflow)")
     body: dict[str, Any] = {"idempotency_key": one.idempotency_key}
     if one.workflow is not None:
         body["workflow"] = parse_payload(one.workflow)

@@ -19,6 +19,7 @@ from typing import Any, Final
 
 import aiohttp
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._transport.connection import (
     HEADER_SAFE_KEY,
     NO_EFFECT_CODES,
@@ -28,7 +29,7 @@ from thaiyyal._transport.connection import (
 )
 from thaiyyal._transport.payloads import upload_large_fields
 from thaiyyal.api.graphql.documents import Operation, clamp_wait_s, find_operation
-from thaiyyal.errors import ApiError, ClientError, WaitsForAgreement
+from thaiyyal.errors import ApiError, ApprovalRequired, ClientError
 from thaiyyal.files import to_json
 
 PATH: Final = "/v1/graphql"
@@ -53,8 +54,9 @@ key_chars_max: Final = 198
 _TRANSIENT_CODES: Final = NO_EFFECT_CODES | {"outcome_unknown"}
 
 
+@with_old_names("GraphQLResponse")
 @dataclass(frozen=True, slots=True)
-class GraphQLAnswer:
+class GraphQLResponse:
     """A GraphQL response or subscription message.
 
     A failed field is None in `data`, and has an entry in `errors`. `cost` counts towards the node's cost limit. Pass a
@@ -67,21 +69,22 @@ class GraphQLAnswer:
     cursor: str | None = None
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
-    def whole(self) -> Mapping[str, Any]:
+    def data_or_raise(self) -> Mapping[str, Any]:
         """Return `data` if it is complete, or raise the first error."""
         if self.errors:
             raise self.errors[0]
         return self.data
 
 
+@with_old_names("GraphQLError")
 class GraphQLError(ApiError):
     """An error in a GraphQL response, with the same `code` and `what_to_do` as in the HTTP API.
 
     `status` is always 200. `path` leads to the failed field, and is empty if the document was rejected. `locations`
-    holds `(line, column)` pairs in the document. `answer` is the full response, including its other errors.
+    holds `(line, column)` pairs in the document. `response` is the full response, including its other errors.
     """
 
-    answer: GraphQLAnswer
+    response: GraphQLResponse
 
     def __init__(self, error: Mapping[str, Any]) -> None:
         super().__init__(200, {**(error.get("extensions") or {}), "detail": error.get("message", "")})
@@ -91,11 +94,11 @@ class GraphQLError(ApiError):
         )
 
 
-class MutationWaits(GraphQLError, WaitsForAgreement):
-    """The error of a mutation that needs approval. `except WaitsForAgreement` catches it too."""
+class MutationApprovalRequired(GraphQLError, ApprovalRequired):
+    """The error of a mutation that needs approval. `except ApprovalRequired` catches it too."""
 
     def __init__(self, error: Mapping[str, Any]) -> None:
-        WaitsForAgreement.__init__(self, error["extensions"])
+        ApprovalRequired.__init__(self, error["extensions"])
         GraphQLError.__init__(self, error)
 
 
@@ -113,14 +116,14 @@ class GraphQLCalls:
         document_id: str | None,
         operation: str | None,
         key: str | None,
-    ) -> GraphQLAnswer:
+    ) -> GraphQLResponse:
         """Run a query or mutation."""
         document_fields = _document_fields(document, document_id, operation)
         if key is not None:
             check_key(key)
         parsed = None if document is None else find_operation(document, operation)
         if parsed is not None and parsed.kind == "subscription":
-            raise ValueError("this is a subscription: follow it with subscribe()")
+            raise ValueError("this document is a subscription; use subscribe() instead")
         given = variables or {}
 
         async def is_repeatable() -> bool:
@@ -141,7 +144,7 @@ class GraphQLCalls:
                 passing=lambda raw: _find_transient_failure(_parse_response(raw), parsed),
             )
         except GraphQLError as error:  # the transient error persisted
-            return _raise_if_empty(error.answer)
+            return _raise_if_empty(error.response)
         return _raise_if_empty(_parse_response(raw))
 
     async def subscribe(
@@ -152,7 +155,7 @@ class GraphQLCalls:
         document_id: str | None,
         operation: str | None,
         after: str | None,
-    ) -> AsyncGenerator[GraphQLAnswer]:
+    ) -> AsyncGenerator[GraphQLResponse]:
         """Stream the messages of a subscription, and reconnect to another node if the stream breaks."""
         document_fields = _document_fields(document, document_id, operation)
         # A mutation would run again on every reconnect. For a trusted document, whose text is unknown here, GET
@@ -162,7 +165,7 @@ class GraphQLCalls:
         if document is None:
             query = {**document_fields, "variables": to_json(variables or {}, ascii_only=True)}
         elif (parsed := find_operation(document, operation)) is not None and parsed.kind == "mutation":
-            raise ValueError("this is a mutation: send it with graphql()")
+            raise ValueError("this document is a mutation; use graphql() instead")
         else:
             body = {**document_fields, "variables": variables or {}}
         failures = StreamFailures()
@@ -179,7 +182,7 @@ class GraphQLCalls:
                         if message is not None:
                             after = message.cursor or after
                             yield message
-                raise aiohttp.ClientConnectionError("the node has broken off the subscription")
+                raise aiohttp.ClientConnectionError("the node closed the subscription unexpectedly")
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
                 self._connection.lost(address, failures, error)
             await self._connection.pause(failures.in_a_row)
@@ -201,37 +204,37 @@ def check_key(key: str) -> None:
     """Raise `ValueError` if an idempotency key cannot be sent in a header."""
     if len(key) > key_chars_max or not HEADER_SAFE_KEY.fullmatch(key):
         raise ValueError(
-            f"the key of a document has 1 to {key_chars_max} ASCII characters, without spaces and double quotes"
+            f"an idempotency key must have 1 to {key_chars_max} ASCII characters, with no spaces or double quotes"
         )
 
 
 def _document_fields(document: str | None, document_id: str | None, operation: str | None) -> dict[str, str]:
     if (document is None) == (document_id is None):
-        raise ValueError("give either a document, or the document_id of a trusted one")
+        raise ValueError("pass either a document or the document_id of a trusted document")
     document_fields = {"query": document, "documentId": document_id, "operationName": operation}
     return {name: value for name, value in document_fields.items() if value is not None}
 
 
-def _parse_response(raw: Any) -> GraphQLAnswer:
+def _parse_response(raw: Any) -> GraphQLResponse:
     if not isinstance(raw, dict) or not (raw.get("data") is not None or raw.get("errors")):
-        detail = "the answer has neither data nor errors: is this the address of a node?"
+        detail = "the response has neither data nor errors; check that the URL points to a node"
         raise ApiError(200, {"code": "not_graphql", "detail": detail})
     extensions = raw.get("extensions") or {}
     errors = tuple(map(_parse_error, raw.get("errors") or ()))
-    response = GraphQLAnswer(
+    response = GraphQLResponse(
         raw.get("data") or {}, errors, extensions.get("cost"), extensions.get("cursor"), raw
     )
     for error in errors:
-        error.answer = response
+        error.response = response
     return response
 
 
 def _parse_error(error: Mapping[str, Any]) -> GraphQLError:
     waits = (error.get("extensions") or {}).get("code") == "waits_for_agreement"
-    return MutationWaits(error) if waits else GraphQLError(error)
+    return MutationApprovalRequired(error) if waits else GraphQLError(error)
 
 
-def _is_empty(response: GraphQLAnswer) -> bool:
+def _is_empty(response: GraphQLResponse) -> bool:
     """Return whether the document was rejected or all of its root fields failed."""
     failed = {error.path[0] for error in response.errors if error.path}
     return bool(response.errors) and all(
@@ -239,13 +242,13 @@ def _is_empty(response: GraphQLAnswer) -> bool:
     )
 
 
-def _raise_if_empty(response: GraphQLAnswer) -> GraphQLAnswer:
+def _raise_if_empty(response: GraphQLResponse) -> GraphQLResponse:
     if _is_empty(response):
         raise response.errors[0]
     return response
 
 
-def _parse_message(raw: Any) -> GraphQLAnswer:
+def _parse_message(raw: Any) -> GraphQLResponse:
     """Parse a subscription message. If it has only transient errors, raise an aiohttp error to change nodes."""
     message = _parse_response(raw)
     if _is_empty(message) and all(error.code in _TRANSIENT_CODES for error in message.errors):
@@ -253,7 +256,7 @@ def _parse_message(raw: Any) -> GraphQLAnswer:
     return _raise_if_empty(message)
 
 
-def _find_transient_failure(response: GraphQLAnswer, parsed: Operation | None) -> TransientFailure | None:
+def _find_transient_failure(response: GraphQLResponse, parsed: Operation | None) -> TransientFailure | None:
     """Return the transient error that justifies resending the document, if there is one.
 
     An error below a root field does not count, because that field's mutation has already run.

@@ -3,7 +3,7 @@
 For example:
 
     await client.classification.put("order", subjects=["context.email"], inputs={"iban": "payment"})
-    hosts = (await client.classification.way("order")).hosts
+    hosts = (await client.classification.data_flow("order")).hosts
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, fields
 from typing import Any
 from urllib.parse import quote
 
+from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode
 from thaiyyal._transport.paging import pages
@@ -40,7 +41,7 @@ class Classification:
 class DataFlowStep:
     """The data classes that pass through one step.
 
-    `classes` covers its result, `seen` covers everything that it receives, and `brings` covers the data that it
+    `classes` covers its result, `seen` covers everything that it receives, and `introduces` covers the data that it
     introduces. `subjects` identifies the data subjects of a loop's items.
     """
 
@@ -51,6 +52,9 @@ class DataFlowStep:
     brings: Sequence[str]
     lets_go: bool
     subjects: Sequence[str]
+
+    introduces = RenamedField[Sequence[str]]()
+    declassifies = RenamedField[bool]()
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +95,7 @@ class DataFlow:
 class ReencryptionResult:
     """The number of executions with each re-encryption outcome. `…_ids` and `failures` list the first few.
 
-    - `sealed`: were encrypted.
+    - `encrypted`: were encrypted.
     - `past_time`: were encrypted, and have a data class whose retention time has passed.
     - `without_subject`: were encrypted, but their data subject could not be determined.
     - `later`: have not ended, or were started by an execution that has not ended.
@@ -109,7 +113,10 @@ class ReencryptionResult:
     failures: Mapping[str, str] = field(default_factory=dict)
     payloads_staying: int = 0
 
+    encrypted = RenamedField[int]()
 
+
+@with_old_names("ClassificationCalls")
 class ClassificationCalls:
     """The methods of `client.classification`. Each can raise `ApiError` or `Unreachable`."""
 
@@ -137,7 +144,7 @@ class ClassificationCalls:
         """Remove a workflow's stored classification, or fail with `not_found`. Encrypted data stays encrypted."""
         await self._connection.call("DELETE", _path(workflow))
 
-    async def way(self, workflow: str, *, version: VersionPin = None) -> DataFlow:
+    async def data_flow(self, workflow: str, *, version: VersionPin = None) -> DataFlow:
         """Return the data flow of a registered workflow, using both its inline and its stored classification."""
         query = {} if version is None else {"version": str(version)}
         return decode(
@@ -145,7 +152,7 @@ class ClassificationCalls:
             await self._connection.call("GET", f"/v1/workflows/{quote(workflow, safe='')}/data", query=query),
         )
 
-    async def reseal(
+    async def reclassify(
         self,
         workflow: str,
         *,

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import quote
 
+from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode, decode_all, lenient
 from thaiyyal._transport.paging import page_query
@@ -28,8 +29,8 @@ _SCAN_TIMEOUT_S: Final = 120.0
 class DataClass:
     """A data class and its retention rule.
 
-    `keep_s` is the retention time after an execution ends. None retains the data as long as the history. `may_read`
-    says whether the caller may see values of this class.
+    `retention_s` is the retention time after an execution ends. None retains the data as long as the history.
+    `may_read` says whether the caller may see values of this class.
     """
 
     name: str
@@ -38,6 +39,8 @@ class DataClass:
     needs_reason: bool
     built_in: bool
     may_read: bool
+
+    retention_s = RenamedField[float | None]()
 
 
 @lenient
@@ -87,6 +90,9 @@ class ErasurePreview:
     shared: Sequence[Mapping[str, str | None]]
     fingerprint: str
 
+    on_legal_hold = RenamedField[int]()
+    legal_holds = RenamedField[Sequence[str]]()
+
 
 @lenient
 @dataclass(frozen=True, slots=True)
@@ -128,6 +134,8 @@ class Erasure:
     may_withdraw: bool
     receipt: Mapping[str, Any] | None
 
+    requested_at = RenamedField[str]()
+
 
 @lenient
 @dataclass(frozen=True, slots=True)
@@ -139,7 +147,10 @@ class Scrub:
     next_at: str | None
     waits_for: tuple[ErasureBlocker, ...]
 
+    started_at = RenamedField[str | None]()
 
+
+@with_old_names("ErasureCalls")
 class ErasureCalls:
     """The methods of `client.erasure`. Each can raise `ApiError` or `Unreachable`."""
 
@@ -151,15 +162,15 @@ class ErasureCalls:
         return decode_all(DataClass, (await self._call("GET", "/v1/data/classes"))["items"])
 
     async def put_class(
-        self, name: str, *, keep_s: float | None = None, needs_reason: bool = False, about: str = ""
+        self, name: str, *, retention_s: float | None = None, needs_reason: bool = False, about: str = ""
     ) -> DataClass:
-        """Create a data class, or replace all of its settings. Data older than `keep_s` is deleted permanently."""
-        body = {"keep_s": keep_s, "needs_reason": needs_reason, "about": about}
+        """Create a data class, or replace all of its settings. Data older than `retention_s` is deleted permanently."""
+        body = {"keep_s": retention_s, "needs_reason": needs_reason, "about": about}
         return decode(DataClass, await self._call("PUT", _path("classes", name), body=body))
 
-    async def would_expire(self, name: str, *, keep_s: float | None) -> tuple[int, int]:
-        """Count the executions and key-value entries whose data of this class would expire now under `keep_s`."""
-        body = {"keep_s": keep_s, "dry_run": True}
+    async def would_expire(self, name: str, *, retention_s: float | None) -> tuple[int, int]:
+        """Count the executions and key-value entries whose data of this class would expire now under `retention_s`."""
+        body = {"keep_s": retention_s, "dry_run": True}
         expiring = (await self._call("PUT", _path("classes", name), body=body, answer_s=_SCAN_TIMEOUT_S))[
             "goes"
         ]
@@ -169,14 +180,14 @@ class ErasureCalls:
         """Delete a data class. This fails with `conflict` while a registered workflow uses it."""
         await self._call("DELETE", _path("classes", name))
 
-    async def holds(
+    async def legal_holds(
         self, *, limit: int = 100, cursor: str | None = None
     ) -> tuple[tuple[LegalHold, ...], str | None]:
         """Return a page of legal holds, sorted by name, and the cursor for the next page."""
         page = await self._call("GET", "/v1/data/holds", query=page_query(limit, cursor or None))
         return decode_all(LegalHold, page["items"]), page["cursor"]
 
-    async def hold(
+    async def put_legal_hold(
         self,
         name: str,
         *,
@@ -192,7 +203,7 @@ class ErasureCalls:
         body = {"why": why, "subject": subject, "workflow": workflow, "execution": execution}
         return decode(LegalHold, await self._call("PUT", _path("holds", name), body=body))
 
-    async def release(self, name: str) -> None:
+    async def delete_legal_hold(self, name: str) -> None:
         """Release a legal hold. Data that only this hold was retaining is deleted permanently."""
         await self._call("DELETE", _path("holds", name))
 
@@ -223,8 +234,8 @@ class ErasureCalls:
         while (erasure := await self.get(erasure_id)).ended_at is None:
             waited_s = time.monotonic() - started
             if timeout_s is not None and waited_s >= timeout_s:
-                waits = "".join(f"; it waits for {each.text}" for each in erasure.waits_for)
-                raise TimeoutError(f"{erasure.id} is {erasure.status} after {timeout_s:g} s{waits}")
+                waits = "".join(f"; it is waiting for {each.text}" for each in erasure.waits_for)
+                raise TimeoutError(f"{erasure.id} is still {erasure.status} after {timeout_s:g} s{waits}")
             await asyncio.sleep(min(0.1 + waited_s / 20, 10.0))
         return erasure
 

@@ -20,7 +20,7 @@ from typing import IO, Any, Final
 
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.paging import pages
-from thaiyyal.errors import ApiError, Unreachable, WaitsForAgreement
+from thaiyyal.errors import ApiError, ApprovalRequired, Unreachable
 
 JsonObject = Mapping[str, Any]
 ProgressCallback = Callable[[int], None]
@@ -121,7 +121,7 @@ class SubjectRequestCalls:
 
         try:
             return await send()
-        except WaitsForAgreement as pending:
+        except ApprovalRequired as pending:
             if self._connection.after_hold is None:
                 raise
             summary: JsonObject = await self._connection.after_hold(pending, "POST", _EXPORT_PATH, send)
@@ -162,5 +162,5 @@ def _read_summary(file: IO[bytes]) -> JsonObject:
         with zipfile.ZipFile(file) as archive:
             summary: JsonObject = json.loads(archive.read("summary.json"))
     except (zipfile.BadZipFile, KeyError):
-        raise Unreachable("the export broke off before its end; ask for it again") from None
+        raise Unreachable("the export was interrupted; request it again") from None
     return summary

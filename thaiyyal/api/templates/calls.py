@@ -1,6 +1,6 @@
 """`client.templates`: creates and updates workflows from templates.
 
-    assert (await client.templates.trial("orders-to-sheet"))["passed"]
+    assert (await client.templates.test("orders-to-sheet"))["passed"]
     await client.templates.use("orders-to-sheet", workflow_id="nightly-orders", answers={"database": "shop"})
     await client.templates.update("nightly-orders", choices={"*": "mine"})
 
@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any, Final, Literal, TypedDict, Unpack, cast
 from urllib.parse import quote
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.paging import all_items
 from thaiyyal._transport.pending import FIRST_WAIT_S
@@ -23,6 +24,7 @@ JsonObject = Mapping[str, Any]
 _ANY_CATALOGUE: Final = "-"
 _WAIT_S: Final = 30.0
 _RESPONSE_TIMEOUT_S: Final = 60.0  # a node may have to start a process, and run samples
+_JSON_KEYS: Final = {"parameters": "answers", "stage": "hold"}  # options that the API names differently
 
 
 class TemplateFilters(TypedDict, total=False):
@@ -43,12 +45,12 @@ class TemplateUseOptions(TypedDict, total=False):
     version of an existing workflow. Without it, `use` only creates new workflows.
     """
 
-    answers: Mapping[str, Any]
+    parameters: Mapping[str, Any]
     dry_run: bool
     hash: str
     if_version: int
     despite_lacks: bool
-    hold: bool
+    stage: bool
     reason: str
 
 
@@ -65,6 +67,7 @@ class TemplateUpdateOptions(TemplateUseOptions, total=False):
     force: bool
 
 
+@with_old_names("TemplateCalls")
 class TemplateCalls:
     """The methods of `client.templates`. Each can raise `ApiError` or `Unreachable`."""
 
@@ -80,24 +83,24 @@ class TemplateCalls:
         """Return a template with its workflow, README, parameters and samples."""
         return await self._call("GET", _path(template))
 
-    async def trial(
+    async def test(
         self,
         template: str,
         *,
         sample: str | None = None,
-        answers: Mapping[str, Any] | None = None,
-        asks_others: bool = True,
+        parameters: Mapping[str, Any] | None = None,
+        request_approval: bool = True,
     ) -> JsonObject:
         """Test a template on one sample (the first by default), and wait for the result.
 
-        The test run sends nothing to external systems. If it needs approval and `asks_others` is false, it fails with
-        `forbidden`.
+        The test run sends nothing to external systems. If it needs approval and `request_approval` is false, it fails
+        with `forbidden`.
         """
         body = {
             "sample": sample,
-            "answers": dict(answers or {}),
+            "answers": dict(parameters or {}),
             "wait_s": FIRST_WAIT_S,
-            "asks_others": asks_others,
+            "asks_others": request_approval,
         }
         found = await self._call(
             "POST", f"{_path(template)}/try", body=body, answer_s=_RESPONSE_TIMEOUT_S + _WAIT_S
@@ -154,7 +157,8 @@ class TemplateCalls:
             f"/v1/catalogues/{quote(catalogue, safe='')}/packages/{quote(file, safe='')}"
         )
 
-    async def _register(self, path: str, body: JsonObject) -> JsonObject:
+    async def _register(self, path: str, options: JsonObject) -> JsonObject:
+        body = {_JSON_KEYS.get(name, name): value for name, value in options.items()}
         found = await self._call("POST", path, body=body, answer_s=_RESPONSE_TIMEOUT_S)
         return found if "registered" in found else {"registered": found}
 

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from thaiyyal._aliases import RenamedField
 from thaiyyal._transport.decoding import computed, decode
 
 
@@ -22,13 +23,15 @@ class Partition:
     rate_per_s: float
     messages: int
 
+    lag = RenamedField[int | None]()
+
 
 @dataclass(frozen=True, slots=True)
 class MessageTriggerStatus:
     """The status of a message trigger.
 
     `state` is `reading`, `starting`, `paused`, `held_back`, `failing` or `no_node`, and `why` explains the last three.
-    `behind` is the number of waiting messages, if the server reports it. `warnings` describes conditions under which
+    `lag` is the number of waiting messages, if the server reports it. `warnings` describes conditions under which
     the server has lost messages, or can lose them. In lists, `last_refused` and `partitions` are empty.
     """
 
@@ -48,6 +51,8 @@ class MessageTriggerStatus:
     )
     partitions: tuple[Partition, ...]
     warnings: tuple[str, ...] = ()
+
+    lag = RenamedField[int | None]()
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,6 +20,7 @@ from datetime import date
 from typing import Any
 from urllib.parse import quote
 
+from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode, decode_all, json_key
 from thaiyyal._transport.paging import all_items, page_query
@@ -77,7 +78,7 @@ class Schedule:
     - `last_without_run`: the latest log entry, if it did not start a run.
     - `running`: the ids of the running executions.
     - `waiting`: the number of runs that have not started.
-    - `address`: the webhook URL, which is shown only to callers who may edit the schedule.
+    - `webhook_url`: the webhook URL, which is shown only to callers who may edit the schedule.
     """
 
     name: str
@@ -99,6 +100,8 @@ class Schedule:
     trigger: MessageTriggerStatus | None = None
     backlog: int = 0
     """The number of `waiting` runs that are webhook deliveries or events delayed by a pause."""
+
+    webhook_url = RenamedField[str | None]()
 
     @property
     def zone(self) -> str:
@@ -143,6 +146,7 @@ class Calendar:
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
 
 
+@with_old_names("ScheduleCalls")
 class ScheduleCalls:
     """The methods of `client.schedules`. Each can raise `ApiError` or `Unreachable`."""
 
@@ -237,7 +241,7 @@ class ScheduleCalls:
             Schedule, await self._connection.call("POST", _path(name, "resume"), body={"reason": reason})
         )
 
-    async def begin(
+    async def seek(
         self, name: str, at: str | None = None, *, position: str | None = None, partition: str | None = None
     ) -> Schedule:
         """Move the read position of a message trigger, in one `partition` or in all.
@@ -265,7 +269,7 @@ class ScheduleCalls:
         response = await self._connection.call("POST", _path(name, "dry-run"), body=body)
         return decode_all(DryRunStart, response["items"])
 
-    async def new_address(self, name: str) -> Schedule:
+    async def rotate_url(self, name: str) -> Schedule:
         """Give a schedule a new webhook URL. The previous URL stops working."""
         return decode(Schedule, await self._connection.call("POST", _path(name, "address")))
 

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import quote
 
+from thaiyyal._aliases import RenamedField
 from thaiyyal._backoff import Backoff
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import computed, decode, decode_all
@@ -39,8 +40,8 @@ class Migration:
     """The progress of a migration.
 
     `status` is `running`, `completed`, `stopped` (`outcome` says why) or `dry_run`. In a dry run, `id` is empty and
-    `moved` counts the executions that could move. `ended` counts those that finished before they could move, and `held`
-    those that wait for a running step.
+    `moved` counts the executions that could move. `ended` counts those that finished before they could move, and
+    `waiting` those that wait for a running step.
     """
 
     id: str = field(metadata=computed(lambda item: item["id"] or ""))
@@ -60,6 +61,8 @@ class Migration:
     held: int
     refusals: tuple[MigrationGroup, ...]
     effects: tuple[MigrationGroup, ...]
+
+    waiting = RenamedField[int]()
 
 
 class MigrationCalls:

@@ -10,7 +10,7 @@ VersionPin = int | str | None
 
 LIVE: Final = "live"
 LABEL_PATTERN: Final = "[a-z][a-z0-9._-]{0,39}"
-LABEL_RULE: Final = "a label is a small letter and up to 39 more of a-z 0-9 . _ -"
+LABEL_RULE: Final = "a label starts with a lowercase letter and has up to 40 characters from a-z 0-9 . _ -"
 _LABEL: Final = re.compile(LABEL_PATTERN)
 _NUMBER: Final = re.compile("0{0,15}[1-9][0-9]{0,15}")
 
@@ -25,10 +25,12 @@ def split_name(name: str, version: VersionPin = None) -> tuple[str, VersionPin]:
     if not at:
         return id, explicit_pin
     if not id:
-        raise ValueError(f"{name[:100]!r} names no workflow: write ID@VERSION or ID@LABEL")
+        raise ValueError(f"{name[:100]!r} has no workflow ID; use ID@VERSION or ID@LABEL")
     pin = parse_pin(suffix)
     if version is not None and explicit_pin != pin:
-        raise ValueError(f"{name[:250]!r} and version {version} are both given: leave one out")
+        raise ValueError(
+            f"{name[:250]!r} already selects a version, and version {version} was also given; omit one"
+        )
     return id, pin
 
 
@@ -37,9 +39,7 @@ def parse_pin(text: str) -> VersionPin:
     if _NUMBER.fullmatch(text):
         return int(text)
     if not _LABEL.fullmatch(text):
-        raise ValueError(
-            f"{text[:100]!r} is no version and no label: versions count from 1, and {LABEL_RULE}"
-        )
+        raise ValueError(f"{text[:100]!r} is not a version or a label: versions start at 1, and {LABEL_RULE}")
     return None if text == LIVE else text
 
 

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import quote
 
+from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import computed, decode
 from thaiyyal.api.executions.starts import Payload, parse_payload
@@ -68,6 +69,9 @@ class CanaryStatistics:
     under_way: int
     earlier: int
     interval: Sequence[float]
+
+    analyzed = RenamedField[int]()
+    running = RenamedField[int]()
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,6 +158,7 @@ class VersionUsage:
     node_labels: tuple[NodeLabels, ...]
 
 
+@with_old_names("ReleaseCalls")
 class ReleaseCalls:
     """The methods of `client.releases`. Each can raise `ApiError` or `Unreachable`."""
 
@@ -196,13 +201,13 @@ class ReleaseCalls:
             **options,
         )
 
-    async def hold(
+    async def pause(
         self, workflow_id: str, *, reason: str = "", if_version: int | None = None
     ) -> WorkflowLabels:
         """Pause a release at its current share. It can still be rolled back automatically."""
         return await self._move("POST", _path(workflow_id, "release", "hold"), reason, if_version)
 
-    async def go_on(
+    async def resume(
         self, workflow_id: str, *, reason: str = "", if_version: int | None = None, if_move: int | None = None
     ) -> WorkflowLabels:
         """Resume a paused release, or advance a running one to its next step.
@@ -245,7 +250,7 @@ class ReleaseCalls:
             await self._connection.call("DELETE", _path(workflow_id, "labels", label), query=query),
         )
 
-    async def use(self, workflow_id: str) -> VersionUsage:
+    async def usage(self, workflow_id: str) -> VersionUsage:
         """Return the versions and the node labels that live executions still need."""
         response = await self._connection.call("GET", _path(workflow_id, "use"))
         return decode(VersionUsage, response)

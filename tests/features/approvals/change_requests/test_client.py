@@ -15,9 +15,9 @@ from aiohttp.test_utils import TestServer
 from node.errors import Unavailable
 from tests.support.rigs.approvals_rig import ONCE, ApprovalsNode, approvals_node, request_as, token
 from tests.transcripts import transcribed
-from thaiyyal import NotDone, SyncClient, WaitsForAgreement, WhenHeld
+from thaiyyal import ApprovalOptions, ApprovalRequired, ChangeRequestNotExecuted, SyncClient
 from thaiyyal.api.approvals.decisions import Approval, parse_approval_id
-from thaiyyal.client import AnswerLost, ApiError, Client, RetrySettings
+from thaiyyal.client import ApiError, Client, ResponseLost, RetrySettings
 
 RULES = """
 @id("payouts") @agree("1 of finance")
@@ -43,7 +43,7 @@ async def node(tmp_path: Path) -> AsyncIterator[ApprovalsNode]:
 
 
 async def request_change(client: Client, expression: str = "2") -> str:
-    with pytest.raises(WaitsForAgreement) as waits:
+    with pytest.raises(ApprovalRequired) as waits:
         await client.register_workflow(workflow(expression), workflow_id="payout")
     return waits.value.request
 
@@ -57,7 +57,7 @@ async def test_a_call_that_needs_approval_raises_an_error_that_names_the_approve
             art.start(workflow_id="payout"),
             art.run(workflow_id="payout"),
         ):
-            with pytest.raises(WaitsForAgreement, check=transcribed("payout", "finance", "rq-")) as waits:
+            with pytest.raises(ApprovalRequired, check=transcribed("payout", "finance", "rq-")) as waits:
                 await call
             found = await art.decisions.get(waits.value.request)
             assert (waits.value.waits_for, waits.value.thing) == (("1 of finance",), "workflow payout")
@@ -102,7 +102,7 @@ async def test_a_rejected_or_withdrawn_call_is_not_executed(node: ApprovalsNode)
 async def test_the_sync_client_supports_change_requests(node: ApprovalsNode) -> None:
     def work() -> str:
         with SyncClient(node.address, token=token("art", "authors"), retry=ONCE) as art:
-            with pytest.raises(WaitsForAgreement) as waits:
+            with pytest.raises(ApprovalRequired) as waits:
                 art.start(workflow_id="payout")
             [mine], _ = art.decisions.list()
             assert mine == art.decisions.list()[0][0]
@@ -123,14 +123,16 @@ def test_the_id_of_an_approval_leads_to_its_signal(signal: str) -> None:
 
 def requester_client(node: ApprovalsNode, group: str = "authors", address: str = "", **when: Any) -> Client:
     retry = RetrySettings(delay_first_s=0.001)
-    return Client(address or node.address, token=token("art", group), retry=retry, when_held=WhenHeld(**when))
+    return Client(
+        address or node.address, token=token("art", group), retry=retry, when_held=ApprovalOptions(**when)
+    )
 
 
 async def call_and_decide(
     node: ApprovalsNode, call: Callable[[Client], Awaitable[Any]], verb: str = "agree", **how: Any
 ) -> Any:
     """Make a call that waits for approval, let Fay decide it, and return the call's result."""
-    requests: asyncio.Queue[WaitsForAgreement] = asyncio.Queue()
+    requests: asyncio.Queue[ApprovalRequired] = asyncio.Queue()
     async with (
         requester_client(node, wait=True, on_wait=requests.put_nowait, **how) as art,
         node.client("fay", "finance") as fay,
@@ -178,7 +180,7 @@ async def test_a_long_response_is_complete_although_the_cluster_stores_only_part
 
 
 async def test_a_waiting_client_gets_an_error_on_rejection(node: ApprovalsNode) -> None:
-    with pytest.raises(NotDone, check=transcribed("rq-1", "jwt:fay", "so")):
+    with pytest.raises(ChangeRequestNotExecuted, check=transcribed("rq-1", "jwt:fay", "so")):
         await call_and_decide(node, lambda art: art.start(workflow_id="payout"), "refuse")
 
 
@@ -189,11 +191,11 @@ async def test_a_timeout_leaves_the_request_open(node: ApprovalsNode) -> None:
 
 async def test_an_urgent_call_proceeds_if_its_rule_allows_it(node: ApprovalsNode) -> None:
     def work() -> None:
-        when = WhenHeld(urgent="INC-812")
+        when = ApprovalOptions(urgent="INC-812")
         with SyncClient(node.address, token=token("art", "authors"), when_held=when) as art:
             assert art.register_workflow(workflow("1"), workflow_id="wages").version == 1
             assert [each.urgent for each in art.decisions.list()[0]] == ["INC-812"]
-            with pytest.raises(WaitsForAgreement) as waits:
+            with pytest.raises(ApprovalRequired) as waits:
                 art.start(workflow_id="payout")
             assert "@urgent" in waits.value.not_urgent
 
@@ -221,7 +223,7 @@ async def test_a_call_whose_response_was_lost_creates_one_request(
         proxy(node, lambda path, status, body: (statuses.pop() if statuses else status, body)) as address,
         requester_client(node, group, address) as art,
     ):
-        with pytest.raises(WaitsForAgreement):
+        with pytest.raises(ApprovalRequired):
             await call(art, id)
         assert (statuses, len((await art.decisions.list())[0])) == ([], 1)
 
@@ -242,10 +244,10 @@ async def test_an_approved_start_is_found_by_its_key(node: ApprovalsNode) -> Non
 
 async def test_repeating_a_rejected_start_reports_the_rejection(node: ApprovalsNode) -> None:
     async with node.client("art", "authors") as art, node.client("fay", "finance") as fay:
-        with pytest.raises(WaitsForAgreement):
+        with pytest.raises(ApprovalRequired):
             await art.start(workflow_id="payout", idempotency_key="order-1")
         await fay.decisions.refuse("rq-1")
-        with pytest.raises(NotDone, match="refused"):
+        with pytest.raises(ChangeRequestNotExecuted, match="refused"):
             await art.start(workflow_id="payout", idempotency_key="order-1")
 
 
@@ -254,7 +256,7 @@ async def test_a_lost_response_is_not_reported_as_a_failed_call(
 ) -> None:
     monkeypatch.setattr("thaiyyal.api.approvals.decisions._response_wait_s", 0.01)
     async with proxy(node, lambda path, status, body: (status, body | {"answer": None})) as address:
-        with pytest.raises(AnswerLost, check=transcribed("rq-1")):
+        with pytest.raises(ResponseLost, check=transcribed("rq-1")):
             await call_and_decide(node, lambda art: art.start(workflow_id="payout"), address=address)
 
 
@@ -296,7 +298,7 @@ async def test_a_resent_call_whose_response_is_lost_needs_no_second_approval(
         await let_through(*given)
         raise Unavailable("the node went away")
 
-    def agree(held: WaitsForAgreement) -> None:
+    def agree(held: ApprovalRequired) -> None:
         tasks.append(
             asyncio.create_task(
                 request_as(node, "fay finance", "POST", f"/v1/decisions/{held.request}/agree")
@@ -305,9 +307,9 @@ async def test_a_resent_call_whose_response_is_lost_needs_no_second_approval(
 
     monkeypatch.setattr(node.decisions, "_execute_resent", loses)
     tasks: list[asyncio.Task[Any]] = []
-    when = WhenHeld(wait=True, on_wait=agree)
+    when = ApprovalOptions(wait=True, on_wait=agree)
     async with Client(node.address, token=token("pat", "authors", "partners"), when_held=when) as pat:
-        with pytest.raises(AnswerLost):
+        with pytest.raises(ResponseLost):
             await pat.schedules.new_address("hook")
         assert [each.status for each in (await pat.decisions.list(all=True))[0]] == ["withdrawn", "done"]
     await asyncio.gather(*tasks)

@@ -20,7 +20,7 @@ from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal import ApiError
 from thaiyyal.api.debugging.breakpoints import Breakpoint
-from thaiyyal.client import SyncClient, WaitsForAgreement
+from thaiyyal.client import ApprovalRequired, SyncClient
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -239,7 +239,7 @@ def test_with_a_four_eyes_policy_pausing_and_continuing_wait_for_approval(shop: 
     )
 
     def request_of(call: Any, *arguments: Any, **options: Any) -> str:
-        with pytest.raises(WaitsForAgreement) as raised:
+        with pytest.raises(ApprovalRequired) as raised:
             call(*arguments, **options)
         return raised.value.request
 

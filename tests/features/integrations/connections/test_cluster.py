@@ -21,7 +21,7 @@ from tests.support.system.terminal import Screen
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import SyncClient
-from thaiyyal.errors import ApiError, WaitsForAgreement
+from thaiyyal.errors import ApiError, ApprovalRequired
 
 
 @pytest.fixture(scope="module")
@@ -223,7 +223,7 @@ def test_an_approver_sees_the_fields_without_the_secrets(voter, client, echo):
         with SyncClient(voter.address, tenant="careful") as admin:
             admin.access.put_rules(rule)
         change = {"base_url": f"{echo.url}/v2", "token": "token-after"}
-        with pytest.raises(WaitsForAgreement) as held:
+        with pytest.raises(ApprovalRequired) as held:
             requester.connections.set("held", change)
         request = Request(
             f"{voter.address}/v1/decisions/{held.value.request}", headers={"Authorization": f"Bearer {bob}"}

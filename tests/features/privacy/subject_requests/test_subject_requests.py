@@ -21,7 +21,7 @@ from tests.support.nodes.node_process import NodeProcess, node
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal import File, SyncClient
-from thaiyyal.client import ApiError, WaitsForAgreement
+from thaiyyal.client import ApiError, ApprovalRequired
 
 ANN, BOB = "ann@example.org", "bob@example.org"
 IBAN = "DE89370400440532013000"
@@ -280,7 +280,7 @@ def test_pending_change_requests_are_found_and_exported(
     calls = {"refund": {"email": gil, "iban": IBAN}, "letters": {"sender": gil, "people": PEOPLE}}
     with SyncClient(running.address, token=token) as other:
         for workflow, inputs in calls.items():
-            with pytest.raises(WaitsForAgreement) as held:
+            with pytest.raises(ApprovalRequired) as held:
                 other.start(workflow_id=workflow, inputs=inputs)
     assert command("data", "find", gil)[1].startswith("2 waiting calls; since 20")
     client.people.export(gil, tmp_path / "a.zip")
@@ -367,7 +367,7 @@ def test_an_export_waits_for_four_eyes_approval(
         '@id("desk") permit (principal, action in [Action::"data:manage", Action::"data:read"], resource)'
     )
     with SyncClient(running.address, token=token, why="case 11") as other:
-        with pytest.raises(WaitsForAgreement) as held:
+        with pytest.raises(ApprovalRequired) as held:
             other.people.export(ANN, tmp_path / "a.zip")
         shown, fingerprint = (
             client.decisions.get(held.value.request).raw,
@@ -378,7 +378,7 @@ def test_an_export_waits_for_four_eyes_approval(
         assert fingerprint == client.erasure.preview(ANN).fingerprint
         client.decisions.agree(held.value.request)
         for subject, more in ((BOB, {}), (ANN, {"shared": True}), (ANN, {"workflow_id": "claim"})):
-            with pytest.raises(WaitsForAgreement):
+            with pytest.raises(ApprovalRequired):
                 other.people.export(subject, tmp_path / "a.zip", **more)
         with pytest.raises(ApiError, match="audit:read"):  # before a change request is created
             other.people.export_login("eve", tmp_path / "a.zip")

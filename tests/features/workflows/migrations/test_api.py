@@ -207,9 +207,9 @@ async def test_a_step_suspended_by_a_migration_is_not_reported_as_paused(node, c
 
 async def test_invalid_requests_are_rejected_with_a_reason(node):
     for body, status, text in [
-        ({"to": 2}, 400, "say which executions"),
+        ({"to": 2}, 400, "specify the executions"),
         ({"from": 2, "to": 2}, 422, "both version 2"),
-        ({"from": 1, "to": "Nine!"}, 400, "no version and no label"),
+        ({"from": 1, "to": "Nine!"}, 400, "not a version or a label"),
         ({"from": 1, "to": 9}, 404, "no version 9"),
         ({"from": 9, "to": 1}, 404, "no version 9"),
         ({"from": 1, "to": "staging"}, 404, "staging"),
