@@ -64,12 +64,12 @@ class ClusterClock:
         wall = self._clock.wall()
         if last_applied and wall < last_applied:
             log.warning(
-                "wall clock is behind cluster time, which goes on from the last entry: timers may be late",
+                "the wall clock is behind cluster time, which continues from the last log entry; timers may be late",
                 extra={"event": "coordinator.wall_clock_behind", "behind_s": last_applied - wall},
             )
         elif last_applied and wall - last_applied > self._jump_report_s:
             log.info(
-                "cluster time moves on to wall time",
+                "cluster time jumps forward to the wall clock",
                 extra={"event": "coordinator.time_moved", "ahead_s": wall - last_applied},
             )
         self._offset = max(wall, last_applied) - self._monotonic()

@@ -235,30 +235,40 @@ class BrokenCaller(Struct, frozen=True, array_like=True):
 class Compatibility(Struct, frozen=True, array_like=True):
     """The effect of a version change on a workflow's callers. `hidden` counts broken callers that are not listed."""
 
-    required: Annotated[tuple[str, ...], Doc("Inputs that starts did not have to give.")] = ()
-    gone: Annotated[tuple[str, ...], Doc("Inputs that are not declared any more.")] = ()
+    required: Annotated[tuple[str, ...], Doc("Inputs that are now required, and were not before.")] = ()
+    gone: Annotated[tuple[str, ...], Doc("Inputs that are no longer declared.")] = ()
     callers: Annotated[
         tuple[BrokenCaller, ...],
-        Doc("Workflows and schedules that may break; `certain`: a required input is lacking."),
+        Doc(
+            "Workflows and schedules that may break. `certain` means that the caller omits a required input."
+        ),
     ] = ()
     hidden: Annotated[
-        Count, JsonName("hidden_callers"), Doc("More that break: above 100, or not there for the caller.")
+        Count,
+        JsonName("hidden_callers"),
+        Doc(
+            "The number of other broken callers: those beyond the first 100, and those that you may not see."
+        ),
     ] = 0
 
 
 class VersionStatus(Struct, frozen=True, array_like=True):
     """A version's labels, and the notable version numbers of its workflow. 0 means that there is no such version."""
 
-    labels: Annotated[tuple[str, ...], Doc("Those that point to this version.")]
+    labels: Annotated[tuple[str, ...], Doc("The labels that point to this version.")]
     is_rolled_back: Annotated[
-        bool, JsonName("turned_back"), Doc("Only a release makes this version live again.")
+        bool,
+        JsonName("turned_back"),
+        Doc("Whether this version was rolled back. Only a release can make it live again."),
     ] = msgspec.field(name="is_turned_back")
     live: Annotated[NullIfEmpty[Count], JsonName("live_version")]
     oldest: Internal[int]
     newest: Annotated[Count, JsonName("newest_version")]
     releasing: Annotated[NullIfEmpty[Count], JsonName("releasing_version")]
     applied: Annotated[
-        NullIfEmpty[Count], JsonName("applied_version"), Doc("The last that came `from_file`.")
+        NullIfEmpty[Count],
+        JsonName("applied_version"),
+        Doc("The most recent version that was registered with `from_file`."),
     ]
 
 

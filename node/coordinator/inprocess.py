@@ -241,7 +241,9 @@ class InProcessEngine:
             del self._running[key]
         wait = result.wait
         if wait is not None and wait.kind == "signal" and wait.duration_s is None:
-            text = f"a local run takes no signals, and this step waits for {wait.name!r} without a timeout"
+            text = (
+                f"a local run cannot receive signals, and this step waits for {wait.name!r} without a timeout"
+            )
             result = msgspec.structs.replace(
                 result, wait=None, error=StepError("needs_node", text, node, retryable=False)
             )

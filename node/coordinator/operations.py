@@ -179,26 +179,38 @@ class ForkPreview(Struct, frozen=True, array_like=True):
     """A preview of a fork. If `at` is None, the fork starts at a step and reuses everything not downstream of it."""
 
     origin: str
-    at: Annotated[int | None, Schema(minimum=1), Doc("Null: from a step, with all that does not follow it.")]
+    at: Annotated[
+        int | None,
+        Schema(minimum=1),
+        Doc(
+            "The history event at which the fork starts. Null if it starts at a step, and reuses everything that is "
+            "not downstream."
+        ),
+    ]
     kept: Annotated[
         list[ReusedResult],
-        Doc("Results. `stale`: what one has read, and the fork has otherwise. At most 1,000."),
+        Doc(
+            "The reused results (at most 1,000). `stale` lists the expressions that the step read and that differ in "
+            "the fork."
+        ),
     ]
     runs: Annotated[
         list[UpcomingStep],
         Doc(
-            "`certain`: unless something fails. `expected`: that, or the origin has run it there. At most 1,000."
+            "The steps that the fork may run (at most 1,000). `certain`: the step runs unless something fails. "
+            "`expected`: it is certain, or the original execution ran it there."
         ),
     ]
     writes_again: Annotated[
         list[RepeatedWrite],
         Doc(
-            "Writes and children of `runs` that the origin had too. The fork sends them under new keys. "
-            "`in_doubt`: the write, or a write of the child, is in doubt in the origin. At most 1,000."
+            "The writes and child executions in `runs` that the original execution also had (at most 1,000). The fork "
+            "sends them with new idempotency keys. `in_doubt`: the write, or a write of the child, is in doubt in the "
+            "original."
         ),
     ]
     counts: Annotated[dict[str, int], Convert(_fork_counts)]
-    lines: Annotated[list[str], Doc("The same for people.")]
+    lines: Annotated[list[str], Doc("The same information as human-readable text.")]
 
 
 class StepWaitReason(Struct, frozen=True, kw_only=True, array_like=True):
@@ -207,7 +219,7 @@ class StepWaitReason(Struct, frozen=True, kw_only=True, array_like=True):
     """
 
     step: str
-    code: Annotated[str, Doc("Stable; docs/reference/api.md lists them.")]
+    code: Annotated[str, Doc("A stable code for the reason. docs/reference/api.md lists the codes.")]
     text: str
     path: Annotated[tuple[Count, ...], After("step")] = ()
     since: Annotated[Timestamp | None, After("detail")] = None
@@ -220,7 +232,7 @@ class StepWaitReason(Struct, frozen=True, kw_only=True, array_like=True):
 class WriteView(Struct, frozen=True, kw_only=True, array_like=True):
     """A write that is in doubt, or that a retry would send. It may belong to a child execution."""
 
-    execution_id: Annotated[str, Doc("The execution that has the step, which may be a child.")]
+    execution_id: Annotated[str, Doc("The execution that contains the step. It may be a child execution.")]
     step: str
     path: Annotated[tuple[Count, ...], Doc("Loop path; empty outside loops.")]
     in_doubt: Annotated[bool, Doc("Whether the write may have taken effect.")]
@@ -240,16 +252,16 @@ class ExecutionExplanation(Struct, frozen=True, kw_only=True, array_like=True):
 
     execution_id: str
     status: Status
-    text: Annotated[str, Doc("What holds the execution as a whole.")]
+    text: Annotated[str, Doc("A summary of what the execution as a whole is waiting for.")]
     reasons: list[StepWaitReason] = []
-    more: Annotated[Count, Doc("Reasons that were left out.")] = 0
-    to_change: Annotated[str, After("text"), Doc("What would change it: a command, often.")] = ""
+    more: Annotated[Count, Doc("The number of reasons that were omitted.")] = 0
+    to_change: Annotated[str, After("text"), Doc("How to unblock the execution, often as a command.")] = ""
     writes: Annotated[
         list[WriteView],
         Doc("In-doubt writes, then the writes that a retry would send, including those of children."),
     ] = []
     has_more_writes: Annotated[
-        bool, JsonName("more_writes"), Doc("Whether the list of writes was cut off.")
+        bool, JsonName("more_writes"), Doc("Whether the list of writes was truncated.")
     ] = False
 
 
@@ -304,7 +316,9 @@ class QueueDemandInRegions(QueueDemand, frozen=True, kw_only=True):
 
 WaitingByRegion = Annotated[
     OmitIfEmpty[dict[str, Count]],
-    Doc("Of those that wait: how many may run in one region only. Absent when there are none."),
+    Doc(
+        "The number of waiting attempts that can run only in one region, by region. Absent if there are none."
+    ),
 ]
 
 
@@ -322,9 +336,11 @@ class QueueView(Struct, frozen=True, kw_only=True, array_like=True):
     paused_since: Timestamp | None = None
     paused_by: str = ""
     reason: str = ""
-    waiting_since: Annotated[Timestamp | None, Doc("Of what waits longest.")] = None
-    handed_out: Annotated[Count, Doc("Attempts; begins anew after a long time without work.")] = 0
-    unfit: Annotated[Count, Doc("Those that require labels that no worker has.")] = 0
+    waiting_since: Annotated[Timestamp | None, Doc("When the oldest waiting attempt started to wait.")] = None
+    handed_out: Annotated[
+        Count, Doc("The number of attempts dispatched. It resets after a long idle period.")
+    ] = 0
+    unfit: Annotated[Count, Doc("The number of waiting attempts that require labels that no worker has.")] = 0
     claimed_by: Annotated[ClaimedName, After("paused_by")] = ""  # The name that `paused_by` claimed.
 
     json_properties = ("paused", "by_region")

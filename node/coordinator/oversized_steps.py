@@ -73,22 +73,22 @@ def _why_oversized(
     which = "" if len(matching) == len(nodes) > 0 else _node_filter_text(queue, labels)
     if segment.effect == "write" and PREEMPTIBLE not in labels.items():
         steady = [node for node in matching if PREEMPTIBLE not in node.labels.items()]
-        which += " for writes (these keep off pre-emptible nodes)" if len(steady) < len(matching) else ""
+        which += " for writes (which avoid preemptible nodes)" if len(steady) < len(matching) else ""
         matching = steady
     sizes = [node.size for node in matching if node.size is not None]
     if len(sizes) < len(matching):
         return None
     if not sizes:
-        return "resources", f"finds no node{which}. It waits until one comes"
+        return "resources", f"there is no node{which}. The step waits until one joins"
     fitting = [size for size in sizes if fits(requested.size, size)]
     if not fitting:
         place, lacks = _describe_shortfall(requested.size, sizes, which)
-        return place, f"{lacks}. It waits until such a node comes"
+        return place, f"{lacks}. The step waits until such a node joins"
     largest = max(size.memory for size in fitting)
     if requested.memory_max > largest and segment.effect != "write":
         return "resources.memory_max", (
-            f"may grow to {memory_text(requested.memory_max)}; the largest node that can take it has "
-            f"{memory_text(largest)}. An attempt that needs more waits until a larger one comes"
+            f"may grow to {memory_text(requested.memory_max)}; the largest node that can run it has "
+            f"{memory_text(largest)}. An attempt that needs more waits until a larger node joins"
         )
     return None
 
@@ -115,4 +115,4 @@ def _describe_shortfall(
             )
             has = f"no node{which} has any ({advice})"
         return f"resources.{name}", f"needs {amount_text(name, amount)}; {has}"
-    return "resources", f"needs {size_text(requested)}; no one node{which} has all of it"
+    return "resources", f"needs {size_text(requested)}; no single node{which} has all of it"

@@ -18,7 +18,13 @@ from node.language.analysis.lint import lint_workflow
 from node.language.analysis.version_hints import is_version_2_type, needs_version_2
 from node.language.definition import Definition, LoadError
 from node.language.loading import loader
-from node.language.packages.pins import NO_PACKAGES, Packages, package_step_hint, step_names
+from node.language.packages.pins import (
+    NO_PACKAGES,
+    Packages,
+    missing_integration_hint,
+    package_step_hint,
+    step_names,
+)
 from node.language.plan import Plan, compile_plan
 from node.language.steps.base import StepType
 from node.language.steps.registry import LEVEL1
@@ -99,7 +105,7 @@ def _not_a_workflow_warning(raw: bytes | str) -> tuple[Problem, ...]:
         return ()
     text = "it has no `nodes`, so nothing runs: is it a workflow?"
     if document and all(isinstance(each, dict) and "base_url" in each for each in document.values()):
-        text = "this is no workflow: it has named clients of http steps, for `thaiyyal-node start --http-clients FILE`"
+        text = "this is not a workflow, but a file of named HTTP clients for `thaiyyal-node start --http-clients FILE`"
     return (Problem("", text, "warning"),)
 
 
@@ -113,7 +119,7 @@ def _unknown_types(definition: Definition, names: Collection[str]) -> list[Probl
         if step.type in definition.step_types or step.type in names:
             continue
         similar = difflib.get_close_matches(step.type, names, n=1)
-        hint = (
+        hint = missing_integration_hint(step.type, names) or (
             f"; did you mean {similar[0]!r}?"
             if similar
             else f"{package_step_hint(step.type)}; is its module loaded (--load)?"

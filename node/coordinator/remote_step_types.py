@@ -83,7 +83,7 @@ def with_declared_effects(
         segments[step.segment] = replace(segments[step.segment], effect=effect, repeatable=repeatable)
         problems += _problems(step, labels, matching, nodes)
         if policy.hedge and declared and effect == "write":
-            text = "the step may write: only what computes or reads may run twice"
+            text = "the step may write, and only pure and read steps can be hedged"
             problems.append(Problem(f"{step.path}.policy.hedge", text))
     if problems:
         text = f"{problems[0].path}: {problems[0].message}"

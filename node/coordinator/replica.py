@@ -147,8 +147,8 @@ class Replica:
             return self.schema.decode(data)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
             raise CommandUnknown(
-                f"entry {index} of the log has what this version does not know ({error}): start the version that wrote "
-                "it, or a newer one; nothing of the entry was kept"
+                f"log entry {index} contains data that this version does not understand ({error}): start the version "
+                "that wrote it, or a newer one; no part of the entry was applied"
             ) from error
 
     def _assemble(self, part: BatchPart) -> Batch[Any] | None:
@@ -261,7 +261,7 @@ class Replica:
         except TimeoutError:
             raise Unavailable(
                 f"the stores could not be written up to entry {target} within {wait_s:g} s "
-                f"({self._stores.problem or 'they are slow'}); look at the disk, then try again"
+                f"({self._stores.problem or 'they are slow'}); check the disk, then try again"
             ) from None
 
     def _begin_flush(self) -> None:

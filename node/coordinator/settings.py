@@ -279,7 +279,7 @@ def with_limits(settings: Settings, limits: Mapping[str, str]) -> Settings:
     dead_letter_changes: dict[str, float | int] = {}
     for name, text in limits.items():
         if name not in FLOW_LIMITS:
-            raise ValueError(f"{name!r} is not a limit; there are {', '.join(FLOW_LIMITS)}")
+            raise ValueError(f"{name!r} is not a limit; the limits are {', '.join(FLOW_LIMITS)}")
         is_integer = not name.endswith("_s")
         try:
             value = int(text) if is_integer else float(text)
@@ -291,7 +291,7 @@ def with_limits(settings: Settings, limits: Mapping[str, str]) -> Settings:
                 f"{name} must be a {'whole ' if is_integer else ''}number of at least {least}, not {text!r}"
             )
         if name == "audit_segment_max" and value > AUDIT_SEGMENT_RECORDS_MAX:
-            raise ValueError(f"{name} is {AUDIT_SEGMENT_RECORDS_MAX} at most, not {text}")
+            raise ValueError(f"{name} must be at most {AUDIT_SEGMENT_RECORDS_MAX}, not {text}")
         if name in _DEAD_LETTER_LIMITS:
             dead_letter_changes[_DEAD_LETTER_LIMITS[name]] = value
         else:

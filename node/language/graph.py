@@ -104,7 +104,7 @@ def _explain_blocked_steps(
     if not problems:
         on_cycle = [step_id for step_id, count in waiting_for.items() if count > 0]
         shown = ", ".join(map(repr, on_cycle[:10])) + (" …" if len(on_cycle) > 10 else "")
-        problems = [ValidationIssue("edges", f"these nodes are on a cycle or behind one: {shown}")]
+        problems = [ValidationIssue("edges", f"these nodes are in a cycle or downstream of one: {shown}")]
     return problems
 
 

@@ -90,14 +90,14 @@ def read_field(
         required = False
     title = data.get("title")
     if title is not None and (type(title) is not str or len(title) > title_chars_max):
-        report("title", f"must be a text of at most {title_chars_max} characters")
+        report("title", f"must be a string of at most {title_chars_max} characters")
         title = None
     form = data.get("format")
     if form is not None and form not in FORMATS:
         report("format", f"must be one of {', '.join(FORMATS)}")
         form = None
     elif form is not None and kind not in (None, "string"):
-        report("format", f"is for the type string, not {kind}")
+        report("format", f"applies only to the type string, not to {kind}")
         form = None
     spec = InputSpec(
         name,
@@ -126,19 +126,19 @@ def _text(value: Any) -> str:
 
 def _choices(spec: InputSpec, given: Value, report: Callable[[str, str], None]) -> tuple[Value, ...]:
     if spec.type in ("boolean", "object", "bytes"):
-        report("choices", f"are for texts, numbers and arrays of them, not for the type {spec.type}")
+        report("choices", f"apply only to strings, numbers and arrays of them, not to the type {spec.type}")
         return ()
     if type(given) is not list or not 0 < len(given) <= choices_max:
-        report("choices", f"must be an array of 1 to {choices_max} texts or numbers")
+        report("choices", f"must be an array of 1 to {choices_max} strings or numbers")
         return ()
     accepted: dict[Value, None] = {}
     for index, choice in enumerate(given):
         if type(choice) not in (str, float, int):
-            mismatch = "must be a text or a number"
+            mismatch = "must be a string or a number"
         elif type(choice) is str and len(choice) > title_chars_max:
             mismatch = f"must have at most {title_chars_max} characters"
         elif choice in accepted:
-            mismatch = "is there twice"
+            mismatch = "is a duplicate"
         else:
             mismatch = "" if spec.type == "array" else describe_mismatch(spec, choice)
         if mismatch:

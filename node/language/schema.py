@@ -50,18 +50,18 @@ _CASE: Final[Json] = {
     "properties": {
         "when": {
             "type": ["string", "null"],
-            "description": "What must be true for this case.",
+            "description": "The condition that selects this case.",
             "examples": ["input > 100"],
             "x-takes": "expression",
         },
         "output_path": {
             "type": ["string", "null"],
-            "description": "The name of its port.",
+            "description": "The name of the case's port.",
             "x-takes": "plain",
         },
         "is_default": {
             "type": ["boolean", "null"],
-            "description": "With true it is taken when no other is, and needs no condition.",
+            "description": "If true, this case is taken when no other case matches. It needs no condition.",
             "x-takes": "plain",
         },
     },
@@ -69,11 +69,15 @@ _CASE: Final[Json] = {
 _CONTEXT_VALUE: Final[Json] = {
     "type": "object",
     "properties": {
-        "name": {**_TEXT, "description": "What stands behind `context.`.", "x-takes": "plain"},
-        "value": {"description": "The value of that name."},
+        "name": {
+            **_TEXT,
+            "description": "The name of the value. Expressions read it as `context.NAME`.",
+            "x-takes": "plain",
+        },
+        "value": {"description": "The value to set."},
         "type": {
             "type": ["string", "null"],
-            "description": "What the value is converted to.",
+            "description": "The type to convert the value to.",
             "x-choices": ["string", "number", "boolean", "time_string", "epoch_second", "epoch_ms", "null"],
         },
     },
@@ -141,7 +145,10 @@ def workflow_schema() -> Json:
             "template": {
                 "type": "string",
                 "pattern": r"\{\{",
-                "description": "{{ expression }}: its value, or its text among other text",
+                "description": (
+                    "A template. {{ expression }} alone yields the expression's value; inside other text, it is "
+                    "inserted as a string."
+                ),
             },
             **{f"level1.{name}": _level1_data(kind) for name, kind in LEVEL1.items()},
             **{f"level2.{name}": _level2_data(name, shape) for name, shape in SHAPES.items()},
@@ -376,9 +383,9 @@ def _level2_data(name: str, shape: StepShape) -> Json:
         "description": ENTRIES[name].does,
         "properties": {
             **{key: _level2_field(fields[key], note) for key, note in ENTRIES[name].fields.items()},
-            "label": {"description": "For people; never used."},
+            "label": {"description": "A display name. It does not affect execution."},
         },
-        "patternProperties": {"^_": {"description": "An editor's own."}},
+        "patternProperties": {"^_": {"description": "Used only by editors."}},
         "additionalProperties": False,
     }
     if name == "for_each":

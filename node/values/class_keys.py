@@ -86,8 +86,8 @@ def hash_subjects(tenant_key: bytes, subjects: Iterable[str]) -> bytes:
         found.add(kind + digest.digest()[: DIGEST_BYTES - 1])
     if len(found) > subjects_max:
         raise SubjectInvalid(
-            f"there are {len(found)} subjects (limit {subjects_max}): give a loop's items their own, by `subject` at "
-            "for_each"
+            f"there are {len(found)} subjects (limit {subjects_max}): set `subject` on the for_each step to give each "
+            "item its own subject"
         )
     return b"".join(sorted(found))
 
@@ -223,7 +223,7 @@ class ClassEncryptor(Encryptor):
         try:
             return self._cipher.decrypt(encrypted[:_NONCE_BYTES], encrypted[_NONCE_BYTES:], head)
         except (_import_aes()[1], ValueError):
-            raise DecryptionFailed("a marked value was changed, or is not of this tenant") from None
+            raise DecryptionFailed("a classified value was modified, or belongs to another tenant") from None
 
     def _encrypt_bytes(self, plain: bytes, head: bytes) -> bytes:
         nonce = os.urandom(_NONCE_BYTES)

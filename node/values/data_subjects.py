@@ -46,7 +46,7 @@ def normalize_subject(subject: str) -> tuple[bytes, str]:
     text = " ".join(subject.lower().split())
     if not text:
         raise SubjectInvalid(
-            "a subject is empty: give a mail address, a number or another name of the person"
+            "a subject is empty: use an email address, a number or another identifier of the person"
         )
     if "@" in text and (mail := _MAIL.fullmatch(text)):
         return b"m", mail[1]
@@ -71,13 +71,11 @@ def evaluate_subjects(expressions: Iterable[str], names: Mapping[str, Value]) ->
         except ExpressionError:
             if any(names.get("inputs", {}).get(name) is None for name in _INPUT.findall(text)):
                 continue
-            message = (
-                f"the subject {text!r} cannot be computed; where it may be missing, write `{text} ?? null`"
-            )
+            message = f"the subject {text!r} cannot be computed; if it can be missing, write `{text} ?? null`"
             raise SubjectInvalid(message) from None
         for each in value if isinstance(value, list) else [value]:
             if isinstance(each, bool) or not isinstance(each, str | float | int | None):
-                raise SubjectInvalid(f"the subject {text!r} gives no text or number, nor a list of them")
+                raise SubjectInvalid(f"the subject {text!r} must return a string, a number or a list of them")
             if each is not None and (name := text_of(each)).strip():
                 found.append(name)
     return found

@@ -229,7 +229,7 @@ class TenantEncryptor(Encryptor):
                 b"\0\0\0\0" + number, encrypted[_CIPHERTEXT_OFFSET:], head
             )
         except self._decryption_errors:
-            raise DecryptionFailed("a sealed value was changed, or is not of this tenant") from None
+            raise DecryptionFailed("an encrypted value was modified, or belongs to another tenant") from None
 
     def _cipher_for(self, prefix: bytes) -> AESGCM:
         cipher = self._ciphers.get(prefix)
@@ -237,7 +237,8 @@ class TenantEncryptor(Encryptor):
             key = self._keys.get(prefix[:KEY_ID_BYTES])
             if key is None:
                 text = (
-                    f"a value is sealed under the data key {prefix[:KEY_ID_BYTES].hex()}, which is not here"
+                    f"a value is encrypted with the data key {prefix[:KEY_ID_BYTES].hex()}, which is not available "
+                    "here"
                 )
                 raise DecryptionFailed(text)
             if len(self._ciphers) >= _CIPHERS_MAX:

@@ -81,7 +81,7 @@ def _build_mapper(kind: Any, where: str) -> ValueMapper | None:
         [value] = found.values()
         return lambda entries, by: {key: value(each, by) for key, each in entries.items()}
     if origin not in (Union, UnionType):
-        raise TypeError(f"{where} has values in a {origin.__name__}, where nobody looks for them")
+        raise TypeError(f"{where} has values in a {origin.__name__}, which is not searched for values")
     return lambda one, by: found[type(one)](one, by) if type(one) in found else one
 
 

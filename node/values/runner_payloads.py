@@ -150,11 +150,11 @@ class RunnerPayloads(PayloadExchange):
         try:
             data = path.read_bytes()
         except OSError as error:
-            raise PayloadLost(f"a piece of a big value cannot be read: {error}") from error
+            raise PayloadLost(f"a chunk of a large value cannot be read: {error}") from error
         if hashlib.sha256(data).digest() != digest:
             with contextlib.suppress(OSError):
                 path.unlink()  # the node fetches it again for the next attempt
-            raise PayloadLost(f"a piece of a big value was damaged on the disk of this node ({digest.hex()})")
+            raise PayloadLost(f"a chunk of a large value is corrupt on this node's disk ({digest.hex()})")
         return data
 
     def write_to_outbox(self, value: bytes, reference: PayloadReference) -> None:

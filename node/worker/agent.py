@@ -319,7 +319,7 @@ class WorkerAgent:
                 self.on_misplaced(message.reason)
             case Refusal():
                 log.warning(
-                    "the leader gives this node no tasks",
+                    "the leader refuses to send tasks to this node",
                     extra={"event": "worker.refused", "leader_id": peer, "reason": message.reason},
                 )
 
@@ -355,7 +355,7 @@ class WorkerAgent:
             self._on_time(lead.time, math.inf)
         if is_new_leader:
             log.info(
-                "this worker follows a leader",
+                "this worker has connected to a leader",
                 extra={"event": "worker.follows", "leader_id": peer, "term": lead.term},
             )
         self._report()
@@ -560,11 +560,11 @@ class WorkerAgent:
         self._had_grace = False
         count = 0
         if self._pool is not None:
-            reason = f"the worker had no leader for {self._lease_s:g} s and stopped what may write"
+            reason = f"the worker had no leader for {self._lease_s:g} s and stopped the steps that may write"
             count = self._pool.lose_writes("no_leader", reason)
         self.writes_stopped_total += count
         log.warning(
-            "no leader answers this worker",
+            "this worker gets no response from a leader",
             extra={"event": "worker.alone", "leader_id": self.leader_id, "writes_stopped": count},
         )
 
@@ -622,7 +622,7 @@ def _batches(outcomes: list[TaskOutcome]) -> list[list[TaskOutcome]]:
     for outcome in outcomes:
         size = len(outcome.result or b"") + _OVERHEAD
         if size > SINGLE_BYTES_MAX:
-            text = f"result too large: {size} bytes (limit on the way to the leader: {SINGLE_BYTES_MAX})"
+            text = f"result too large: {size} bytes (limit for sending to the leader: {SINGLE_BYTES_MAX})"
             error = StepError("value_too_large", text, None, retryable=False)
             outcome = replace(outcome, result=_encode(error_result(error)))
             size = _OVERHEAD

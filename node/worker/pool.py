@@ -576,7 +576,7 @@ class WorkerPool:
 
     def on_garbage(self, runner: RunnerSlot, reason: str) -> None:
         self._garbage += 1
-        runner.kill(KillReason("runner_died", f"it sent what is no message: {reason}"))
+        runner.kill(KillReason("runner_died", f"it sent an invalid message: {reason}"))
 
     def on_output(self, runner: RunnerSlot, stream: str, text: str) -> None:
         self._output.take_output(runner, stream, text)

@@ -176,7 +176,7 @@ class RunnerRuntime:
                     exit_with_children(0)
                 bodies = splitter.feed(received)
         except (OSError, msgspec.DecodeError, FrameTooLarge) as error:
-            self._outbox.send(FromFailed(f"the node sent what a runner cannot read: {error}"))
+            self._outbox.send(FromFailed(f"the node sent a message that the runner cannot read: {error}"))
         except BaseException as error:
             self._outbox.send(FromFailed(f"the reader of the runner failed: {error!r}"))
         exit_with_children(1)
@@ -417,8 +417,8 @@ class RunnerRuntime:
         if result.spawn is not None:
             count, step_id = len(result.spawn.items), attempt.loaded.plan.steps[result.spawn.step].id
             message = (
-                f"the loop has {count} items, and some {count * limit // size} of them fit: they take {size} bytes "
-                f"(limit: {limit}); hand parts of them to sub_workflow steps"
+                f"the loop has {count} items, which take {size} bytes (limit: {limit}), so only about "
+                f"{count * limit // size} of them fit; split them across sub_workflow steps"
             )
         text = format_step_message(attempt.kind.level, step_id, message)
         error = StepError("output_too_large", text, step_id, retryable=False)

@@ -12,7 +12,8 @@ from node.worker.messages import LogLine
 log = logging.getLogger("thaiyyal.worker")
 
 WITHHELD: Final = (
-    "… (a line that did not come through Python is withheld: it might hold sealed values or secrets)"
+    "… (a line that was not written through Python is withheld, because it might contain "
+    "encrypted values or secrets)"
 )
 
 

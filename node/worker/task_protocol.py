@@ -312,7 +312,7 @@ class TaskPort:
             except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
                 self.garbage_total += 1
                 log.warning(
-                    "a frame on a task link is no message of ours",
+                    "received an invalid message on a task connection",
                     extra={"event": "tasks.garbage", "peer": peer, "error": str(error)[:200]},
                 )
                 continue
@@ -320,7 +320,7 @@ class TaskPort:
             if not may_send(role, f"task.{type(message).__name__}"):
                 self.forbidden_total += 1
                 log.warning(
-                    "a message on a task link is not for this node to send",
+                    "received a message on a task connection that its sender may not send",
                     extra={
                         "event": "tasks.forbidden",
                         "peer": peer,

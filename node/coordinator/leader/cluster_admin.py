@@ -56,7 +56,7 @@ class ClusterAdmin:
             text = f"a token may be valid for up to {self._settings.token_ttl_s_max:g} s, not {ttl_s:g} s"
             raise RequestInvalid(text)
         if uses < 1:
-            raise RequestInvalid(f"a token is good for at least one node, not {uses}")
+            raise RequestInvalid(f"a token must be valid for at least one node, not {uses}")
         secret = self._rng.randbytes(TOKEN_SECRET_BYTES)
         expires_at = self._cluster_clock.now() + ttl_s
         token: StoredJoinToken = await self._commands.propose(

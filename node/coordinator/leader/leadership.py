@@ -77,7 +77,9 @@ class Leadership:
         slept_s, self._clock_offset = offset - self._clock_offset, offset
         if slept_s < SUSPEND_THRESHOLD_S or not self.is_leading:
             return
-        log.info("the machine has slept", extra={"event": "coordinator.slept", "seconds": round(slept_s, 1)})
+        log.info(
+            "the machine was suspended", extra={"event": "coordinator.slept", "seconds": round(slept_s, 1)}
+        )
         on_resumed()
         for name, (due, run, handle) in list(self._deadlines.items()):
             self.cancel_later(handle)

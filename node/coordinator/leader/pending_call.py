@@ -111,7 +111,7 @@ def refusal_error(result: Any, by: Caller | None = None) -> ThaiyyalError:
         used = result.message
         if by is not None and by.asks:  # The caller may not be allowed to see that execution.
             used = used.partition(" (execution ")[0]
-        return RequestInvalid(f"{used}; give this one another key", code=Conflict.code)
+        return RequestInvalid(f"{used}; use a different key for this request", code=Conflict.code)
     if result.code in _JOIN_STATUS:
         return RequestInvalid(result.message, code=result.code, status=_JOIN_STATUS[result.code])
     return Conflict(result.message)

@@ -166,7 +166,7 @@ class Proposer:
     def close(self) -> None:
         """Stop proposing, and fail the waiters of unsent commands with NotLeader."""
         self._log = None
-        error = NotLeader("this node does not lead any more; nothing was accepted")
+        error = NotLeader("this node is no longer the leader; nothing was accepted")
         for item in (*self._inbox, *self._big):
             if item.waiter is not None:
                 item.waiter.fail(item.slot, error)
@@ -217,7 +217,7 @@ class Proposer:
         """
         if self._log is None:
             if waiter is not None:
-                waiter.fail(slot, NotLeader("this node does not lead; nothing was accepted"))
+                waiter.fail(slot, NotLeader("this node is not the leader; nothing was accepted"))
             return
         guard, known = None, None
         if caller is not None:
@@ -404,7 +404,7 @@ class Proposer:
     def propose_part(self, data: bytes) -> asyncio.Future[Any]:
         """Propose one part for `_MultipartSender`. Raises RaftError."""
         if self._log is None:
-            raise raft_errors.NotLeader("this node does not lead any more")
+            raise raft_errors.NotLeader("this node is no longer the leader")
         return self._log.propose_nowait(data)
 
     def _on_proposal_done(self, token: int, future: asyncio.Future[Any]) -> None:
@@ -541,7 +541,7 @@ class _MultipartSender:
         futures decide.
         """
         if self._next < len(self._parts):
-            self._fail(raft_errors.NotLeader("this node does not lead any more; nothing was accepted"))
+            self._fail(raft_errors.NotLeader("this node is no longer the leader; nothing was accepted"))
 
     def _done(self, future: asyncio.Future[Any]) -> None:
         self._in_flight -= 1

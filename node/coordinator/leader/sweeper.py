@@ -99,7 +99,7 @@ class Sweeper:
                     continue
                 self.rescued_total += 1
                 log.error(
-                    "nobody had an attempt that should run; it is taken up again",
+                    "an attempt that should be running was not assigned to any worker; it is scheduled again",
                     extra={"event": "coordinator.adrift", "execution_id": id, "attempt": key[3]},
                 )
                 self._recovery.rescue(ready)

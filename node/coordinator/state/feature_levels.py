@@ -63,7 +63,7 @@ def level_not_reached_error(level: int, members: Iterable[ClusterMember]) -> Tha
     """
     behind = sorted(f"{member.id} ({member.version})" for member in members if member.level < level)
     if not behind:
-        return Unavailable(f"the cluster takes up feature level {level}; try again in a moment")
+        return Unavailable(f"the cluster is switching to feature level {level}; try again in a moment")
     names = ", ".join(behind[:5]) + (" …" if len(behind) > 5 else "")
     return Conflict(f"this needs feature level {level} of the cluster: upgrade {names} first")
 
@@ -72,6 +72,6 @@ def check_level_supported(level: int, own: int = LEVEL) -> None:
     """Raise `LevelUnknown` if the cluster's `level` is above `own`, the highest that this version supports."""
     if level > own:
         raise LevelUnknown(
-            f"the cluster has feature level {level}, and this version speaks levels up to {own}: start the version "
-            "that it was upgraded to, or a newer one, on this data directory; nothing in it was changed"
+            f"the cluster has feature level {level}, and this version supports levels up to {own}: start the version "
+            "that it was upgraded to, or a newer one, on this data directory; the directory was not changed"
         )

@@ -116,7 +116,8 @@ def _check_zero_timeouts(definition: Definition) -> Iterable[ValidationIssue]:
     for step in definition.steps:
         for name in ("timeout_s", "schedule_to_start_s", "heartbeat_s"):
             if step.policy is not None and getattr(step.policy, name) == 0:
-                text = f"0 leaves {step.id!r} no time, and it fails; leave {name} out to set no bound"
+                default = "5 minutes of running time per attempt" if name == "timeout_s" else "no limit"
+                text = f"0 makes {step.id!r} time out immediately; omit {name} to use the default ({default})"
                 yield ValidationIssue(f"nodes[{step.index}].policy.{name}", text)
 
 
@@ -130,7 +131,10 @@ def _check_resources(plan: Plan) -> Iterable[ValidationIssue]:
             and each.effect == "write"
             and each.step_type is not None
         ):
-            text = f"{step.id!r} may write, so it is not run again with more memory; put what it needs into memory"
+            text = (
+                f"{step.id!r} may write, so it is not retried with more memory; set `memory` to the amount that it "
+                "needs"
+            )
             yield ValidationIssue(f"{path}.memory_max", text)
 
 
@@ -214,16 +218,16 @@ def _check_missing_inputs(plan: Plan) -> Iterable[ValidationIssue]:
         if step.type == "operation" and edges > 2:
             taken = " and ".join(repr(source) for source, _ in step.sources[:2])
             if all(handle is None for _, handle in step.sources):  # Conditional edges may be dead.
-                text = f"{step.id!r} takes two inputs, {taken}; what comes by further edges is passed over"
+                text = f"{step.id!r} uses only two inputs, {taken}; its other incoming edges are ignored"
                 yield ValidationIssue(path, text)
         elif step.type == "operation" and edges < 2:
             yield ValidationIssue(
                 path,
-                f"{step.id!r} fails: operation needs two inputs, and {'one' if edges else 'no'} edge leads here",
+                f"{step.id!r} will fail: operation needs two inputs, but {'one' if edges else 'no'} edge leads to it",
             )
         elif not edges and needs_input(step.step, plan.level):
             yield ValidationIssue(
-                path, f"{step.id!r} fails: {step.type} needs an input, and no edge leads here"
+                path, f"{step.id!r} will fail: {step.type} needs an input, but no edge leads to it"
             )
 
 
@@ -243,11 +247,15 @@ def _check_parameters(plan: Plan) -> Iterable[ValidationIssue]:
             continue  # A template supplies all arguments.
         first = parameters.input_field
         if first and step.sources and first in data:
-            text = f"passed over: {first!r} of {name} is what comes by the edge that leads to {step.id!r}"
+            text = (
+                f"is ignored: the parameter {first!r} of {name} receives its value from the edge that leads to "
+                f"{step.id!r}"
+            )
             yield ValidationIssue(f"{path}.{first}", text)
         if first and not step.sources and first not in data and not parameters.input_optional:
             text = (
-                f"{name} gets null for {first!r}: no edge leads to {step.id!r}, and its data has no {first!r}"
+                f"{name} receives null for {first!r}: no edge leads to {step.id!r}, and its data does not set "
+                f"{first!r}"
             )
             yield ValidationIssue(path, text)
         known = [*parameters.fields, first] if first else parameters.fields
@@ -262,7 +270,7 @@ def _check_parameters(plan: Plan) -> Iterable[ValidationIssue]:
                     f"{path}.{field}", f"{name} has no parameter {field!r}; did you mean {suggestions[0]!r}?"
                 )
             elif definition.level == 2 and not parameters.others:
-                yield ValidationIssue(f"{path}.{field}", f"passed over: {name} has no parameter {field!r}")
+                yield ValidationIssue(f"{path}.{field}", f"is ignored: {name} has no parameter {field!r}")
 
 
 # --- Language version 1 -------------------------------------------------------------------------------------
@@ -275,7 +283,7 @@ def _late_references(plan: Plan) -> Iterable[ValidationIssue]:
     for step in sorted(plan.steps, key=lambda step: step.step.index):
         for name in sorted(finder.find(step.step)):
             if positions[name] >= step.index:
-                text = f"reads node.{name}, which runs after this step: there is no result yet"
+                text = f"reads node.{name}, which runs after this step and has no result yet"
                 yield ValidationIssue(f"nodes[{step.step.index}].data", text)
 
 
@@ -287,7 +295,7 @@ def _check_misplaced_resources(definition: Definition) -> Iterable[ValidationIss
         if isinstance(node, dict) and "resources" in node:
             yield ValidationIssue(
                 f"nodes[{index}].resources",
-                "is passed over, and nothing is reserved: it belongs into `policy`",
+                "is ignored here, so no resources are reserved; move it into `policy`",
             )
 
 
@@ -297,11 +305,13 @@ def _ignored_labels(definition: Definition) -> Iterable[ValidationIssue]:
     tree = json.loads(definition.canonical, parse_int=float)
     if isinstance(tree.get("policy"), dict) and tree["policy"].get("labels"):
         advice = (
-            'write "language": 1 beside `policy`'
+            'add "language": 1 next to `policy`'
             if read_declared_labels(tree)
-            else "they must be an object of texts"
+            else "`labels` must be an object with string values"
         )
-        yield ValidationIssue("policy.labels", f"they are passed over, and any node runs the steps: {advice}")
+        yield ValidationIssue(
+            "policy.labels", f"the labels are ignored, so the steps can run on any node: {advice}"
+        )
 
 
 def _ignored_placement(definition: Definition) -> Iterable[ValidationIssue]:
@@ -310,9 +320,10 @@ def _ignored_placement(definition: Definition) -> Iterable[ValidationIssue]:
     policy = json.loads(definition.canonical, parse_int=float).get("policy")
     for name in PLACE_FIELDS if isinstance(policy, dict) else ():
         if policy.get(name) is not None:
-            advice = 'put it into the policy of each step, or write "language": 2'
+            advice = 'move it into the policy of each step, or set "language": 2'
             yield ValidationIssue(
-                f"policy.{name}", f"passed over at language level 1, so steps run in any region: {advice}"
+                f"policy.{name}",
+                f"is ignored in language version 1, so the steps can run in any region: {advice}",
             )
 
 
@@ -331,7 +342,7 @@ def _ignored_fields(definition: Definition) -> Iterable[ValidationIssue]:
             hints += 1
             suggestions = get_close_matches(name[:200], missing, n=1, cutoff=0.75)
             if suggestions and suggestions[0].lower() != name.lower():
-                text = f"unknown field {name!r} is passed over; did you mean {suggestions[0]!r}?"
+                text = f"unknown field {name!r} is ignored; did you mean {suggestions[0]!r}?"
                 yield ValidationIssue(f"nodes[{step.index}].data.{name}", text)
 
 
@@ -355,7 +366,10 @@ def _cache_races(plan: Plan) -> Iterable[ValidationIssue]:
             conflicts = (touched if writes else wrote) & ~before[index]
             if conflicts:
                 step, other = plan.steps[index], plan.steps[conflicts.bit_length() - 1]
-                text = f"no path orders this and {other.id!r}, which is on the same key {key!r} of the cache"
+                text = (
+                    f"this step and {other.id!r} use the same cache key {key!r}, and may run in any order because no "
+                    "path connects them"
+                )
                 yield ValidationIssue(f"nodes[{step.step.index}]", text)
             touched |= 1 << index
             wrote |= 1 << index if writes else 0

@@ -156,10 +156,12 @@ class _StepRenamer:
         except (ExpressionError, LimitExceeded, RecursionError) as error:
             if any(name in text for name in self.names):
                 self.unresolved.append(
-                    ValidationIssue(path, f"may still have an old id in it, as it cannot be read: {error}")
+                    ValidationIssue(
+                        path, f"may still contain an old ID, because it cannot be parsed: {error}"
+                    )
                 )
         except _CannotName as error:
-            self.unresolved.append(ValidationIssue(path, f"still has the old id in it: {error}"))
+            self.unresolved.append(ValidationIssue(path, f"still contains the old ID: {error}"))
         return text
 
     # --- Version 2: replace at the positions that the parser records
@@ -191,7 +193,7 @@ class _StepRenamer:
         after, wanted = _referenced_steps_v1(changed), {self.names[name] for name in before}
         if not wanted <= after or (before - wanted) & after:
             shown = " and ".join(map(repr, sorted(wanted)))
-            raise _CannotName(f"expressions of language level 1 cannot name {shown} there")
+            raise _CannotName(f"expressions in language version 1 cannot refer to {shown} in that position")
         return changed
 
 
@@ -240,7 +242,9 @@ class _InputRenamer(_StepRenamer):
 
     def _should_rename(self, root: str, name: str) -> bool:
         if root != "inputs" and name in self._shared:
-            self._warnings.append(f"still reads {root}.{name}: a step sets that name, or the new one, too")
+            self._warnings.append(
+                f"still reads {root}.{name}, because a step also sets the old or the new name"
+            )
             return False
         return name in self.names
 
@@ -249,9 +253,7 @@ class _InputRenamer(_StepRenamer):
         for root, field in fields_read_in(text, self.roots):
             if field is None and root == "inputs":
                 old, new = next(iter(self.names.items()))
-                self._warnings.append(
-                    f"reads `inputs` as a whole, in which {old} is called {new} from here on"
-                )
+                self._warnings.append(f"reads the whole `inputs` object, in which {old} is now called {new}")
             elif field is not None and self._should_rename(root, field.step_id):
                 written = _format_accessor(self.names[field.step_id], text[field.start : field.end])
                 is_optional = written[0] == "[" and text[field.start - 1] == "?"  # there is no `?.[`
@@ -264,7 +266,9 @@ class _InputRenamer(_StepRenamer):
             if found[1] or not self._should_rename("context", found[2]):
                 return found[0]
             if not re.fullmatch(r"[A-Za-z_]\w*", new := self.names[found[2]], re.ASCII):
-                raise _CannotName(f"expressions of language level 1 cannot name {new!r} there")
+                raise _CannotName(
+                    f"expressions in language version 1 cannot refer to {new!r} in that position"
+                )
             return f"context.{new}"
 
         return re.sub(r"""("[^"]*"|'[^']*')|(?<![\w.])context\.(\w+)""", changed, text)

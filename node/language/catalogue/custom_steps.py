@@ -11,11 +11,11 @@ from thaiyyal.step_types import UserStepType
 GROUP: Final = "Your own"
 
 _SIDE_EFFECTS: Final = {
-    "pure": "Nothing, says its author: it only computes.",
-    "read": "It only reads, says its author.",
-    "write": "It may change something there.",
+    "pure": "Nothing. Its author declares that it only computes a value.",
+    "read": "Its author declares that it only reads data.",
+    "write": "It may change data in an external system.",
 }
-_REPEATABLE: Final = " It is repeated by itself when its answer is lost, and then does nothing twice."
+_REPEATABLE: Final = " It is idempotent, and is retried automatically if its response is lost."
 
 
 def describe_module_step(declared: UserStepType) -> dict[str, Any]:
@@ -57,7 +57,7 @@ def _entry(name: str, described: StepTypeDescription) -> dict[str, Any]:
         "levels": [1, 2],
         "user": True,
         "rank": -1,
-        "does": described.does or "A function in Python, which has no docstring.",
+        "does": described.does or "A Python function without a docstring.",
         "outside": _SIDE_EFFECTS[described.effect] + (_REPEATABLE if is_repeated else ""),
         "ports": [],
         "begins": {},

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, NamedTuple
 
-NO_SIDE_EFFECTS: Final = "Nothing: it only computes."
+NO_SIDE_EFFECTS: Final = "Nothing. It only computes a value."
 
 
 class FieldDoc(NamedTuple):
@@ -94,4 +94,6 @@ class Version1Overrides:
     outside: str = ""
 
 
-UNUSED: Final = FieldDoc("Has no effect. It is there for files of the Thaiyyal editor.", rare=True)
+UNUSED: Final = FieldDoc(
+    "Has no effect. Accepted for compatibility with files from the Thaiyyal editor.", rare=True
+)

@@ -14,60 +14,69 @@ from node.language.catalogue.entry import (
     Version1Overrides,
 )
 
-_ONLY_WAITS: Final = "Nothing: it only waits, and holds no worker meanwhile."
-_HOLDS_OTHERS: Final = "It makes other executions with the same key wait."
-_LIMIT_KEY: Final = FieldDoc("Steps with the same key share the limit. Without it: steps with the same id.")
+_ONLY_WAITS: Final = "Nothing. It only waits, and does not occupy a worker while it does."
+_HOLDS_OTHERS: Final = "It can delay other executions that use the same key."
+_LIMIT_KEY: Final = FieldDoc("Steps with the same key share the limit. By default, steps with the same ID share it.")
 _TIMEOUT: Final = FieldDoc(
-    "After so long it goes on by the port `timeout`. Without it: it waits for ever.", example="3d"
+    "How long to wait before continuing at the `timeout` port. By default, there is no limit.", example="3d"
 )
 _NEVER_READ: Final = FieldDoc("Has no effect: the step cannot run.", rare=True)
 
 SERVICES: Final[Mapping[str, StepTypeDoc]] = {
     "http": StepTypeDoc(
-        "Sends a request to a service, and gives its answer.",
+        "Sends an HTTP request and returns the response.",
         "api, request, rest, url, fetch, call, get, post, download, upload, send, webhook, email, mail, slack, "
         "sms, notify, graphql, curl",
         StepExample(
             {"url": "https://shop.example/orders/{{ input }}"},
             (7,),
             {"id": 7, "total": 120},
-            when="The service answers with this JSON.",
+            when="The service responds with this JSON.",
         ),
         {
-            "url": FieldDoc("The address to ask.", example="https://shop.example/orders"),
+            "url": FieldDoc("The URL to request.", example="https://shop.example/orders"),
             "method": FieldDoc(
-                "GET reads; POST, PUT, PATCH and DELETE change something. With a form it is POST.", "GET"
+                "The HTTP method. GET reads data; POST, PUT, PATCH and DELETE change it. A form uses POST by default.",
+                "GET",
             ),
-            "headers": FieldDoc("Names and values. Write a key as `{{ secrets.NAME }}`."),
-            "query": FieldDoc("Names and values that are added to the address, behind `?`."),
-            "body": FieldDoc("What is sent: a text, a file, or any other value as JSON."),
-            "form": FieldDoc("Names and values that are sent as a web form, in place of a body.", rare=True),
+            "headers": FieldDoc("The request headers, by name. For an API key, use `{{ secrets.NAME }}`."),
+            "query": FieldDoc("The query parameters to add to the URL, by name."),
+            "body": FieldDoc(
+                "The request body: a string, a file, or any other value, which is sent as JSON."
+            ),
+            "form": FieldDoc("Fields to send as a URL-encoded form, instead of `body`.", rare=True),
             "multipart": FieldDoc(
-                "Fields and files that are sent as an upload, in place of a body.", rare=True
+                "Fields and files to send as a multipart upload, instead of `body`.", rare=True
             ),
-            "timeout": FieldDoc("How long the answer may take.", "30s", rare=True),
+            "timeout": FieldDoc("How long to wait for the response.", "30s", rare=True),
             "expected_statuses": FieldDoc(
-                'The statuses that are no failure: numbers, or classes such as "4xx".', "2xx", rare=True
+                'The status codes that count as success: numbers, or classes such as "4xx".', "2xx", rare=True
             ),
             "response": FieldDoc(
-                "`body` gives what was answered; `full` also status and headers.", "body", rare=True
+                "`body` returns only the response body. `full` also returns the status and headers.",
+                "body",
+                rare=True,
             ),
             "client": FieldDoc(
-                "A connection of type http, or a named client of the node: it has the address and headers.",
+                "The connection of type http, or the node's named client, that supplies the base URL and headers.",
                 rare=True,
             ),
         },
         begins={"url": "https://"},
-        outside="It asks the service. Any method but GET, HEAD and OPTIONS may change something there. "
+        outside="It calls the service. Any method except GET, HEAD and OPTIONS may change data there. "
         "The node needs `--allow-http`.",
         level1=Version1Overrides(
-            "Reads an address with GET, and gives the answer.",
+            "Sends an HTTP GET request and returns the response.",
             StepExample(
                 {"url": "https://shop.example/orders/7"},
                 gives={"id": 7, "total": 120},
-                when="The service answers with this JSON.",
+                when="The service responds with this JSON.",
             ),
-            {"http_client_uid": FieldDoc("A client that the node's operator has named.", rare=True)},
+            {
+                "http_client_uid": FieldDoc(
+                    "The name of an HTTP client that the node's operator has configured.", rare=True
+                )
+            },
             {"url": "https://"},
             "It reads from the service. The node needs `--allow-http`.",
         ),
@@ -83,37 +92,42 @@ SERVICES: Final[Mapping[str, StepTypeDoc]] = {
         ),
         {
             "step": FieldDoc("The name of the Python step."),
-            "args": FieldDoc("The function's parameters by name. Its first one gets the input."),
+            "args": FieldDoc(
+                "The function's arguments, by name. Its first parameter receives the step's input."
+            ),
         },
         begins={},
-        outside="Whatever the function does. It counts as a write unless it says otherwise.",
+        outside="It depends on the function, which is treated as a write unless it declares another effect.",
     ),
     "sub_workflow": StepTypeDoc(
-        "Runs a saved workflow, waits for its end, and gives its result.",
+        "Runs a saved workflow, waits for it to finish, and returns its result.",
         "child, call, execute workflow, reuse, nested, subflow, start",
         StepExample(
             {"workflow_id": "invoice", "inputs": {"order": "{{ input }}"}},
             (7,),
             has={"status": "completed", "value": "invoice 7"},
-            when='The workflow `invoice` ends with "invoice 7".',
+            when='The workflow `invoice` returns "invoice 7".',
         ),
         {
             "workflow_id": FieldDoc(
-                "The name under which the workflow is saved; `order@8` names a version, `order@staging` a label."
+                "The ID of the saved workflow. Use `order@8` for a version, or `order@staging` for a label."
             ),
-            "version": FieldDoc("Which of its versions or labels. Without it: live.", rare=True),
-            "inputs": FieldDoc("Its inputs by name. Without them: this step's input, if that is an object."),
+            "version": FieldDoc("The version or label to run. Defaults to the live version.", rare=True),
+            "inputs": FieldDoc(
+                "The workflow's inputs, by name. Defaults to this step's input, if that is an object."
+            ),
             "on_cancel": FieldDoc(
-                "When this execution is cancelled, `cancel` ends the other too, and `abandon` lets it go on.",
+                "What happens to the child if this execution is cancelled: `cancel` cancels it, and `abandon` leaves "
+                "it running.",
                 "cancel",
                 rare=True,
             ),
         },
         begins={},
-        outside="It starts an execution, which does whatever that workflow does.",
+        outside="It starts an execution of the other workflow, with all of that workflow's side effects.",
     ),
     "analytics": StepTypeDoc(
-        "Asks the tables of ended executions in SQL, and gives the rows.",
+        "Runs a SQL query on the analytics tables of finished executions, and returns the rows.",
         "report, sql, statistics, select, history, figures, dashboard",
         StepExample(
             {
@@ -121,27 +135,27 @@ SERVICES: Final[Mapping[str, StepTypeDoc]] = {
                 "params": {"name": "order"},
             },
             has={"rows": [{"n": 0}]},
-            when="No execution of `order` has ended yet.",
+            when="No execution of `order` has finished yet.",
         ),
         {
             "sql": FieldDoc(
-                "One SELECT of `executions`, `steps` and `waits`. `$name` stands for a parameter."
+                "A single SELECT on the `executions`, `steps` and `waits` tables. Write a parameter as `$name`."
             ),
-            "query": FieldDoc("The name of a saved query, in place of `sql`."),
+            "query": FieldDoc("The name of a saved query to run instead of `sql`."),
             "params": FieldDoc(
-                "The parameters by name: texts, numbers, true, false, null, or arrays of these."
+                "The query's parameters, by name: strings, numbers, booleans, null, or arrays of these."
             ),
         },
-        outside="It reads what analytics has of the tenant's executions.",
+        outside="It reads the analytics data of the tenant's executions.",
     ),
     "log": StepTypeDoc(
-        "Writes a line to the log of the execution, and passes its input on.",
+        "Writes a message to the execution's log, and returns its input unchanged.",
         "print, debug, console, message, trace",
         StepExample({"message": "Order {{ input }} is paid"}, (7,), 7),
         {
-            "message": FieldDoc("The line to write."),
-            "level": FieldDoc("How much it matters.", "info"),
-            "fields": FieldDoc("Names and values that are kept with the line.", rare=True),
+            "message": FieldDoc("The message to log."),
+            "level": FieldDoc("The severity of the message.", "info"),
+            "fields": FieldDoc("Extra fields to store with the message, by name.", rare=True),
         },
         begins={"message": "{{ toJson(input) }}"},
         outside="It writes to the log.",
@@ -150,7 +164,7 @@ SERVICES: Final[Mapping[str, StepTypeDoc]] = {
 
 WAITING: Final[Mapping[str, StepTypeDoc]] = {
     "approval": StepTypeDoc(
-        "Asks people a question, with a form or choices if you like, and goes on by their answer.",
+        "Asks people for approval, with an optional form or choices, and continues according to their decision.",
         "ask, approve, human, person, form, question, decision, review, confirm, manual, sign off, wait, remind",
         StepExample(
             {"title": "Refund {{ input }}?", "form": {"limit": {"type": "number"}}, "timeout": "3d"},
@@ -160,124 +174,147 @@ WAITING: Final[Mapping[str, StepTypeDoc]] = {
         ),
         {
             "title": FieldDoc(
-                "The question in one line, as lists show it.", example="Refund {{ input.total }}?"
+                "A one-line summary of the request, shown in lists.", example="Refund {{ input.total }}?"
             ),
-            "text": FieldDoc("What it is about, for whoever decides."),
-            "show": FieldDoc("Values and files to look at, each under its name."),
-            "form": FieldDoc("Fields to fill in; the answers are in the result."),
-            "choices": FieldDoc("What may be chosen in place of yes or no; each is a port."),
+            "text": FieldDoc("The details of the request, shown to the approvers."),
+            "show": FieldDoc("Values and files to show to the approvers, by name."),
+            "form": FieldDoc("Fields for the approver to fill in. Their values are included in the result."),
+            "choices": FieldDoc("Options to offer instead of approve and reject. Each option is a port."),
             "approvers": FieldDoc(
-                "Who may decide: logins, or groups as `group:NAME`. Without it: all who may approve."
+                "The users, or groups as `group:NAME`, who may decide. Defaults to everyone with permission to approve."
             ),
             "timeout": _TIMEOUT,
-            "link": FieldDoc("Whoever has its link may answer, without a login.", False, rare=True),
+            "link": FieldDoc(
+                "If true, anyone who has the approval's signed link can decide without logging in.",
+                False,
+                rare=True,
+            ),
             "remind": FieldDoc(
-                "The steps behind the port `remind` run so often while the question is open.", example="24h"
+                "How often to run the steps connected to the `remind` port while the approval is pending.",
+                example="24h",
             ),
             "escalate": FieldDoc(
-                "Who may answer too (`to`), when nobody has for some time (`after`).",
+                "Adds more approvers (`to`) if nobody has decided after some time (`after`).",
                 rare=True,
                 parts=(
                     (
                         "after",
                         "duration",
-                        FieldDoc("How long the question stays with its approvers alone.", example="48h"),
+                        FieldDoc(
+                            "How long to wait for the original approvers before escalating.", example="48h"
+                        ),
                     ),
-                    ("to", "texts", FieldDoc("Logins, or groups as `group:NAME`.")),
+                    ("to", "texts", FieldDoc("The additional approvers: users, or groups as `group:NAME`.")),
                 ),
             ),
-            "needed": FieldDoc("How many people have to agree.", 1, rare=True),
+            "needed": FieldDoc("The number of people who must approve.", 1, rare=True),
             "not_starter": FieldDoc(
-                "With true, whoever started the execution does not decide.", False, rare=True
+                "If true, the user who started the execution cannot decide.", False, rare=True
             ),
             "name": FieldDoc(
-                "The signal that carries the answer. Without it: `approval:` and the step's id.", rare=True
+                "The name of the signal that delivers the decision. Defaults to `approval:` followed by the step's ID.",
+                rare=True,
             ),
         },
         begins={},
-        outside="It shows its question to those who may decide.",
+        outside="It shows an approval request to the approvers.",
     ),
     "delay": StepTypeDoc(
-        "Waits for some time, or until a date, and then goes on. A restart does not end the wait.",
+        "Waits for a duration or until a date, and then continues. The wait survives restarts.",
         "wait, sleep, pause, timer, later, until, remind, reminder, days",
         StepExample({"duration": "1s"}, (7,), has={"value": 7, "delayed": True}),
         {
-            "duration": FieldDoc("How long to wait: `30s`, `1h30m`, `3d`, `2w`.", example="1h30m"),
-            "until": FieldDoc("When to go on, in place of a duration. Without a zone it is UTC."),
+            "duration": FieldDoc("How long to wait, such as `30s`, `1h30m`, `3d` or `2w`.", example="1h30m"),
+            "until": FieldDoc(
+                "The time at which to continue, instead of `duration`. A time without a zone is in UTC."
+            ),
             "zone": FieldDoc("The time zone of `until`.", example="Asia/Bangkok", rare=True),
         },
         outside=_ONLY_WAITS,
         level1=Version1Overrides(
-            "Waits for some time, and then goes on.",
-            fields={"duration": FieldDoc("How long to wait: `500ms`, `30s`, `1h30m`.", example="5s")},
+            "Waits for a duration, and then continues.",
+            fields={
+                "duration": FieldDoc("How long to wait, such as `500ms`, `30s` or `1h30m`.", example="5s")
+            },
         ),
     ),
     "wait_signal": StepTypeDoc(
-        "Waits until a program or a person sends this execution a signal, and gives what that carried.",
+        "Waits until a program or a person sends a signal to this execution, and returns the signal's payload.",
         "wait, event, callback, webhook, resume, listen, receive, message, link",
         StepExample(
             {"name": "paid", "timeout": "3d"},
             has={"payload": {"amount": 120}, "timed_out": False, "path": "received"},
-            when='The signal `paid` comes with `{"amount": 120}`.',
+            when='The signal `paid` arrives with the payload `{"amount": 120}`.',
         ),
         {
-            "name": FieldDoc("The name of the signal, which its sender has to know.", example="paid"),
+            "name": FieldDoc(
+                "The name of the signal to wait for. The sender must use the same name.", example="paid"
+            ),
             "timeout": _TIMEOUT,
         },
         begins={"name": "go"},
         outside=_ONLY_WAITS,
     ),
     "rate_limiter": StepTypeDoc(
-        "Lets only so many pass in a span of time, counted over all executions; the others wait.",
+        "Limits how many executions pass this step in a time window. The others wait.",
         "rate limit, quota, per minute, too many requests, slow down",
         StepExample({"max_requests": 60, "per_duration": "1m"}, (7,), has={"value": 7}),
         {
-            "max_requests": FieldDoc("How many may pass in the span."),
-            "per_duration": FieldDoc("The span of time.", example="1m"),
+            "max_requests": FieldDoc("The maximum number of requests in one window."),
+            "per_duration": FieldDoc("The length of the time window.", example="1m"),
             "key": _LIMIT_KEY,
             "strategy": FieldDoc(
-                "How it counts. There is one way.", "fixed_window", choices=("fixed_window",), rare=True
+                "The rate limiting algorithm. Only `fixed_window` is supported.",
+                "fixed_window",
+                choices=("fixed_window",),
+                rare=True,
             ),
         },
         outside=_HOLDS_OTHERS,
         level1=Version1Overrides(
-            "Only passes its input on: at level 1 it limits nothing.", outside=NO_SIDE_EFFECTS
+            "Returns its input. In language version 1, it does not enforce a limit.", outside=NO_SIDE_EFFECTS
         ),
     ),
     "throttle": StepTypeDoc(
-        "Lets one pass at a time, at an even pace over all executions; the others wait.",
+        "Lets executions pass this step one at a time, at a steady rate. The others wait.",
         "pace, per second, slow down, rate limit, spread",
         StepExample({"requests_per_second": 2}, (7,), has={"value": 7}),
         {
-            "requests_per_second": FieldDoc("How many pass in a second; 0.5 is one in two seconds."),
+            "requests_per_second": FieldDoc(
+                "The number of requests per second. 0.5 means one every two seconds."
+            ),
             "key": _LIMIT_KEY,
         },
         outside=_HOLDS_OTHERS,
         level1=Version1Overrides(
-            "Only passes its input on: at level 1 it slows nothing down.", outside=NO_SIDE_EFFECTS
+            "Returns its input. In language version 1, it does not enforce a rate.", outside=NO_SIDE_EFFECTS
         ),
     ),
 }
 
 CACHE: Final = StepTypeDoc(
-    "Keeps a value under a key for some time, or fetches it, for all executions.",
+    "Stores or retrieves a value in a cache that all executions share. Values expire after a set time.",
     "remember, store, key value, memoize, lookup, ttl",
     StepExample(
         {"cache_op": "set", "cache_key": "rate", "ttl": "10m"}, (36.5,), has={"key": "rate", "value": 36.5}
     ),
     {
         "cache_op": FieldDoc(
-            "`set` keeps the input, `get` fetches, `delete` forgets.", choices=("get", "set", "delete")
+            "`set` stores the input, `get` retrieves the value, and `delete` removes it.",
+            choices=("get", "set", "delete"),
         ),
-        "cache_key": FieldDoc("The name of the value.", example="rate"),
-        "ttl": FieldDoc("How long `set` keeps it.", "5m"),
+        "cache_key": FieldDoc("The key of the cached value.", example="rate"),
+        "ttl": FieldDoc("How long a value stored by `set` stays in the cache.", "5m"),
     },
     begins={"cache_op": "get", "cache_key": "key"},
-    outside="Other executions see what it sets and deletes.",
+    outside="Its changes to the cache are visible to other executions.",
     level1=Version1Overrides(
-        "Keeps a value under a key, or fetches it: at level 1 only within one execution, and it deletes nothing.",
+        "Stores or retrieves a value by key. In language version 1, the cache is private to one execution, and "
+        "`delete` has no effect.",
         fields={
-            "cache_op": FieldDoc("`set` keeps the input, `get` fetches.", choices=("get", "set", "delete")),
+            "cache_op": FieldDoc(
+                "`set` stores the input, and `get` retrieves the value.", choices=("get", "set", "delete")
+            ),
             **dict.fromkeys(("max_size", "eviction", "storage"), UNUSED),
         },
         outside=NO_SIDE_EFFECTS,
@@ -285,7 +322,8 @@ CACHE: Final = StepTypeDoc(
 )
 
 PAGINATOR: Final = StepTypeDoc(
-    "Always fails: files may name it, and no engine runs it. At level 2 `while_loop` goes through pages.",
+    "Always fails. Workflows may contain this type, but no engine implements it. To paginate, use `while_loop` in "
+    "language version 2.",
     "pages",
     StepExample({"pagination_strategy": "offset_limit"}, when="It fails with `unknown_step_type`."),
     dict.fromkeys(

@@ -64,13 +64,13 @@ _NAMES_BY_ARGUMENTS: Final[Mapping[str, str]] = {
 }
 _ARGUMENTS: Final = {name: taken for taken, names in _NAMES_BY_ARGUMENTS.items() for name in names.split()}
 _DESCRIPTION_OVERRIDES: Final = {
-    "contains": "whether a text, an array or an object has it: `part in whole`",
-    "substring": "part of a text, up to and without `to`",
-    "repeat": "a text so many times",
+    "contains": "whether a string, an array or an object contains `part`; the same as `part in whole`",
+    "substring": "the part of a string from `from` up to, but not including, `to`",
+    "repeat": "a string repeated `times` times",
     "pow": "the same as `base ** exponent`",
-    "slice": "elements up to and without `to`; negative places count from the end",
-    "chunk": "arrays of so many elements",
-    "range": "numbers up to and without `to`; with one argument from 0 up to that",
+    "slice": "the elements from `from` up to, but not including, `to`; negative indexes count from the end",
+    "chunk": "an array split into arrays of `size` elements",
+    "range": "the numbers from `from` up to, but not including, `to`; with one argument, from 0 up to that number",
 }
 """Descriptions that improve on those in `FUNCTIONS` by using the argument names."""
 
@@ -82,6 +82,10 @@ def describe_functions() -> list[FunctionDoc]:
             FunctionDoc(name, _ARGUMENTS[name], _DESCRIPTION_OVERRIDES.get(name, row.description))
             for name, row in FUNCTIONS.items()
         ),
-        FunctionDoc("now", "", "this moment, a date"),
-        FunctionDoc("link", "name, to?", "address by which others answer this approval or send this signal"),
+        FunctionDoc("now", "", "the current date and time"),
+        FunctionDoc(
+            "link",
+            "name, to?",
+            "a signed link with which others can decide this approval or send this signal",
+        ),
     ]

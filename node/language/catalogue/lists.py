@@ -14,10 +14,12 @@ _LETTERS: Final = (["a", "b", "c"],)
 
 _ANY_ITEM: Final = {"condition": "item != null"}
 _POSITIVE: Final = {"condition": "item > 0"}
-_CONDITION: Final = FieldDoc("Asked of each element, which is `item`.", example="item.price > 5")
-_AS_CONDITION: Final = FieldDoc("Another name of `condition`.", rare=True)
-_AS_FIELD: Final = FieldDoc("Another name of `field`.", rare=True)
-_KEY: Final = FieldDoc("A formula of `item`, in place of `field`.", example="lower(item.name)")
+_CONDITION: Final = FieldDoc(
+    "The condition to evaluate for each element, which is available as `item`.", example="item.price > 5"
+)
+_AS_CONDITION: Final = FieldDoc("An alias of `condition`.", rare=True)
+_AS_FIELD: Final = FieldDoc("An alias of `field`.", rare=True)
+_KEY: Final = FieldDoc("An expression of `item` to use instead of `field`.", example="lower(item.name)")
 
 LISTS: Final[Mapping[str, StepTypeDoc]] = {
     "filter": StepTypeDoc(
@@ -27,7 +29,8 @@ LISTS: Final[Mapping[str, StepTypeDoc]] = {
         {"condition": _CONDITION},
         begins=_ANY_ITEM,
         level1=Version1Overrides(
-            "Keeps the elements of an array for which a condition is true; those it cannot evaluate are left out.",
+            "Keeps the elements of an array for which a condition is true. Drops those for which it cannot be "
+            "evaluated.",
             begins=_POSITIVE,
         ),
     ),
@@ -37,52 +40,57 @@ LISTS: Final[Mapping[str, StepTypeDoc]] = {
         StepExample({"expression": "item.price * 2"}, _GOODS, has={"results": [20, 8]}),
         {
             "expression": FieldDoc(
-                "The formula for each element, which is `item`.", example="item.price * 2"
+                "The expression to evaluate for each element, which is available as `item`.",
+                example="item.price * 2",
             ),
-            "field": FieldDoc("The name of a field to take from each element, in place of the formula."),
+            "field": FieldDoc("The name of a field to take from each element, instead of `expression`."),
         },
         begins={"expression": "item"},
     ),
     "reduce": StepTypeDoc(
-        "Makes one value of all elements of an array, such as their sum.",
+        "Combines the elements of an array into one value, such as their sum.",
         "sum, total, aggregate, fold, add up",
         StepExample(
             {"expression": "accumulator + item", "initial_value": 0}, ([10, 4, 6],), has={"result": 20}
         ),
         {
             "expression": FieldDoc(
-                "The next result, from `accumulator`, the result so far, and the element `item`.",
+                "Computes the next result from `accumulator` (the result so far) and `item` (the current element).",
                 example="accumulator + item.price",
             ),
-            "initial_value": FieldDoc("What `accumulator` is for the first element.", 0),
+            "initial_value": FieldDoc("The initial value of `accumulator`.", 0),
         },
     ),
     "sort": StepTypeDoc(
-        "Puts the elements of an array in order.",
+        "Sorts the elements of an array.",
         "order by, rank, alphabetical, ascending, descending, top",
         StepExample({"order": "desc"}, ([4, 10, 6],), has={"sorted": [10, 6, 4]}),
         {
-            "field": FieldDoc("Of objects: the field to sort by. Without it: the elements themselves."),
+            "field": FieldDoc(
+                "The field to sort objects by. By default, the elements themselves are compared."
+            ),
             "key": _KEY,
             "order": FieldDoc(
-                "`asc` begins with the smallest, `desc` with the largest.", "asc", choices=("asc", "desc")
+                "`asc` sorts in ascending order, and `desc` in descending order.",
+                "asc",
+                choices=("asc", "desc"),
             ),
         },
         begins={},
     ),
     "find": StepTypeDoc(
-        "Gives the first element of an array for which a condition is true.",
+        "Returns the first element of an array for which a condition is true.",
         "search, lookup, first match",
         StepExample({"condition": "item.price < 5"}, _GOODS, has={"found": _TEA}),
         {"condition": _CONDITION, "expression": _AS_CONDITION, "return_index": UNUSED},
         begins=_ANY_ITEM,
         level1=Version1Overrides(
-            fields={"return_index": FieldDoc("Whether the result has the element's place too.", False)},
+            fields={"return_index": FieldDoc("Whether to include the element's index in the result.", False)},
             begins=_POSITIVE,
         ),
     ),
     "group_by": StepTypeDoc(
-        "Puts the elements of an array into groups by a field, and counts or adds up each group.",
+        "Groups the elements of an array by a field, and computes a count, sum or other aggregate for each group.",
         "aggregate, summarize, pivot, count, sum, average, total, report, statistics",
         StepExample(
             {"field": "name", "aggregate": "sum", "value_field": "price"},
@@ -90,30 +98,32 @@ LISTS: Final[Mapping[str, StepTypeDoc]] = {
             has={"sums": {"rice": 10, "tea": 8}, "group_count": 2},
         ),
         {
-            "field": FieldDoc("Elements with the same value in this field are a group."),
+            "field": FieldDoc("The field to group by."),
             "key_field": _AS_FIELD,
             "key": _KEY._replace(rare=True),
             "aggregate": FieldDoc(
-                "What is computed for each group.",
+                "The aggregate to compute for each group.",
                 "count",
                 choices=("count", "sum", "avg", "min", "max", "values"),
             ),
-            "value_field": FieldDoc("The field that is added up, averaged or compared."),
+            "value_field": FieldDoc("The field to sum, average or compare."),
         },
         begins={"field": "name"},
     ),
     "unique": StepTypeDoc(
-        "Removes repeated elements from an array, and keeps the first of each.",
+        "Removes duplicate elements from an array, keeping the first occurrence.",
         "distinct, deduplicate, dedupe, remove duplicates",
         StepExample({}, (["a", "b", "a"],), has={"unique": ["a", "b"], "removed": 1}),
         {
-            "field": FieldDoc("The field by which elements are the same. Without it: all of them."),
+            "field": FieldDoc(
+                "The field that identifies duplicates. By default, whole elements are compared."
+            ),
             "by_field": _AS_FIELD,
             "key": _KEY,
         },
     ),
     "partition": StepTypeDoc(
-        "Divides an array in two: the elements for which a condition is true, and the others.",
+        "Splits an array in two: the elements for which a condition is true, and the rest.",
         "separate, good and bad, valid, split",
         StepExample({"condition": "item.price > 5"}, _GOODS, has={"passed": [_RICE], "failed": [_TEA]}),
         {"condition": _CONDITION, "expression": _AS_CONDITION},
@@ -121,78 +131,80 @@ LISTS: Final[Mapping[str, StepTypeDoc]] = {
         level1=Version1Overrides(begins=_POSITIVE),
     ),
     "flat_map": StepTypeDoc(
-        "Takes an array from each element, and makes one array of them all.",
+        "Takes an array from each element, and concatenates those arrays.",
         "flatten, unnest, explode, split out",
         StepExample(
             {"field": "tags"}, ([{"tags": ["a", "b"]}, {"tags": ["c"]}],), has={"flattened": ["a", "b", "c"]}
         ),
         {
             "field": FieldDoc(
-                "The field of each element that has the array. Without it: the element itself."
+                "The field that contains each element's array. Defaults to the element itself."
             ),
-            "expression": FieldDoc("A formula of `item`, in place of `field`.", example="item.order.lines"),
+            "expression": FieldDoc(
+                "An expression of `item` to use instead of `field`.", example="item.order.lines"
+            ),
         },
         begins={},
         level1=Version1Overrides(fields={"expression": UNUSED}),
     ),
     "slice": StepTypeDoc(
-        "Takes a part of an array, by places that count from 0.",
+        "Returns part of an array. Indexes start at 0.",
         "limit, top, first, last, skip, take, offset",
         StepExample({"start": 0, "end": 2}, _LETTERS, has={"sliced": ["a", "b"]}),
         {
-            "start": FieldDoc("The place of the first element; a negative one counts from the end.", 0),
-            "end": FieldDoc("The place before which it stops. Without it: to the end."),
-            "length": FieldDoc("How many elements, in place of `end`."),
+            "start": FieldDoc("The index of the first element. A negative index counts from the end.", 0),
+            "end": FieldDoc("The index at which to stop (exclusive). Defaults to the end of the array."),
+            "length": FieldDoc("The number of elements to return, instead of `end`."),
         },
         begins={"start": 0, "end": 10},
     ),
     "chunk": StepTypeDoc(
-        "Cuts an array into smaller arrays of one size.",
+        "Splits an array into smaller arrays of equal size.",
         "batch, batches, pages, portions, split",
         StepExample({"size": 2}, _LETTERS, has={"chunks": [["a", "b"], ["c"]], "chunk_count": 2}),
-        {"size": FieldDoc("How many elements each has; the last may have fewer.")},
+        {"size": FieldDoc("The number of elements in each chunk. The last chunk may have fewer.")},
         begins={"size": 10},
     ),
     "range": StepTypeDoc(
-        "Makes an array of the numbers from a start to an end, both included.",
+        "Creates an array of the numbers from `start` to `end`, inclusive.",
         "sequence, numbers, count, generate, times",
         StepExample({"start": 1, "end": 3}, has={"range": [1, 2, 3], "count": 3}),
         {
             "start": FieldDoc("The first number.", 0),
-            "end": FieldDoc("The last number. There may be 9,999 of them.", 10),
-            "step": FieldDoc("From one number to the next; a negative one counts down.", 1),
+            "end": FieldDoc("The last number. A range can have at most 9,999 numbers.", 10),
+            "step": FieldDoc("The increment between numbers. A negative value counts down.", 1),
         },
         begins={"start": 0, "end": 10, "step": 1},
     ),
     "reverse": StepTypeDoc(
-        "Turns an array back to front.",
+        "Reverses an array.",
         "flip, backwards, invert",
         StepExample({}, _LETTERS, has={"reversed": ["c", "b", "a"]}),
     ),
     "sample": StepTypeDoc(
-        "Takes some elements of an array: at random, the first or the last.",
+        "Takes a sample from an array: random elements, the first elements or the last elements.",
         "random, pick, draw, shuffle",
         StepExample({"count": 2, "method": "last"}, _LETTERS, has={"sample": ["b", "c"]}),
         {
-            "count": FieldDoc("How many to take."),
+            "count": FieldDoc("The number of elements to take."),
             "method": FieldDoc("Which ones.", "random", choices=("random", "first", "last")),
         },
         begins={"count": 1},
     ),
     "compact": StepTypeDoc(
-        "Removes the nulls from an array.",
+        "Removes null values from an array.",
         "clean, remove empty, blank",
         StepExample({"remove_empty": True}, (["a", None, ""],), has={"compacted": ["a"], "removed": 2}),
-        {"remove_empty": FieldDoc("Whether empty texts are removed too.", False)},
+        {"remove_empty": FieldDoc("Whether to remove empty strings too.", False)},
         begins={},
     ),
     "zip": StepTypeDoc(
-        "Pairs the elements of arrays by their places: the first ones together, the second ones together, and so on.",
+        "Combines arrays by index: all first elements, then all second elements, and so on.",
         "pair, combine, side by side, merge",
         StepExample({"arrays": [[1, 2]]}, (["a", "b"],), has={"zipped": [["a", 1], ["b", 2]]}),
         {
-            "arrays": FieldDoc("An array of the arrays to pair with the input."),
-            "fill_missing": FieldDoc("What stands in where an array is shorter. Without it: null."),
+            "arrays": FieldDoc("The arrays to combine with the input."),
+            "fill_missing": FieldDoc("The value that pads shorter arrays. Defaults to null."),
             "remove_empty": UNUSED,
         },
         begins={},

@@ -8,82 +8,102 @@ from typing import Final
 from node.language.catalogue.entry import FieldDoc
 
 _KEY: Final = FieldDoc(
-    "Those with the same key count together. An expression of `inputs`, `tenant`, `execution.id` and a loop's `item`.",
+    "An expression of `inputs`, `tenant`, `execution.id` and a loop's `item`. Work with the same key is counted "
+    "together.",
     example="inputs.customer",
 )
-_ON_FULL: Final = FieldDoc("What one more does: wait, cancel the oldest execution, or fail.")
+_ON_FULL: Final = FieldDoc(
+    "What happens when the limit is reached: wait, cancel the oldest execution, or fail."
+)
 _RATE: Final = {
     "rate.key": _KEY,
-    "rate.per_second": FieldDoc("How many may begin in a second."),
-    "rate.burst": FieldDoc("How many may begin at once after a quiet time."),
+    "rate.per_second": FieldDoc("The maximum number of starts per second."),
+    "rate.burst": FieldDoc("The maximum number of starts at once after an idle period."),
 }
 
 POLICY: Final[Mapping[str, FieldDoc]] = {
-    "retry": FieldDoc("Tries the step again when it fails."),
-    "retry.max_attempts": FieldDoc("How often it is tried in all."),
+    "retry": FieldDoc("Retries the step when it fails."),
+    "retry.max_attempts": FieldDoc("The maximum number of attempts, including the first."),
     "retry.initial_interval_s": FieldDoc("Seconds to wait before the second attempt."),
     "retry.max_interval_s": FieldDoc(
         "The longest delay in seconds, unless a service requests more.", rare=True
     ),
-    "retry.multiplier": FieldDoc("Each wait is so many times the one before.", rare=True),
-    "retry.jitter": FieldDoc("How much of a wait is left to chance, from 0 to 1.", rare=True),
-    "retry.non_retryable": FieldDoc("Codes of errors that are not worth another attempt.", rare=True),
-    "timeout_s": FieldDoc("Seconds that one attempt may take."),
-    "schedule_to_start_s": FieldDoc("Seconds that an attempt may wait for a worker.", rare=True),
+    "retry.multiplier": FieldDoc("The factor by which the delay grows after each attempt.", rare=True),
+    "retry.jitter": FieldDoc("The fraction of each delay that is randomized, from 0 to 1.", rare=True),
+    "retry.non_retryable": FieldDoc("Error codes that are never retried.", rare=True),
+    "timeout_s": FieldDoc("The time limit for one attempt, in seconds."),
+    "schedule_to_start_s": FieldDoc(
+        "The maximum time that an attempt may wait for a worker, in seconds.", rare=True
+    ),
     "heartbeat_s": FieldDoc(
-        "A running attempt that is silent for so many seconds counts as lost.", rare=True
+        "A running attempt is considered lost if it sends no heartbeat for this many seconds.", rare=True
     ),
-    "queue": FieldDoc("Only nodes that take this queue run the step.", rare=True),
+    "queue": FieldDoc("Only nodes that serve this queue run the step.", rare=True),
     "labels": FieldDoc("Only nodes that have all of these labels run the step.", rare=True),
-    "region": FieldDoc("Only nodes of this region run the step.", example="us-east", rare=True),
+    "region": FieldDoc("Only nodes in this region run the step.", example="us-east", rare=True),
     "prefer": FieldDoc(
-        "Regions whose nodes run the step while they have room, the best first. Not with `region`.", rare=True
+        "Regions that run the step while they have capacity, in order of preference. Cannot be combined with `region`.",
+        rare=True,
     ),
-    "priority": FieldDoc("Of steps that wait for a worker, 9 goes first and 0 last.", rare=True),
+    "priority": FieldDoc(
+        "The priority among steps that are waiting for a worker, from 0 (lowest) to 9 (highest).", rare=True
+    ),
     "effect": FieldDoc(
-        "After a crash `pure` and `read` steps run again; a `write` only if it has retries.", rare=True
+        "After a crash, `pure` and `read` steps run again. A `write` step runs again only if it has a retry policy.",
+        rare=True,
     ),
     "on_exhausted": FieldDoc(
-        "When no attempt is left: fail, pause the execution, or wait as a dead letter until somebody decides."
+        "What happens after the last attempt fails: fail, pause the execution, or wait in the dead-letter queue."
     ),
     "hedge": FieldDoc(
-        "A second worker may run it when it is unusually slow. Not for writes. Level 2.", rare=True
+        "Lets a second worker run the step if it is unusually slow. Not allowed for writes. Requires language version "
+        "2.",
+        rare=True,
     ),
     "fairness": FieldDoc(
-        "Shares the workers among customers, or whatever the key gives. Level 2.", rare=True
+        "Shares workers fairly between the values of a key, such as customers. Requires language version 2.",
+        rare=True,
     ),
     "fairness.key": _KEY,
-    "fairness.weight": FieldDoc("The size of the share, against 1 of the others."),
-    "concurrency": FieldDoc("Bounds how many run at once in the cluster. Level 2.", rare=True),
+    "fairness.weight": FieldDoc("The relative size of this share. The default weight is 1."),
+    "concurrency": FieldDoc(
+        "Limits how many instances of the step run at once in the cluster. Requires language version 2.",
+        rare=True,
+    ),
     "concurrency.key": _KEY,
-    "concurrency.max": FieldDoc("How many may run at once."),
+    "concurrency.max": FieldDoc("The maximum number that may run at once."),
     "concurrency.on_full": _ON_FULL,
     "concurrency.scope": FieldDoc(
         "Whether the key belongs to this workflow or to the whole tenant. By default, workflows share the limit but "
         "do not cancel each other's executions.",
         rare=True,
     ),
-    "rate": FieldDoc("Bounds how often attempts begin. Level 2.", rare=True),
+    "rate": FieldDoc("Limits how often attempts start. Requires language version 2.", rare=True),
     **_RATE,
     "resources": FieldDoc(
-        "What is reserved for the step, which gets a runner to itself. Other names count things such as `gpu`.",
+        "The resources to reserve for the step, which gets its own runner. Other keys request custom resources, such "
+        "as `gpu`.",
         rare=True,
     ),
-    "resources.cpu": FieldDoc("Processors, from 0.1.", default=1),
-    "resources.memory": FieldDoc("With more than this, an attempt ends as `out_of_memory`.", default="2GiB"),
+    "resources.cpu": FieldDoc("The number of CPUs, at least 0.1.", default=1),
+    "resources.memory": FieldDoc(
+        "The memory limit. An attempt that exceeds it fails with `out_of_memory`.", default="2GiB"
+    ),
     "resources.memory_max": FieldDoc(
-        "After `out_of_memory` a pure or read step gets twice as much, up to this.", example="8GiB"
+        "After `out_of_memory`, the memory of a `pure` or `read` step is doubled, up to this limit.",
+        example="8GiB",
     ),
 }
 
 WORKFLOW_POLICY: Final[Mapping[str, FieldDoc]] = {
     **POLICY,
-    "concurrency": FieldDoc("Bounds how many executions are under way at once."),
-    "rate": FieldDoc("Bounds how often an execution begins."),
-    "labels": FieldDoc("Only nodes that have all of these labels run its steps.", rare=True),
-    "region": FieldDoc("Only nodes of this region run its steps.", example="us-east", rare=True),
+    "concurrency": FieldDoc("Limits how many executions run at once."),
+    "rate": FieldDoc("Limits how often executions start."),
+    "labels": FieldDoc("Only nodes that have all of these labels run the workflow's steps.", rare=True),
+    "region": FieldDoc("Only nodes in this region run the workflow's steps.", example="us-east", rare=True),
     "prefer": FieldDoc(
-        "Regions whose nodes run its steps while they have room, the best first. Not with `region`.",
+        "Regions that run the steps while they have capacity, in order of preference. Cannot be combined with "
+        "`region`.",
         rare=True,
     ),
 }

@@ -6,40 +6,46 @@ from collections.abc import Mapping
 from typing import Final
 
 WORKFLOW: Final[Mapping[str, str]] = {
-    "language": "The level of the language. Write new workflows at level 2.",
-    "workflow_id": "A name of your own, which its executions carry.",
-    "inputs": "What a start is asked for, by name. Steps read it as `inputs.NAME`.",
-    "policy": "How many executions run at once, how often one begins, and on which nodes.",
-    "subject": "Whom an execution is about: an expression of `inputs`, or several. Their data is found by it.",
-    "facts": "Figures that analytics keeps of each execution, by name: expressions of `inputs`, `node.ID`, `output`.",
-    "packages": "The version of each package that its steps are of. One that is left out becomes the newest.",
+    "language": "The language version. Use 2 for new workflows.",
+    "workflow_id": "The name of the workflow. It is recorded with each execution.",
+    "inputs": "The inputs that the workflow accepts, by name. Steps read them as `inputs.NAME`.",
+    "policy": "The workflow's concurrency limit, rate limit and node placement.",
+    "subject": "The data subject of an execution: one or more expressions of `inputs`. Used to find a person's data.",
+    "facts": "Named values that analytics stores for each execution: expressions of `inputs`, `node.ID` and `output`.",
+    "packages": "The version of each package that the steps use. An omitted package uses its newest version.",
     "nodes": "The steps.",
-    "edges": "What leads from one step to the next.",
+    "edges": "The connections between steps.",
 }
 STEP: Final[Mapping[str, str]] = {
-    "id": "Its name, which no other step has. Expressions read its result as `node.ID`.",
-    "type": "A built-in type or one of the node's own (GET /v1/step-types). Without it the data tells.",
-    "data": "The fields of its type.",
-    "policy": "Its retries, limits and queue.",
-    "class": "The classes of data that it brings in. With `none` its result has no class, whatever it reads.",
-    "subject": "Of a `for_each`, whom each element is about: an expression of `item` and `index`, or several.",
+    "id": "The step's unique ID. Expressions read its result as `node.ID`.",
+    "type": "A built-in or custom step type (see GET /v1/step-types). If omitted, it is inferred from `data`.",
+    "data": "The step's settings, which depend on its type.",
+    "policy": "The step's retries, limits and queue.",
+    "class": (
+        "The data classes that the step adds to its result. With `none`, the result has no class, whatever the step "
+        "reads."
+    ),
+    "subject": (
+        "For a `for_each` step, the data subject of each element: one or more expressions of "
+        "`item` and `index`."
+    ),
 }
 EDGE: Final[Mapping[str, str]] = {
-    "id": "An editor's own.",
-    "source": "The id of the step that it leaves.",
-    "target": "The id of the step that it leads to.",
-    "sourceHandle": "The port at which it leaves. At level 2 every step has the port `error`.",
-    "condition": "An old name of `sourceHandle`.",
-    "targetHandle": "An editor's own.",
+    "id": "Used only by editors.",
+    "source": "The ID of the step where the edge starts.",
+    "target": "The ID of the step where the edge ends.",
+    "sourceHandle": "The port of the source step. In language version 2, every step has an `error` port.",
+    "condition": "An old name for `sourceHandle`.",
+    "targetHandle": "Used only by editors.",
 }
 DECLARED_FIELD: Final[Mapping[str, str]] = {
-    "type": "The kind of its value; `bytes` is a file.",
-    "required": "Whether it has to be given, unless it has a default.",
-    "default": "Its value when none is given.",
-    "title": "What forms show in place of its name.",
-    "description": "What forms show below it.",
-    "label": "An old name of `title`.",
-    "choices": "The values that it may have.",
-    "format": "Of a text: several lines, a date, or a date with a time.",
-    "class": "Its class of data, such as `personal`, or several: who may not read these sees a mask.",
+    "type": "The type of the value. Use `bytes` for a file.",
+    "required": "Whether the input must be provided if it has no default.",
+    "default": "The value to use if the input is not provided.",
+    "title": "The label that forms show instead of the input's name.",
+    "description": "The help text that forms show below the field.",
+    "label": "An old name for `title`.",
+    "choices": "The allowed values.",
+    "format": "The format of a string: multiline text, a date, or a date and time.",
+    "class": "One or more data classes, such as `personal`. The value is masked for users who may not read them.",
 }

@@ -32,9 +32,9 @@ def describe_classification_changes(before: Any, after: Any) -> list[str]:
         if now is None or now.step is None or now.values != ("none",):
             others += [line] if _shown(was) != _shown(now) else []
         elif was is None or was.values != now.values:
-            declassified.append(f"{line}; everybody reads its result, and it is never erased")
+            declassified.append(f"{line}; everybody can read its result, and it is never erased")
         elif _step_behavior(was.step, old_edges) != _step_behavior(now.step, new_edges):
-            declassified.append(f"{what} is none, and the step has changed; everybody reads its result")
+            declassified.append(f"{what} is none, and the step has changed; everybody can read its result")
     return declassified + others
 
 

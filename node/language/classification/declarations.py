@@ -44,7 +44,7 @@ def read_classification(
     reader = ClassificationReader()
     subjects = reader.subjects("subject", tree.get("subject"), ("inputs",))
     if tree.get("class") is not None:
-        reader.add_problem("class", "stands at a declared input or at a step, not at the workflow")
+        reader.add_problem("class", "belongs on a declared input or on a step, not on the workflow")
     inputs: dict[str, DataClassNames] = {}
     declared = tree.get("inputs")
     for name, spec in declared.items() if isinstance(declared, dict) else ():
@@ -92,13 +92,15 @@ def _item_subjects(reader: ClassificationReader, step: Step, given: Any) -> tupl
     path, data = f"nodes[{step.index}].subject", step.raw or {}
     if step.type != "for_each":
         if given is not None:
-            reader.add_problem(path, f"stands at the workflow or at a for_each, not at a {step.type} step")
+            reader.add_problem(
+                path, f"belongs on the workflow or on a for_each step, not on a {step.type} step"
+            )
         return ()
     if "subject" in data:
         reader.record_new_syntax(f"nodes[{step.index}].data.subject")
     if data.get("subject") is not None:
         if given is not None:
-            reader.add_problem(path, "stands in the step's data too; one of the two must go")
+            reader.add_problem(path, "is also set in the step's data; remove one of the two")
         path, given = f"nodes[{step.index}].data.subject", data["subject"]
     return reader.subjects(path, given, ("item", "index"))
 
@@ -156,12 +158,14 @@ class ClassificationReader:
         if not names or not all(type(name) is str and CLASS_NAME.fullmatch(name) for name in names):
             self.add_problem(
                 path,
-                'must be the name of a class such as "personal" (a-z, then up to 31 of a-z, 0-9, _ and -), '
-                'an array of such names, or "none"',
+                'must be a class name such as "personal" (a-z, followed by up to 31 of a-z, 0-9, _ and -), an array '
+                'of class names, or "none"',
             )
             return None
         if NONE in names and len(names) > 1:
-            self.add_problem(path, '"none" stands alone: it says that there is no class')
+            self.add_problem(
+                path, '"none" means that there is no class, so it cannot be combined with other classes'
+            )
             return None
         self.paths[path] = None
         return tuple(sorted(set(names) - {NONE}))
@@ -189,7 +193,8 @@ class ClassificationReader:
         count = len(set().union(*classes))
         if count > workflow_classes_max:
             text = (
-                f"the workflow has {count} classes (limit: {workflow_classes_max}); let some values share one"
+                f"the workflow has {count} classes (limit: {workflow_classes_max}); use the same class for several "
+                "values"
             )
             self.add_problem(next(path for path in reversed(self.paths) if path.endswith("class")), text)
         return count <= workflow_classes_max
@@ -212,11 +217,14 @@ def _subject_problem(text: Any, names: Sequence[str]) -> str:
         *["input"] * subject.begins_with_sign,
     ]
     if others:
-        return f"sees {' and '.join(names)} only, {example}; not {others[0]!r}"
+        return f"can read only {' and '.join(names)}, {example}, and not {others[0]!r}"
     if not subject.names:
-        return f"must say who it is by the values, {example}: a name that is written out is never erased"
+        return (
+            f"must identify the person from the execution's values, {example}: a name written in the workflow is "
+            "never erased"
+        )
     for name, has_zone in sorted((call.name, call.has_zone()) for call in subject.calls):
         if name in ("now", "link") or has_zone:
             what = f"{name}() with a time zone" if has_zone else f"{name}()"
-            return f"{what} is not to be had here: the same values must always name the same person"
+            return f"{what} is not allowed here, because the same values must always identify the same person"
     return ""

@@ -25,11 +25,11 @@ _TIME: Final = "how long it waits"
 _SIGNAL: Final = {"name": "the name of a signal", "timeout": _TIME}
 _PLAINTEXT_FIELDS: Final[Mapping[str, Mapping[str, str]]] = {
     "wait_signal": _SIGNAL,
-    "approval": {**_SIGNAL, "remind": "when it reminds"},
+    "approval": {**_SIGNAL, "remind": "the reminder interval"},
     "sub_workflow": dict.fromkeys(("workflow_id", "version"), "which workflow it starts"),
-    "fail": {"code": "the code of an error"},
+    "fail": {"code": "the error code"},
     "delay": dict.fromkeys(("duration", "until", "zone"), _TIME),
-    "cache": {"ttl": "how long a value is kept"},
+    "cache": {"ttl": "how long the value is cached"},
     "rate_limiter": dict.fromkeys(("max_requests", "per_duration"), "a rate"),
     "throttle": {"requests_per_second": "a rate"},
 }
@@ -44,12 +44,15 @@ def check_classification(plan: Plan) -> Iterable[ValidationIssue]:
         yield from _check_level1_tags(plan)
         return
     for problem in plan.definition.classification.ignored:
-        yield ValidationIssue(problem.path, f"passed over, and marks nothing: {problem.message}")
+        yield ValidationIssue(problem.path, f"is ignored, and classifies nothing: {problem.message}")
     steps = sorted(plan.steps, key=lambda step: step.step.index)
     for step in steps:
         given = (step.step.raw or {}).get("class")
         if looks_like_class(given) or (given == NONE and plan.classification is not None):
-            text = f"goes to the function {step.type}, and marks nothing: a class stands beside the step's id and type"
+            text = (
+                f"is passed to the function {step.type}, and classifies nothing; put `class` next to the step's id "
+                "and type"
+            )
             yield ValidationIssue(f"nodes[{step.step.index}].data.class", text)
     if plan.classification is None:
         return
@@ -65,17 +68,19 @@ def check_classification(plan: Plan) -> Iterable[ValidationIssue]:
         for field, what, reads in _plaintext_fields(propagator, step):
             if classes := ", ".join(sorted(propagator.classes_of(step, reads))):
                 yield ValidationIssue(
-                    f"{path}.data.{field}", f"reads {classes}, and {what} stays readable for everybody"
+                    f"{path}.data.{field}",
+                    f"reads data classified as {classes}, but {what} remains visible to everybody",
                 )
         by_result = step.id in branching and (step.type in _PORT_BY_RESULT or shape_of(step.step) is None)
         if by_result and (classes := ", ".join(sorted(propagator.result_of(step.index)))):
             yield ValidationIssue(
-                path, f"its result has {classes} and names a port, and {_BRANCH} stays readable for everybody"
+                path,
+                f"its result is classified as {classes} and selects a port, but {_BRANCH} remains visible to everybody",
             )
         if flow.subjects and not propagator.classes_of(step, flow.reads):
             text = (
-                f"the items of {step.id!r} have a subject, but the list that they come from has no class: it stays "
-                "readable and is never erased. Give a `class` to the input or step that brings it"
+                f"the items of {step.id!r} have a subject, but the list that they come from has no class, so it "
+                "remains readable and is never erased. Set a `class` on the input or step that produces the list"
             )
             yield ValidationIssue(path, text)
 
@@ -87,7 +92,7 @@ def _check_unknown_classes(plan: Plan) -> Iterable[ValidationIssue]:
             if name not in BUILT_IN_CLASSES:
                 suggestions = get_close_matches(name, BUILT_IN_CLASSES, n=1, cutoff=0.75)
                 hint = "".join(f"; did you mean {each!r}?" for each in suggestions)
-                text = f"passed over, and marks nothing, unless the tenant has made a class {name!r}{hint}"
+                text = f"is ignored, and classifies nothing, unless the tenant has defined the class {name!r}{hint}"
                 yield ValidationIssue(f"nodes[{step.index}].class", text)
 
 
@@ -95,8 +100,8 @@ def _check_subjects(plan: Plan) -> Iterable[ValidationIssue]:
     classification, declared = plan.definition.classification, plan.definition.inputs
     if not classification.subjects and not classification.item_subjects:
         text = (
-            "the workflow has classes and no `subject`: `privacy find` and `privacy erase` do not find its executions, "
-            'unless a workflow with a subject has started them. Say whom they are about: "subject": "inputs.email"'
+            "the workflow has classes but no `subject`, so `privacy find` and `privacy erase` find its executions "
+            'only if a workflow with a subject started them. Add a data subject, such as "subject": "inputs.email"'
         )
         yield ValidationIssue(classification.paths[0], text)
     for name in classification.inputs if declared else ():
@@ -110,7 +115,7 @@ def _plaintext_fields(propagator: ClassPropagator, step: StepPlan) -> Iterable[t
     for field, what in _PLAINTEXT_FIELDS.get(step.type, {}).items():
         yield field, what, analyzer.template_reads(step, data.get(field))
     if step.type in ("condition", "while_loop"):
-        what = _BRANCH if step.type == "condition" else "how often it goes round"
+        what = _BRANCH if step.type == "condition" else "the number of iterations"
         yield "condition", what, analyzer.expression_reads(step, [compile_expression(data["condition"])])
     if step.type == "switch":
         whens = [case["when"] for case in data["cases"] if case.get("when") and not case.get("is_default")]
@@ -122,9 +127,9 @@ def _check_level1_tags(plan: Plan) -> Iterable[ValidationIssue]:
     if b'"class"' not in canonical and b'"subject"' not in canonical:
         return
     for tag in tags_by_location(json.loads(canonical, parse_int=float)).values():
-        whole = ", and all of `inputs` with it" if tag.path.startswith("inputs.") else ""
+        whole = ", as is all of `inputs`" if tag.path.startswith("inputs.") else ""
         text = (
-            f'passed over at language level 1{whole}; write "language": 2, or keep marks beside the workflow '
+            f'is ignored in language version 1{whole}; set "language": 2, or classify the data outside the workflow '
             "with `thaiyyal-node privacy classify`"
         )
         yield ValidationIssue(tag.path, text)

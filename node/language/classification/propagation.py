@@ -119,7 +119,10 @@ def validate_classification(
     for step_id, each in sorted(steps.items()):
         classes = reader.classes(f"steps.{step_id}.class", each)
         if classes == ():
-            text = 'a step lets go only by "class": "none" in the workflow itself, at language level 2'
+            text = (
+                'a step\'s result can be declassified only with "class": "none" in the workflow itself, in language '
+                "version 2"
+            )
             reader.add_problem(f"steps.{step_id}.class", text)
         own[step_id] = classes or ()
     classification = WorkflowClassification(texts, with_personal(given, texts), own)

@@ -124,8 +124,8 @@ def _check_no_code_by_edge(loaded: Definition) -> None:
         if parameters is not None and parameters.input_field in parameters.code and step.id in edge_targets:
             path = f"nodes[{step.index}]"
             text = (
-                f"an edge would give {parameters.input_field} of {name}, "
-                "which is code: put a `*` before that parameter"
+                f"an incoming edge would supply the parameter {parameters.input_field} of {name}, which is code; make "
+                "it keyword-only by putting a `*` before it"
             )
             raise LoadError(f"{path}: {text}", [ValidationIssue(path, text)])
 
@@ -482,7 +482,7 @@ class _Loader:
                 step_policy = parse_policy(plain_policy)
                 for name in LEVEL2_FIELDS:
                     if isinstance(plain_policy, dict) and plain_policy.get(name) not in (None, False):
-                        raise PolicyInvalid(name, 'is of language level 2 ("language": 2)')
+                        raise PolicyInvalid(name, 'requires language version 2 ("language": 2)')
                 if step_policy.resources is not None and step_type is not None:
                     if step_type.effect == "wait":
                         raise PolicyInvalid("resources", wait_resources_message(type_name))

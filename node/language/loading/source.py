@@ -109,10 +109,10 @@ def read_source(text: str, form: SourceFormat | None = None) -> WorkflowSource:
         except _NonFiniteNumber as error:
             start = next(match.start() for match in _CONSTANT.finditer(text) if match[1])
             raise SourceInvalid(
-                f"not JSON: there is no number {error}", position_at_offset(text, start)
+                f"not JSON: {error} is not a valid JSON number", position_at_offset(text, start)
             ) from None
         except ValueError:
-            raise SourceInvalid("a number of so many digits cannot be read") from None
+            raise SourceInvalid("a number has too many digits") from None
         except RecursionError:
             raise SourceInvalid("nested too deeply to be read") from None
     # Lazy, because this import costs a tenth of a short command's run time.
@@ -128,13 +128,13 @@ def read_source(text: str, form: SourceFormat | None = None) -> WorkflowSource:
 def explain_json_error(error: json.JSONDecodeError, text: str) -> str:
     """Return a friendly message for a common JSON mistake, or else the parser's own message."""
     if text.startswith("```", error.pos):
-        return "a code fence (```) stands around it"
+        return "remove the code fence (```) around it"
     if text.startswith(("//", "/*", "#"), error.pos):
-        return "JSON has no comments"
+        return "JSON does not allow comments"
     if _TRAILING_COMMA.match(text, error.pos) and text[: error.pos + 1].rstrip(" \t\r\n]}").endswith(","):
-        return "nothing follows the comma"
+        return "JSON does not allow a trailing comma"
     if text.startswith(("“", "”", "„", "‘", "’", "'"), error.pos):
-        return 'JSON has texts in straight double quotes (")'
+        return 'JSON strings must be in straight double quotes (")'
     return error.msg
 
 

@@ -45,7 +45,7 @@ _INVALID_CHARACTER: Final = re.compile(
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 _TEXT_TAG: Final = "tag:yaml.org,2002:str"
 _MERGE: Final = "<<"
-_QUOTES: Final = "put it in quotes if it is a text"
+_QUOTES: Final = "put it in quotes if it is a string"
 
 
 class YamlInvalid(ValueError):
@@ -89,10 +89,11 @@ def read_yaml(text: str) -> ParsedYaml:
     if invalid is not None:
         line_start = text.rfind("\n", 0, invalid.start()) + 1
         position = TextPosition(text.count("\n", 0, invalid.start()) + 1, invalid.start() - line_start + 1)
-        raise YamlInvalid(f"YAML has no character U+{ord(invalid[0]):04X}", position)
+        raise YamlInvalid(f"YAML does not allow the character U+{ord(invalid[0]):04X}", position)
     if len(text) > yaml_chars_max:
         raise YamlInvalid(
-            f"more than {yaml_chars_max} characters of YAML; write so much as JSON", TextPosition(1, 1)
+            f"the YAML is longer than {yaml_chars_max} characters; use JSON for a file of this size",
+            TextPosition(1, 1),
         )
     reader = _Reader(text)
     for event in _events(text):
@@ -160,7 +161,9 @@ class _Reader:
             case yaml.AliasEvent():
                 self._alias(event.anchor or "", position)
             case yaml.DocumentStartEvent() if self.root is not None:
-                raise YamlInvalid("a second document begins here, and a file has one", position)
+                raise YamlInvalid(
+                    "a second YAML document starts here, but a file may contain only one", position
+                )
 
     # --- Scalars --------------------------------------------------------------------------------------------
 
@@ -168,14 +171,14 @@ class _Reader:
         text: str = event.value
         is_plain = not event.style and event.tag is None
         if _SURROGATE.search(text):
-            raise YamlInvalid("half of a surrogate pair is no character", position)
+            raise YamlInvalid("an unpaired surrogate is not a valid character", position)
         self._grow(len(text) + 4, position)
         if self._wants_key():
             self._key(text, position, is_plain=is_plain)
             return
         if event.tag not in (None, "!", _TEXT_TAG):
             raise YamlInvalid(
-                f"{_format_tag(event.tag)} is a tag, and only !!str is read: {_QUOTES}", position
+                f"{_format_tag(event.tag)} is a YAML tag, and only !!str is supported: {_QUOTES}", position
             )
         value = self._resolved(text, position) if is_plain else text
         node = _Node(value, PositionTree(position), len(text) + 4, 0)
@@ -192,13 +195,13 @@ class _Reader:
         if text[0] not in "0123456789+-.":
             return text
         if _NOT_FINITE.fullmatch(text):
-            raise YamlInvalid(f"JSON has no number {text}: {_QUOTES}", position)
+            raise YamlInvalid(f"{text} is not a valid JSON number: {_QUOTES}", position)
         is_based = _OCTAL_OR_HEX.fullmatch(text) is not None
         found = _NUMBER.fullmatch(text)
         if not is_based and (found is None or not (found[2] or found[3])):
             return text
         if len(text) > digits_max:
-            raise YamlInvalid(f"a number has {digits_max} digits at most: {_QUOTES}", position)
+            raise YamlInvalid(f"a number can have at most {digits_max} digits: {_QUOTES}", position)
         if found is None:
             return Raw(str(int(text, 0)).encode())
         sign, whole, fraction, exponent = found.groups()
@@ -215,9 +218,11 @@ class _Reader:
         is_mapping = isinstance(event, yaml.MappingStartEvent)
         if self._wants_key():
             is_template = is_mapping and self._text[index - 1 : index + 1] == "{{"
-            raise YamlInvalid(_TEMPLATE if is_template else "a key must be a text", position)
+            raise YamlInvalid(_TEMPLATE if is_template else "a key must be a string", position)
         if event.tag not in (None, "!"):
-            raise YamlInvalid(f"{_format_tag(event.tag)} is a tag, and only !!str is read", position)
+            raise YamlInvalid(
+                f"{_format_tag(event.tag)} is a YAML tag, and only !!str is supported", position
+            )
         if event.anchor is not None:
             self._anchors[event.anchor] = None
         self._open.append(
@@ -241,12 +246,16 @@ class _Reader:
 
     def _alias(self, name: str, position: TextPosition) -> None:
         if self._wants_key():
-            raise YamlInvalid("a key must be a text, and no alias", position)
+            raise YamlInvalid("a key must be a string, not an alias", position)
         if name not in self._anchors:
-            raise YamlInvalid(f"*{name} stands for what &{name} names, and nothing does: {_QUOTES}", position)
+            raise YamlInvalid(
+                f"the alias *{name} refers to the anchor &{name}, which is not defined: {_QUOTES}", position
+            )
         node = self._anchors[name]
         if node is None:
-            raise YamlInvalid(f"*{name} stands inside of what &{name} names: it would have no end", position)
+            raise YamlInvalid(
+                f"the alias *{name} is inside its own anchor &{name}, so it would expand forever", position
+            )
         self._grow(node.size, position)
         self._check_depth(len(self._open) + node.depth, position)
         self._add(node, position)
@@ -260,7 +269,7 @@ class _Reader:
             raise YamlInvalid("a key is missing before the colon", position)
         if text in mapping.key_lines:
             lines = f"in lines {mapping.key_lines[text]} and {position.line}"
-            raise YamlInvalid(f"{text[:100]!r} is given twice in one mapping, {lines}", position)
+            raise YamlInvalid(f"the key {text[:100]!r} appears twice in one mapping, {lines}", position)
         mapping.key_lines[text] = position.line
         mapping.key = text
         mapping.is_merge = is_plain and text == _MERGE
@@ -288,7 +297,10 @@ class _Reader:
     def _grow(self, size: int, position: TextPosition) -> None:
         self._size += size
         if self._size > json_bytes_max:
-            raise YamlInvalid(f"more than {json_bytes_max} bytes of JSON, aliases written out", position)
+            raise YamlInvalid(
+                f"the document is larger than {json_bytes_max} bytes as JSON, with its aliases expanded",
+                position,
+            )
 
     @staticmethod
     def _check_depth(depth: int, position: TextPosition) -> None:
@@ -318,11 +330,13 @@ def _mappings_in(node: _Node, position: TextPosition) -> list[_Node]:
         return [node]
     items = node.value if isinstance(node.value, list) else [None]
     if not all(isinstance(item, dict) for item in items):
-        raise YamlInvalid(f"{_MERGE} takes over the entries of a mapping, and this is none", position)
+        raise YamlInvalid(
+            f"{_MERGE} merges the entries of a mapping, but this value is not a mapping", position
+        )
     return [_Node(item, node.positions.children[index], 0, 0) for index, item in enumerate(items)]
 
 
-_TEMPLATE: Final = 'a text that begins with {{ looks like a mapping: put it in quotes, "{{ … }}"'
+_TEMPLATE: Final = 'a string that starts with {{ is read as a mapping: put it in quotes, "{{ … }}"'
 _BEGINS_WITH_TEMPLATE: Final = re.compile(r"\s*(?:- +)*(?:[^\s:]+: +)?\{\{")
 
 
@@ -332,21 +346,21 @@ def _explain_error(error: yaml.MarkedYAMLError, text: str, position: TextPositio
     character = line[position.column - 1 : position.column]
     problem, context = str(error.problem or ""), str(error.context or "")
     if character == "\t" or "tab character" in problem:
-        return "a tab: lines are indented by spaces in YAML"
+        return "found a tab: YAML lines must be indented with spaces"
     if "\xa0" in before + line:
-        return "a no-break space (U+00A0) stands here or in the line above where a space should"
+        return "this line or the line above has a no-break space (U+00A0) instead of a normal space"
     if _BEGINS_WITH_TEMPLATE.match(line):
         return _TEMPLATE
     if "block scalar" in context:
-        return f"> and | begin a text that stands in the lines below: {_QUOTES}"
+        return f"> and | start a multiline string, which must begin on the next line: {_QUOTES}"
     if "quoted scalar" in context and "end of stream" in problem and error.context_mark is not None:
         return f"the quote that opens in line {error.context_mark.line + 1} is not closed"
     if "cannot start any token" in problem:
-        return f"a text cannot begin with {character}: put it in quotes"
+        return f"an unquoted string cannot start with {character}: put it in quotes"
     if problem.startswith("mapping values are not allowed"):
         return (
-            "a colon that is no part of a mapping: is the line indented as its neighbours, with a space after each "
-            "colon? A text with a colon and a space in it needs quotes"
+            "unexpected colon: check that the line is indented like its neighbors, and that a space follows each "
+            "key's colon. A string that contains a colon followed by a space needs quotes"
         )
     found = f"{context}, {problem}" if context else problem
-    return f"{found}: is the line indented as its neighbours? A text with special characters needs quotes"
+    return f"{found}: check that the line is indented like its neighbors. A string with special characters needs quotes"

@@ -86,7 +86,7 @@ def _run_given(step: Step, inputs: Sequence[Value], state: RunState, services: S
     handle it.
     """
     if step.id not in state.given:
-        raise StepFailed(f"the trial has no value for {step.id!r}", code="values_missing", retryable=False)
+        raise StepFailed(f"the test run has no value for {step.id!r}", code="values_missing", retryable=False)
     value = state.given[step.id]
     error = caught_error(value)
     if error is None or value["failed_step"] != step.id or not (step.data or {}).get("fails"):
@@ -110,7 +110,7 @@ def _run_pick(step: Step, inputs: Sequence[Value], state: RunState, services: Se
 def missing_item_message(index: int, count: int) -> str:
     """Return the error message for an index that is out of range in a loop with `count` items."""
     return f"the loop has no item {index}: " + (
-        f"they count from 0 to {count - 1}" if count else "it has none"
+        f"its items are numbered from 0 to {count - 1}" if count else "it has none"
     )
 
 

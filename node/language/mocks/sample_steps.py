@@ -117,7 +117,7 @@ def _current_entry(step: Step, state: RunState) -> tuple[Value, bool]:
             )
         place += f"[{number}]"
     if entry is None and step.type == SAMPLED_APPROVAL:
-        raise _missing_entry_error(step, f"that it has come to: {place} is null")
+        raise _missing_entry_error(step, f"that the run has reached: {place} is null")
     if not has_key(entry, ATTEMPTS):
         return entry, False
     entries = entry[ATTEMPTS]
@@ -127,7 +127,7 @@ def _current_entry(step: Step, state: RunState) -> tuple[Value, bool]:
 def _missing_entry_error(step: Step, what: str) -> StepFailed:
     raw = step.raw or {}
     kind = f"{raw.get('type')}, which is not installed here" if raw.get("absent") else raw.get("type")
-    text = f"the sample has no result of the step {step.id!r} ({kind}) {what}"
+    text = f"the sample has no result for the step {step.id!r} ({kind}) {what}"
     return StepFailed(text, code=MISSING, retryable=False, type=ENDS_TEST_RUN)
 
 
@@ -140,15 +140,15 @@ def _run(step: Step, inputs: Sequence[Value], state: RunState, services: Service
         waits[0](real, inputs, state, services)  # called only for its validation
     entry, is_retried = _current_entry(step, state)
     if entry is _NO_ENTRY and not (waits and real.type in DELAY_TYPES):
-        raise _missing_entry_error(step, f"that it has come to; add results.{step.id}")
+        raise _missing_entry_error(step, f"that the run has reached; add results.{step.id}")
     if has_key(entry, ERROR):
         error = entry[ERROR]
         code = error.get("code") or "failed"
-        message = error.get("message") or f"it fails with {code}, as the sample says"
+        message = error.get("message") or f"the sample makes this step fail with {code}"
         raise StepFailed(message, code=code, retryable=is_retried, type=error.get("type") or "")
     is_timeout = has_key(entry, TIMEOUT)
     if is_timeout and not (waits and real.type in ("wait_signal", "approval")):
-        raise StepFailed("it takes too long, as the sample says", code="timeout", retryable=is_retried)
+        raise StepFailed("the sample makes this step time out", code="timeout", retryable=is_retried)
     value = entry[VALUE] if has_key(entry, VALUE) else entry
     if waits is None:
         return value

@@ -24,7 +24,7 @@ def mistyped_fields(definition: Definition) -> Iterator[ValidationIssue]:
         given, path = definition.fields_of(step)
         known = {"properties": parameters.schema.get("properties", {}), "additionalProperties": True}
         for each in validate_against_schema(known, given, path, templates=definition.level > 1):
-            yield ValidationIssue(each.path, f"by the annotations of {name}: {each.message}")
+            yield ValidationIssue(each.path, f"according to the type annotations of {name}: {each.message}")
 
 
 def unknown_results(definition: Definition) -> Iterator[ValidationIssue]:

@@ -28,8 +28,13 @@ NO_PACKAGES: Final[Packages] = MappingProxyType({})
 KEY: Final = "packages"
 PINS_PREFIX: Final = '{ "packages":'
 PACKAGE_STEP_HINT: Final = (
-    "; a step of a package needs a cluster that has it (`thaiyyal-node integrations list`)"
+    "; a step from a package needs a cluster that has the package (`thaiyyal-node integrations list`)"
 )
+BUNDLED_INTEGRATIONS: Final = frozenset(
+    {"graphql", "javascript", "jq", "jsonata", "kafka", "llm", "mail", "mqtt", "mysql", "postgres"}
+    | {"rabbitmq", "redis", "s3", "slack", "sqlite", "ssh", "tables", "teams"}
+)
+"""The names of the bundled integrations. The step types of each are named `NAME.…`."""
 _PINNED: Final = re.compile(rb'\{ "packages":\{((?:"[a-z0-9-]+":"[\w.!+-]+",?)+)\},')
 _VERSION: Final = re.compile(r"\d[\w.!+-]{0,99}")
 _PAIR: Final = re.compile(r'"([^"]+)":"([^"]+)"')
@@ -82,10 +87,12 @@ def select_packages(
     ]
     if chosen and declared is not None and not isinstance(declared, dict):
         raise _load_error(
-            KEY, f"must be an object of versions, as {json.dumps(versions_of([chosen[0].pin]))}"
+            KEY,
+            "must be an object that maps package names to versions, such as "
+            f"{json.dumps(versions_of([chosen[0].pin]))}",
         )
     for name in sorted(named.keys() - {each.name for each in packages.values()}) if chosen else ():
-        text = f"the cluster has no package {name[:200]!r}; correct the name, take it out, or add the package"
+        text = f"the cluster has no package {name[:200]!r}; correct the name, remove the entry, or add the package"
         raise _load_error(f"{KEY}.{named[name][0][:200]}", text)
     return chosen
 
@@ -136,6 +143,17 @@ def package_step_hint(step_type: str) -> str:
     return PACKAGE_STEP_HINT if "." in step_type else ""
 
 
+def missing_integration_hint(step_type: str, known: Iterable[str]) -> str:
+    """Return a message suffix that names the bundled integration to add for an unknown step type, or "".
+
+    If a known type has the same prefix, the integration is not missing, and the name is probably misspelled.
+    """
+    name, dot, _ = step_type.partition(".")
+    if not dot or name not in BUNDLED_INTEGRATIONS or any(each.startswith(f"{name}.") for each in known):
+        return ""
+    return f"; the {name} integration is not installed: run `thaiyyal-node integrations add {name}`"
+
+
 def missing_package_message(pin: str) -> str:
     """Return the error message for a package version that is not installed."""
     return f"the cluster has no package {pin}; an admin adds it with `thaiyyal-node integrations add {pin}`"
@@ -148,15 +166,12 @@ def _select_version(
         return next((each for each in versions if steps <= each.steps.keys()), versions[0])
     path, version = f"{KEY}.{declared[0]}", declared[1]
     if type(version) is not str or not _VERSION.fullmatch(version):
-        text = f'must be one version as a text, such as "{versions[0].version}"; leave it out for the newest'
+        text = f'must be a single version as a string, such as "{versions[0].version}"; omit it to use the newest'
         raise _load_error(path, text)
     found = next((each for each in versions if each.version == version), None)
     if found is None:
         available = ", ".join(each.version for each in versions[:10])
-        text = (
-            f"{missing_package_message(f'{versions[0].name}=={version}')}, "
-            f"or name a version that it has: {available}"
-        )
+        text = f"{missing_package_message(f'{versions[0].name}=={version}')}, or use an available version: {available}"
         raise _load_error(path, text)
     for step in sorted(steps - found.steps.keys()):
         other = next(each.version for each in versions if step in each.steps)

@@ -32,7 +32,7 @@ _KINDS: Final[Mapping[type, str]] = {
     **dict.fromkeys((bytes, Bytes), "file"),
 }
 _WORDS: Final = {
-    "string": "a text",
+    "string": "a string",
     "boolean": "true or false",
     "time": "a time",
     "number": "a number",

@@ -38,7 +38,10 @@ def validate_step_arguments(step_type: StepType, given: Any, path: str, level: i
         return []
     if not isinstance(given, dict):
         fixed = [*parameters.code, *(["connection"] if parameters.connection else [])]
-        text = f"{step_type.name} takes {' and '.join(fixed)} as fixed text: write the fields out, one by one"
+        text = (
+            f"{step_type.name} requires literal values for {' and '.join(fixed)}: list the fields individually "
+            "instead of using a template"
+        )
         return [ValidationIssue(path, text)] if fixed else []
     fields = parameters.schema.get("properties", {})
     found = [
@@ -48,7 +51,7 @@ def validate_step_arguments(step_type: StepType, given: Any, path: str, level: i
     ]
     name = given.get("connection") if parameters.connection else None
     if type(name) is str and (not name or "{{" in name):
-        text = f"must be the name of a connection of type {parameters.connection}, written out: it takes no template"
+        text = f"must be the literal name of a connection of type {parameters.connection}; templates are not allowed"
         found.append(ValidationIssue(f"{path}.connection", text))
     if step_type.package:
         found += validate_against_schema(
@@ -112,7 +115,12 @@ def _check_code(schema: Schema, value: Any, path: str) -> Iterator[ValidationIss
             yield from _check_code(_subschema(schema, name), item, f"{path}.{name[:200]}")
     elif type(value) is str and "{{" in value and has_flag(schema, "x-code"):
         if not schema.get("x-code"):
-            yield ValidationIssue(path, "has code in it, which no template may give: write it out")
+            yield ValidationIssue(
+                path, "contains code, which must not come from a template: write it literally"
+            )
         elif looks_like_template(value):
-            text = "is code and takes no template, as a value could rewrite it: pass values in the step's other fields"
+            text = (
+                "is code, so templates are not allowed, because a value could inject code: pass values in the step's "
+                "other fields"
+            )
             yield ValidationIssue(path, text)

@@ -21,7 +21,7 @@ def step_type_of(pin: str, name: str, described: StepTypeDescription) -> StepTyp
 
     async def run(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
         if services.call_package is None:
-            text = f"step type {name} is of the package {pin}, and runs only on a node"
+            text = f"step type {name} belongs to the package {pin}, and runs only on a node"
             raise StepFailed(text, code="package_missing", retryable=False)
         if inputs and described.input_field:
             edge_input = list(inputs) if described.input_field == "inputs" else inputs[0]

@@ -55,16 +55,16 @@ def find_label_conflicts(labels: Mapping[str, str], steps: Iterable[Step]) -> It
         for name, value in step.policy.labels.items() if step.policy is not None else ():
             if region is not None and name in (REGION, PREFERRED) and value != region:
                 text = (
-                    f"the whole workflow runs in {region[:80]}, so no step of it runs elsewhere; leave this out, "
-                    'or give the workflow "prefer" in place of "region"'
+                    f"the whole workflow runs in {region[:80]}, so its steps cannot run elsewhere; remove this field, "
+                    'or give the workflow "prefer" instead of "region"'
                 )
                 yield ValidationIssue(
                     f"nodes[{step.index}].policy.{'region' if name == REGION else 'prefer'}", text
                 )
             elif required.get(name, value) != value:
                 text = (
-                    f"{name[:80]!r} is {value[:80]!r} here and {required[name][:80]!r} for the whole workflow, "
-                    "and no node has both; leave one out"
+                    f"{name[:80]!r} is {value[:80]!r} here but {required[name][:80]!r} for the whole workflow, and no "
+                    "node can match both; remove one"
                 )
                 yield ValidationIssue(f"nodes[{step.index}].policy.labels", text)
 
@@ -129,4 +129,4 @@ def placeholder_step_type(name: str, effect: str) -> StepType:
 
 
 def _run_placeholder(*_: object) -> NoReturn:
-    raise AssertionError("whoever plans with stand-ins runs no step")
+    raise AssertionError("a plan with placeholder step types must not be run")

@@ -37,8 +37,8 @@ FLOW_FIELDS: Final = ("fairness", "concurrency", "rate")
 """The flow control fields. They need language version 2, because their keys are version 2 expressions."""
 LEVEL2_FIELDS: Final = (*FLOW_FIELDS, "hedge")
 PACKAGE_RESOURCES_MESSAGE: Final = (
-    "steps of packages share the host of their package, where resources cannot be held; "
-    "use concurrency or labels"
+    "resources cannot be reserved for a step from a package, because it shares the package's host process; use "
+    "concurrency or labels"
 )
 """The error message for a package step that declares `resources`."""
 KEY_NAMES: Final = frozenset({"inputs", "tenant", "execution"})
@@ -92,14 +92,15 @@ def parse_policy(data: Any) -> StepPolicy:
         raise PolicyInvalid("hedge", f"must be true or false, not {hedge!r}")
     if hedge and (data.get("concurrency") is not None or data.get("rate") is not None):
         raise PolicyInvalid(
-            "hedge", "goes with neither concurrency nor rate: a second worker would pass the limit"
+            "hedge",
+            "cannot be combined with concurrency or rate, because a second worker would exceed the limit",
         )
     if hedge and data.get("resources") is not None:
-        text = "does not go with hedge: a second worker would reserve all of it again; leave one out"
+        text = "cannot be combined with hedge, because a second worker would reserve the resources again; remove one"
         raise PolicyInvalid("resources", text)
     queue = data.get("queue")
     if queue is not None and (type(queue) is not str or not queue or len(queue) > 200):
-        raise PolicyInvalid("queue", "must be a text of 1 to 200 characters")
+        raise PolicyInvalid("queue", "must be a string of 1 to 200 characters")
     return StepPolicy(
         retry=_parse_retry(data["retry"]) if data.get("retry") is not None else None,
         timeout_s=_seconds(data, "timeout_s"),
@@ -183,7 +184,7 @@ def _parse_concurrency(data: Any) -> Concurrency:
     data = _flow_part(data, "concurrency", frozenset({"key", "max", "on_full", "scope"}))
     limit = _integer(data, "concurrency.max", 1, concurrency_max)
     if limit is None:
-        raise PolicyInvalid("concurrency.max", "is missing: how many may be under way at once")
+        raise PolicyInvalid("concurrency.max", "is required: set the maximum number that may run at once")
     on_full = data.get("on_full", "queue")
     if on_full not in ("queue", "cancel_oldest", "reject"):
         raise PolicyInvalid("concurrency.on_full", f"must be queue, cancel_oldest or reject, not {on_full!r}")
@@ -192,7 +193,8 @@ def _parse_concurrency(data: Any) -> Concurrency:
         raise PolicyInvalid("concurrency.scope", f"must be workflow or tenant, not {scope!r}")
     if scope == "tenant" and data.get("key") is None:
         raise PolicyInvalid(
-            "concurrency.key", "is required with the scope tenant: workflows share a limit by its key"
+            "concurrency.key",
+            "is required with the scope tenant, because workflows share a limit through its key",
         )
     return Concurrency(limit, data.get("key"), on_full, scope)
 
@@ -201,7 +203,9 @@ def _parse_rate(data: Any) -> RateLimit:
     data = _flow_part(data, "rate", frozenset({"key", "per_second", "burst"}))
     per_second = _number(data, "rate.per_second", 1e-6, per_second_max)
     if per_second is None:
-        raise PolicyInvalid("rate.per_second", "is missing: how many attempts may begin in a second")
+        raise PolicyInvalid(
+            "rate.per_second", "is required: set the number of attempts that may start per second"
+        )
     return RateLimit(per_second, data.get("key"), _integer(data, "rate.burst", 1, burst_max) or 1)
 
 
@@ -218,7 +222,7 @@ def _parse_resources(data: Any) -> Resources:
 
     names = sorted(data.keys() - {resources.CPU, resources.MEMORY, resources.MEMORY_MAX})
     if len(names) > resources.names_max:
-        text = f"too many countable things: {len(names)} (limit: {resources.names_max})"
+        text = f"too many custom resources: {len(names)} (limit: {resources.names_max})"
         raise PolicyInvalid("resources", text)
     counts = [(name, amount(name, partial(resources.parse_count, name))) for name in names]
     millicpu = amount(resources.CPU, resources.parse_cpu) or resources.millicpu_default
@@ -229,8 +233,8 @@ def _parse_resources(data: Any) -> Resources:
     if limit and limit < memory:
         raise PolicyInvalid(
             "resources.memory_max",
-            f"{data['memory_max']} is below memory, {data['memory']}: it is how far memory is doubled after "
-            "out_of_memory; raise it or leave it out",
+            f"{data['memory_max']} is less than memory ({data['memory']}). It is the limit up to which memory is "
+            "doubled after out_of_memory; raise it or remove it",
         )
     return Resources(
         ResourceSize(millicpu, memory, tuple(each for each in counts if each[1])), limit or memory
@@ -239,7 +243,9 @@ def _parse_resources(data: Any) -> Resources:
 
 def wait_resources_message(step_type: str) -> str:
     """Return the error message for a wait step that declares `resources`."""
-    return f"{step_type} steps only wait, and occupy no node meanwhile; give resources to the steps that do the work"
+    return (
+        f"{step_type} steps only wait and do not occupy a node; set resources on the steps that do the work"
+    )
 
 
 def _parse_retry(data: Any) -> RetryPolicy:
@@ -267,7 +273,9 @@ def _parse_retry(data: Any) -> RetryPolicy:
 def _reject_unknown_fields(data: Mapping[str, Any], known: frozenset[str], prefix: str) -> None:
     for key in data:
         if key not in known:
-            raise PolicyInvalid(prefix + key, f"unknown field; known are {', '.join(sorted(known))}")
+            raise PolicyInvalid(
+                prefix + key, f"unknown field; the valid fields are {', '.join(sorted(known))}"
+            )
 
 
 def _number(data: Mapping[str, Any], path: str, low: float, high: float) -> float | None:
@@ -329,7 +337,7 @@ def parse_labels(data: Any) -> dict[str, str]:
     if data is None:
         return {}
     if not isinstance(data, dict) or any(type(value) is not str for value in data.values()):
-        raise PolicyInvalid("labels", "must be an object of texts")
+        raise PolicyInvalid("labels", "must be an object with string values")
     if len(data) > labels_max:
         raise PolicyInvalid("labels", f"too many: {len(data)} (limit: {labels_max})")
     return dict(data)
@@ -339,24 +347,24 @@ def parse_placement(policy: Mapping[str, Any]) -> dict[str, str]:
     """Convert a policy's `region` or `prefer` to a label. Raises `PolicyInvalid`."""
     region, prefer = policy.get("region"), policy.get("prefer")
     if region is not None and prefer is not None:
-        text = (
-            "does not go with region: only nodes of that region run it, whatever is preferred; leave one out"
-        )
+        text = "cannot be combined with region, which allows only the nodes in that region; remove one"
         raise PolicyInvalid("prefer", text)
     if region is not None:
         if type(region) is not str:
-            several = '; for several write "prefer"' if type(region) is list else ""
+            several = '; for several regions, use "prefer"' if type(region) is list else ""
             raise PolicyInvalid("region", f'must be the name of one region, such as "us-east"{several}')
         return {REGION: _region(region, "region")}
     if prefer is None:
         return {}
     if type(prefer) is not list or not 0 < len(prefer) <= regions_max or {*map(type, prefer)} != {str}:
-        text = f'must be a list of 1 to {regions_max} regions, the best first, such as ["us-east", "eu-west"]'
-        hint = f'; a label is wished by "labels": {{"{PREFER}zone": "a"}}' if isinstance(prefer, dict) else ""
+        text = f'must be a list of 1 to {regions_max} regions in order of preference, such as ["us-east", "eu-west"]'
+        hint = (
+            f'; to prefer a label, use "labels": {{"{PREFER}zone": "a"}}' if isinstance(prefer, dict) else ""
+        )
         raise PolicyInvalid("prefer", text + hint)
     for at, name in enumerate(prefer):
         if _region(name, "prefer") in prefer[:at]:
-            raise PolicyInvalid("prefer", f"names {name} twice; leave one out")
+            raise PolicyInvalid("prefer", f"lists {name} twice; remove one")
     return {PREFERRED: ",".join(prefer)}
 
 

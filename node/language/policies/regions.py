@@ -21,7 +21,7 @@ def checked_region(name: str) -> str:
     """Return `name` if it is a valid region name. Raises `ValueError` otherwise."""
     if len(name) > region_name_chars_max or NAME.fullmatch(name) is None:
         raise ValueError(
-            f"{name[:80]!r} is no name of a region: 1 to {region_name_chars_max} small letters and digits, "
-            "with hyphens between them, such as eu-west"
+            f"{name[:80]!r} is not a valid region name: use 1 to {region_name_chars_max} lowercase letters and "
+            "digits, with hyphens between them, such as eu-west"
         )
     return name

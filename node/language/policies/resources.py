@@ -65,7 +65,7 @@ def parse_memory(value: object) -> int:
     amount, unit = _amount(value, "a size such as 512MiB or 3GiB")
     if unit.lower() not in _UNITS:
         reason = f"has the unknown unit {unit!r}" if unit else "needs a unit"
-        raise SizeInvalid(f"{reason}: write MiB, GiB or TiB (by 1024), or MB, GB or TB (by 1000)")
+        raise SizeInvalid(f"{reason}: use MiB, GiB or TiB (powers of 1024), or MB, GB or TB (powers of 1000)")
     size = int(amount * _UNITS[unit.lower()])
     if not memory_min <= size <= memory_max:
         raise SizeInvalid(f"must be from {memory_text(memory_min)} to {memory_text(memory_max)}")
@@ -87,12 +87,12 @@ def parse_count(name: str, value: object) -> int:
     """Parse the count of a custom resource. Reject typos of `cpu` or `memory`, which no node would offer."""
     if name not in RESERVED_NAMES and (suggestion := _suggest_builtin_resource(name)):
         raise SizeInvalid(
-            f"is unknown, and too like {suggestion} to name something countable; did you mean {suggestion!r}?"
+            f"is unknown, and too similar to {suggestion} to be a custom resource; did you mean {suggestion!r}?"
         )
     if name in RESERVED_NAMES or not NAME.fullmatch(name):
         raise SizeInvalid(
-            "is no name for something countable: write up to 40 small letters, digits and _, such as gpu, "
-            f"and none of {', '.join(sorted(RESERVED_NAMES))}"
+            "is not a valid name for a custom resource: use up to 40 lowercase letters, digits and _, such as gpu. "
+            f"These names are reserved: {', '.join(sorted(RESERVED_NAMES))}"
         )
     what = f"a whole number from 1 to {count_max}"
     amount, unit = _amount(value, what)

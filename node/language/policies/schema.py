@@ -105,7 +105,7 @@ def _resources() -> Json:
             "minimum": 1,
             "maximum": resources.count_max,
             "pattern": rf"^\s*{number}$",
-            "description": "How many of something that nodes have by `--resources`, such as `gpu`.",
+            "description": "The amount of a custom resource, such as `gpu`, that nodes offer with `--resources`.",
         },
         "maxProperties": len(own) + resources.names_max,
     }

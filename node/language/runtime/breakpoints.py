@@ -80,7 +80,7 @@ class BreakpointEvaluator:
         else:
             if value is True or value is False:
                 return value
-            problem = f"a condition must give true or false, this gives {kind_name(value)}"
+            problem = f"a condition must return true or false, but this one returns {kind_name(value)}"
         text = problem[:_PROBLEM_CHARS_MAX].encode(errors="replace").decode()
         self.problems += ((stop.id, text),)
         return False
@@ -92,8 +92,8 @@ class BreakpointEvaluator:
         what = "a name or a field is missing" if isinstance(error, MissingValue) else "it has no value"
         text = str(ExpressionError(what, error.position, error.text))
         if hidden != NOTHING_HIDDEN:
-            return f"{text}; marked values that its author may not see are not there for it"
-        return f"{text}; the values are sealed, and `thaiyyal-node debug` tells more"
+            return f"{text}; the condition cannot read classified values that its author may not see"
+        return f"{text}; the values are encrypted, so use `thaiyyal-node debug inspect` for details"
 
     def _scope(
         self, step: StepPlan, state: RunState, outputs: Mapping[int, bytes], hidden: HiddenValues

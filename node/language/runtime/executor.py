@@ -154,7 +154,7 @@ def _walk(
             raise
         except Exception as error:
             log.exception(
-                "step type raised an error of its own",
+                "step type raised an unexpected error",
                 extra={"event": "workflow.step_fault", "step_id": step.id, "step_type": step.type},
             )
             text = f"internal error in step type {step.type}: {type(error).__name__}: {error}"

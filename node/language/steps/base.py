@@ -206,7 +206,7 @@ class Settings:
             key = name
             if name + "_ns" in cls.__dataclass_fields__:
                 if type(value) is not str:
-                    raise ValueError(f'{name} must be a text with its unit, such as "10m"')
+                    raise ValueError(f'{name} must be a string with a unit, such as "10m"')
                 key, value = name + "_ns", parse_duration(value)
             elif name not in cls.__dataclass_fields__:
                 raise ValueError(f"unknown setting {name!r}")

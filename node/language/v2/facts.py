@@ -83,7 +83,7 @@ def validate_facts(
         return
     if len(given) > facts_max:
         yield ValidationIssue(
-            KEY, f"has {len(given)} facts (limit: {facts_max}); leave out those that nobody asks for"
+            KEY, f"has {len(given)} facts (limit: {facts_max}); remove those that you do not query"
         )
     ids, in_bodies = {step.id: None for step in steps}, _outermost_body_owners(steps, edges)
     for name, text in islice(given.items(), facts_max):
@@ -98,8 +98,8 @@ def validate_facts(
                     path, f"node.{step_id}: there is no step with this id{_hint(step_id, ids, 'node')}"
                 )
             elif step_id in in_bodies:
-                why = f"it stands in the body of {in_bodies[step_id]!r}, and may run often or never"
-                yield ValidationIssue(path, f"node.{step_id}: {why}; read node.{in_bodies[step_id]}")
+                why = f"it is in the body of {in_bodies[step_id]!r}, and may run many times or not at all"
+                yield ValidationIssue(path, f"node.{step_id}: {why}; read node.{in_bodies[step_id]} instead")
         for field in sorted((fact.inputs or frozenset()).difference(inputs)) if inputs else ():
             hint = _hint(field, inputs, "inputs") or "; declare it under `inputs`"
             yield ValidationIssue(path, f"inputs.{field} is not declared{hint}")
@@ -115,7 +115,7 @@ def _fact(name: str, text: str) -> FactDefinition:
 def _fact_problem(name: str, text: Any) -> str:
     """Return what is wrong with a fact regardless of the rest of the workflow, or ""."""
     if not FACT_NAME.fullmatch(name):
-        return "the name of a fact has up to 64 of A-Z, a-z, 0-9 and _, and no digit first"
+        return "a fact name must have up to 64 characters from A-Z, a-z, 0-9 and _, and must not start with a digit"
     if type(text) is not str or not 0 < len(text) <= fact_chars_max:
         return f"must be an expression of 1 to {fact_chars_max} characters, {_EXAMPLE}"
     if text.lstrip().startswith("{{"):
@@ -129,13 +129,19 @@ def _fact_problem(name: str, text: Any) -> str:
     )
     if expression.secrets or "connections" in others:
         what = f"secrets.{min(expression.secrets)}" if expression.secrets else "connections"
-        return f"{what}: a fact is kept in the clear for all who may read executions; take this one out"
+        return (
+            f"{what}: facts are stored unencrypted, and are visible to everyone who may read executions; remove this "
+            "one"
+        )
     if others:
-        return f"sees inputs, node.ID and output only, {_EXAMPLE}; not {others[0]!r}"
+        return f"can read only inputs, node.ID and output, {_EXAMPLE}, and not {others[0]!r}"
     for call, has_zone in sorted((call.name, call.has_zone()) for call in expression.calls):
         if call in ("now", "link") or has_zone:
             what = f"{call}() with a time zone" if has_zone else f"{call}()"
-            return f"{what} is not to be had here: every node must find the same; compute it in a step, and read that"
+            return (
+                f"{what} is not allowed here, because every node must compute the same value; compute it in a step, "
+                "and read that step's result"
+            )
     return ""
 
 

@@ -54,7 +54,8 @@ class LinkedApprovals:
         approval_loops = self._loops(approval.index)
         if self._loops(step)[: len(approval_loops)] != approval_loops:
             raise ExpressionError(
-                f"{approval.id!r} asks once for each item of a loop: make its link in that loop, for the item"
+                f"the approval {approval.id!r} runs once for each item of a loop, so its link must be created inside "
+                "that loop"
             )
         return len(approval_loops)
 

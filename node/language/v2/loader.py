@@ -16,7 +16,7 @@ from node.language.definition import Definition, FlowEdge, InputSpec, LoadError,
 from node.language.inputs import parse_inputs
 from node.language.loading.type_inference import infer_type
 from node.language.messages import StepPolicy
-from node.language.packages.pins import Packages, package_step_hint, step_names
+from node.language.packages.pins import Packages, missing_integration_hint, package_step_hint, step_names
 from node.language.packages.step_data import schema_with_code, validate_step_arguments, with_code_quoted
 from node.language.policies.node_labels import find_label_conflicts
 from node.language.policies.policy import (
@@ -87,7 +87,7 @@ class _Loader:
     def load(self, tree: Mapping[str, Any], canonical: bytes) -> Definition:
         workflow_id = tree.get("workflow_id")
         if workflow_id is not None and type(workflow_id) is not str:
-            self.problem("workflow_id", "must be a text")
+            self.problem("workflow_id", "must be a string")
         nodes, edges = self.array(tree, "nodes"), self.array(tree, "edges")
         steps = tuple(
             step for index, node in enumerate(nodes) if (step := self.step(index, node)) is not None
@@ -152,10 +152,10 @@ class _Loader:
             return None
         step_id = node.get("id")
         if type(step_id) is not str or not step_id or len(step_id) > ID_LENGTH_MAX:
-            self.problem(f"{path}.id", f"must be a text of 1 to {ID_LENGTH_MAX} characters")
+            self.problem(f"{path}.id", f"must be a string of 1 to {ID_LENGTH_MAX} characters")
             return None
         if not step_id.isprintable():
-            self.problem(f"{path}.id", "must be of printable characters")
+            self.problem(f"{path}.id", "must contain only printable characters")
             return None
         data = node.get("data")
         if data is not None and not isinstance(data, dict):
@@ -165,11 +165,14 @@ class _Loader:
         type_name = node.get("type") or infer_type(data)
         if type(type_name) is not str or type_name not in self.names:
             if type(type_name) is not str:
-                self.problem(f"{path}.type", "must be a text")
+                self.problem(f"{path}.type", "must be a string")
             elif not type_name:
-                self.problem(f"{path}.type", "the step has no type, and its data does not tell")
+                self.problem(
+                    f"{path}.type", "the step has no type, and the type cannot be inferred from its data"
+                )
             else:
-                hint = self.hint(type_name, self.types_like(type_name)) or package_step_hint(type_name)
+                hint = missing_integration_hint(type_name, self.types_like(type_name))
+                hint = hint or self.hint(type_name, self.types_like(type_name)) or package_step_hint(type_name)
                 hint = hint or "; GET /v1/step-types lists the types"
                 self.problem(f"{path}.type", f"unknown step type {_quote(type_name)}{hint}")
             return None
@@ -183,10 +186,11 @@ class _Loader:
             self.problem(f"{path}.data.{field}", message)
         named = data.get("step") if type_name == "task" else None
         if type(named) is str and named not in self.custom_types and not has_template(named):
+            hint = missing_integration_hint(named, self.types_like(named)) or package_step_hint(named)
             known = ", ".join(sorted(self.custom_types)) or "none; load its module with --load MODULE"
             self.problem(
                 f"{path}.data.step",
-                f"no Python step {_quote(named)} is registered (registered: {known}){package_step_hint(named)}",
+                f"no Python step {_quote(named)} is registered (registered: {known}){hint}",
             )
         if type(named) is str:
             self.check_custom_fields(f"{path}.data.args", named, data.get("args") or {})
@@ -196,7 +200,7 @@ class _Loader:
         fields = self.data(path, shape, data, None if own is None else schema_with_code(own, type_name))
         if fields.secrets and type_name not in ("http", "task") and shape is not _OPEN:
             named = ", ".join(f"secrets.{name}" for name in sorted(fields.secrets))
-            text = f"{named}: only http steps and Python steps may read a secret; a {type_name} step would show it"
+            text = f"{named}: only http steps and Python steps may read a secret; a {type_name} step would expose it"
             self.problem(f"{path}.data", text)
         return Step(step_id, type_name, fields, raw, self.policy(path, node), index, is_users)
 
@@ -287,12 +291,14 @@ class _Loader:
                 self.problem(f"{path}.{key_path}", message)
             if any(call.name == "link" for call in key.calls):
                 self.problem(
-                    f"{path}.{key_path}", "link() is for steps that run: a key is computed before any does"
+                    f"{path}.{key_path}",
+                    "link() is not allowed in a key, because keys are computed before any step runs",
                 )
             zoned = sorted(call.name for call in key.calls if call.has_zone())
             if zoned:
                 message = (
-                    f"{zoned[0]} takes no time zone here: nodes may have different rules of zones; use UTC"
+                    f"{zoned[0]} cannot take a time zone here, because nodes may have different time zone data; use "
+                    "UTC"
                 )
                 self.problem(f"{path}.{key_path}", message)
 
@@ -317,6 +323,6 @@ class _Loader:
             ends.append(value)
         handle = item.get("sourceHandle") if item.get("sourceHandle") is not None else item.get("condition")
         if handle is not None and type(handle) is not str:
-            self.problem(f"{path}.sourceHandle", "must be a text or null")
+            self.problem(f"{path}.sourceHandle", "must be a string or null")
             return None
         return FlowEdge(ends[0], ends[1], handle or None)

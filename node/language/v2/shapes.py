@@ -41,7 +41,7 @@ class DataField:
     fixed: bool = False
     null: str = ""
     as_text: bool = False
-    why_fixed: str = "the plan of the workflow depends on it"
+    why_fixed: str = "the workflow's execution plan depends on it"
 
     def __post_init__(self) -> None:
         if self.kind not in KINDS:
@@ -103,8 +103,8 @@ def _is_version(value: Any) -> bool:
 
 
 KINDS: Final[Mapping[str, tuple[str, Callable[[Any], bool]]]] = {
-    "text": ("a text", lambda v: type(v) is str),
-    "address": ("a text", lambda v: type(v) is str),
+    "text": ("a string", lambda v: type(v) is str),
+    "address": ("a string", lambda v: type(v) is str),
     "number": ("a number", _is_number),
     "integer": ("a whole number", _is_integer),
     "version": ('a whole number from 1, or a label such as "staging"', _is_version),
@@ -112,13 +112,13 @@ KINDS: Final[Mapping[str, tuple[str, Callable[[Any], bool]]]] = {
     "any": ("any value", lambda v: True),
     "array": ("an array", lambda v: isinstance(v, list)),
     "object": ("an object", lambda v: isinstance(v, dict)),
-    "texts": ("an array of texts", lambda v: isinstance(v, list) and all(type(x) is str for x in v)),
-    "expression": ("an expression, which is a text", lambda v: type(v) is str),
+    "texts": ("an array of strings", lambda v: isinstance(v, list) and all(type(x) is str for x in v)),
+    "expression": ("an expression, written as a string", lambda v: type(v) is str),
     "duration": ('a duration such as "5s", "1h30m" or "3d", or seconds', lambda v: _is_duration(v)),
     "cases": ("an array of {when, output_path, is_default}", lambda v: _are_cases(v)),
     "context_values": ("an array of {name, value, type}", lambda v: _are_context_values(v)),
     "column_types": (f"an object of {{name: {' or '.join(COLUMN_TYPES)}}}", lambda v: _are_types(v)),
-    "lines": ("an array of line numbers, negative ones from the end", lambda v: _are_lines(v)),
+    "lines": ("an array of line numbers (negative numbers count from the end)", lambda v: _are_lines(v)),
     "time": ("an RFC 3339 time or Unix seconds", lambda v: type(v) in (str, datetime) or _is_number(v)),
 }
 
@@ -204,7 +204,9 @@ def validate_step_data(type_name: str, shape: StepShape, data: Mapping[str, Any]
                     else f"; {type_name} has {_listed(known)}"
                 )
                 hint = (
-                    "; it stands beside the step's id and type, not in its data" if name == "class" else hint
+                    "; it belongs next to the step's id and type, not in its data"
+                    if name == "class"
+                    else hint
                 )
                 found.append((name, f"unknown field {name!r}{hint}"))
         elif value is not None:
@@ -215,9 +217,9 @@ def validate_step_data(type_name: str, shape: StepShape, data: Mapping[str, Any]
         if field.required and data.get(field.name) is None:
             found.append((field.name, f"missing required field: {field.name}"))
     if shape.one_of and all(data.get(name) is None for name in shape.one_of):
-        found.append((shape.one_of[0], f"missing: one of {_listed(shape.one_of)}"))
+        found.append((shape.one_of[0], f"missing required field: one of {_listed(shape.one_of)}"))
     for name in [name for name in shape.either if data.get(name) is not None][1:]:
-        found.append((name, f"one of {_listed(shape.either)} is enough: they exclude each other"))
+        found.append((name, f"only one of {_listed(shape.either)} may be set"))
     return found if shape.check is None else [*found, *shape.check(data)]
 
 
@@ -233,7 +235,7 @@ def _problem(field: DataField, value: Any) -> str | None:
     if field.kind == "context_values":  # The plan needs the names, but the values may be templates.
         return _value_problem(field, value)
     if has_template(value):
-        return f"takes no template: {field.why_fixed}" if field.fixed else None
+        return f"cannot be a template: {field.why_fixed}" if field.fixed else None
     return _value_problem(field, value)
 
 
@@ -256,9 +258,9 @@ def _value_problem(field: DataField, value: Any) -> str | None:
 
 def _expression_problem(value: Any) -> str | None:
     if type(value) is not str:
-        return "must be an expression, which is a text"
+        return "must be an expression, written as a string"
     if "{{" in value:
-        return "is an expression already: write it without {{ }}"
+        return "is already an expression: write it without {{ }}"
     try:
         compile_expression(value)
     except ExpressionError as error:
@@ -268,12 +270,12 @@ def _expression_problem(value: Any) -> str | None:
 
 def _cases_problem(value: Any) -> str | None:
     if not _are_cases(value):
-        return "must be an array of {when, output_path, is_default}, with at least one"
+        return "must be a non-empty array of {when, output_path, is_default}"
     for position, case in enumerate(value):
         if case.get("is_default") is not None and type(case["is_default"]) is not bool:
             return f"case {position}, is_default must be true or false"
         if case.get("output_path") is not None and type(case["output_path"]) is not str:
-            return f"case {position}, output_path must be a text"
+            return f"case {position}, output_path must be a string"
         if case.get("is_default"):
             if position != len(value) - 1:
                 return f"the default case is case {position}; it must be the last"
@@ -302,7 +304,7 @@ def rendered_data_problem(
             others = [name for name in shape.one_of if name != field.name and data.get(name) is not None]
             has_meaning = field.null or (field.name in shape.one_of and others)
             if field.required or not (has_meaning or has_started):
-                return f"{field.name} is null; write {{{{ … ?? … }}}} with what is to count instead"
+                return f"{field.name} is null; use {{{{ … ?? … }}}} to provide a default"
             continue
         problem = None if field.as_text else _value_problem(field, value)
         if problem is not None:

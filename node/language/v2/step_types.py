@@ -59,7 +59,7 @@ _KIND_OF_LEVEL1: Final[Mapping[str, str]] = {
 }
 
 
-_NULL_OF_LEVEL1: Final = dict.fromkeys(("context_value", "fill_missing"), "a value like any other")
+_NULL_OF_LEVEL1: Final = dict.fromkeys(("context_value", "fill_missing"), "treated as an ordinary value")
 
 
 def _adapt_level1_type(step_type: StepType) -> StepType:
@@ -109,7 +109,10 @@ _FIELD = F("field", "text")
 _KEY = F("key", "expression")
 _TIMEOUT = F("timeout", "duration")
 _SQL = F(
-    "sql", "text", fixed=True, why_fixed="a value must not become SQL; write $name, and give it in `params`"
+    "sql",
+    "text",
+    fixed=True,
+    why_fixed="values must not be inserted into SQL; write $name in the query and pass the value in `params`",
 )
 
 SHAPES: Final[Mapping[str, StepShape]] = MappingProxyType(
@@ -123,7 +126,10 @@ SHAPES: Final[Mapping[str, StepShape]] = MappingProxyType(
         "filter": StepShape((_CONDITION,)),
         "map": StepShape((F("expression", "expression"), _FIELD), one_of=("expression", "field")),
         "reduce": StepShape(
-            (F("expression", "expression", True), F("initial_value", "any", null="a value like any other"))
+            (
+                F("expression", "expression", True),
+                F("initial_value", "any", null="treated as an ordinary value"),
+            )
         ),
         "find": StepShape(
             (F("condition", "expression"), F("expression", "expression"), F("return_index", "boolean")),
@@ -183,7 +189,7 @@ SHAPES: Final[Mapping[str, StepShape]] = MappingProxyType(
         ),
         "try_catch": StepShape(
             (
-                F("fallback_value", "any", null="a value like any other"),
+                F("fallback_value", "any", null="treated as an ordinary value"),
                 F("continue_on_error", "boolean", fixed=True),
                 F("error_output_path", "text", fixed=True),
             ),
@@ -265,7 +271,10 @@ SHAPES: Final[Mapping[str, StepShape]] = MappingProxyType(
         # values
         "set": StepShape((F("values", "object", True),)),
         "fail": StepShape(
-            (F("message", "text", null="as without it"), F("code", "text", null="as without it"))
+            (
+                F("message", "text", null="the same as omitting it"),
+                F("code", "text", null="the same as omitting it"),
+            )
         ),
         "log": StepShape(
             (

@@ -58,7 +58,7 @@ def describe_breakage(call: SubWorkflowCall, changes: InputChanges) -> str:
     """Explain how the changes break or may break the call. Return an empty string if they cannot."""
     if call.inputs is None:
         return (
-            f"its inputs are computed, and have to have {_format_names(changes.required)}"
+            f"its inputs are computed, and must include {_format_names(changes.required)}"
             if changes.required
             else ""
         )

@@ -138,7 +138,7 @@ class _Merger:
                 found[id] = left
                 if ABSENT not in (one, other) and _without_layout(one) != _without_layout(other):
                     self.conflicts.append(
-                        MergeConflict(id, "", "both sides added a step of this id", one, other)
+                        MergeConflict(id, "", "both sides added a step with this ID", one, other)
                     )
                 elif we_join - they_join and they_join - we_join:
                     self.conflicts.append(MergeConflict(id, "", "both sides added it, with different edges"))
@@ -190,7 +190,7 @@ class _Merger:
                 and step not in fed
                 and {*keys, *inputs[2][step]} <= base.keys()
             ):
-                why = "together both sides removed all edges to it, so it would run at the start"
+                why = "the two sides together removed all of its incoming edges, so it would run at the start"
                 sources = ([key.source for key in side[step]] for side in inputs[1:])
                 self.conflicts.append(MergeConflict(step, "inputs", why, *sources))
                 found |= {key: ours[key] for key in keys if key.source in steps}
@@ -407,8 +407,8 @@ def _language_version_conflicts(base: Tree, ours: Tree, theirs: Tree) -> Iterato
     old, new = (ours, theirs) if _language_version(ours) == _language_version(base) else (theirs, ours)
     known = steps_of(base), steps_of(new)
     why = (
-        f"it was written for language level {_language_version(old)}, "
-        f"and the other side went to {_language_version(new)}"
+        f"it was written for language version {_language_version(old)}, but the other side changed to version "
+        f"{_language_version(new)}"
     )
     for id, step in steps_of(old).items():
         if not any(id in side and _settings(side[id]) == _settings(step) for side in known):
@@ -420,13 +420,13 @@ def _key_order_conflicts(tree: Tree, base: Tree, ours: Tree, theirs: Tree) -> It
         made = {(each.name, each.field) for each in key_order_changes(base, side)}
         for each in key_order_changes(side, tree):
             if (each.name, each.field) in made:
-                why = f"{name} made it {', '.join(each.before)[:200]}, and the other side changed this value too"
+                why = f"{name} changed it to {', '.join(each.before)[:200]}, and the other side also changed this value"
                 yield MergeConflict(each.name, each.field, why)
 
 
 def _cycle_conflicts(tree: Tree, ours: Tree, theirs: Tree) -> Iterator[MergeConflict]:
     if (cycle := _find_cycle(tree)) and not _find_cycle(ours) and not _find_cycle(theirs):
-        yield MergeConflict(cycle[0], "", f"the edges of both sides make a circle: {' -> '.join(cycle)}")
+        yield MergeConflict(cycle[0], "", f"the edges of both sides form a cycle: {' -> '.join(cycle)}")
 
 
 def _find_cycle(tree: Tree) -> list[str]:

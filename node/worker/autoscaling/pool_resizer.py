@@ -50,7 +50,7 @@ async def follow_load(pool: ResizablePool, bounds: ScalingLimits, on_change: Cal
         slots = scaler.update(loop.time(), load)
         if slots != pool.slots:
             log.info(
-                "runners follow the load",
+                "the runner pool was resized to match the load",
                 extra={
                     "event": "worker.resized",
                     "slots": slots,

@@ -63,7 +63,7 @@ class ScalingLimits:
 
     def __post_init__(self) -> None:
         if not 0 <= self.least <= self.most:
-            raise ValueError(f"the least is {self.least} and the most {self.most}: that leaves no number")
+            raise ValueError(f"invalid range: the minimum is {self.least} and the maximum is {self.most}")
 
 
 class Scaler:

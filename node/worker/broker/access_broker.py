@@ -46,7 +46,7 @@ _ACTION_FOR: Final[dict[BrokerRequestKind, StepAction]] = {
 _ACTION_PHRASES: Final[dict[StepAction, str]] = {
     "connect": "connect to",
     "secret": "read the secret",
-    "identity": "show its name to",
+    "identity": "get an identity token for",
     "write": "write to",
     "use": "use the connection",
 }
@@ -165,7 +165,7 @@ class AccessSession:
 
     def run(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run `work` in a background task that is cancelled when the attempt ends."""
-        task = asyncio.get_running_loop().create_task(work, name="at the door")
+        task = asyncio.get_running_loop().create_task(work, name="broker request")
         self._background_tasks.add(task)
         task.add_done_callback(self._background_tasks.discard)
         return task
@@ -361,7 +361,7 @@ class AccessBroker:
             return await self.fetch(session, step, what, resource)  # The provider checks the policies.
         is_of_client = what == "secret" and step == kind.http_step and resource in kind.secrets
         if what not in _ACTION_FOR or (step not in kind.python_steps and not is_of_client):
-            raise StepRefused(f"step {step[:100]!r} is none of this task")
+            raise StepRefused(f"step {step[:100]!r} is not part of this task")
         if what == "token" and (why := audience_error(resource)):
             raise StepRefused(why)
         self.check(
@@ -381,7 +381,7 @@ class AccessBroker:
         """Fetch a resource without a policy check, for the node's own use on behalf of a step."""
         provider = self._providers.get(what)
         if provider is None:
-            raise NotFound(f"this node gives no {what}")
+            raise NotFound(f"this node has no {what} provider")
         if what == "secret" and self._linked is not None and self._linked.is_linked(session.tenant, resource):
             found = await self._linked.secret(session, step, resource, is_urgent=is_urgent)
         else:

@@ -21,7 +21,7 @@ thing_chars_max: Final = 1024
 query_chars_max: Final = 256 * 1024
 """The maximum length of an analytics query, including its parameters."""
 
-_ATTEMPT_OVER: Final = "the attempt is over: `ctx` is valid until its step returns"
+_ATTEMPT_OVER: Final = "the attempt has ended: `ctx` is valid only until its step returns"
 
 
 def handle_runner_request(
@@ -37,13 +37,15 @@ def handle_runner_request(
     if access_broker is None or session is None:
         refused = ToResponse(request.number, _ATTEMPT_OVER, "attempt_over")
     elif request.what == "rows" and len(request.thing) > query_chars_max:
-        text = f"the query has {len(request.thing)} characters with its params (limit: {query_chars_max}); give fewer"
+        text = f"the query and its params have {len(request.thing)} characters (limit: {query_chars_max}); shorten them"
         refused = ToResponse(request.number, text, "request_invalid")
     elif request.what != "rows" and len(request.thing) > thing_chars_max:
         text = f"the name has {len(request.thing)} characters (limit: thing_chars_max={thing_chars_max})"
         refused = ToResponse(request.number, text, "request_invalid")
     elif session.pending_count >= asks_max:
-        text = f"the attempt waits for {session.pending_count} answers already (limit: asks_max={asks_max})"
+        text = (
+            f"the attempt already has {session.pending_count} pending requests (limit: asks_max={asks_max})"
+        )
         refused = ToResponse(request.number, text, Overloaded.code, retryable=True)
     else:
         task = session.run(_respond(access_broker, process, session, request))
@@ -71,7 +73,11 @@ def _respond_if_aborted(task: asyncio.Task[None], process: RunnerProcess, reques
     if task.cancelled():
         process.send(encode_frame(ToResponse(request.number, _ATTEMPT_OVER, "attempt_over")))
     elif (error := task.exception()) is not None:
-        log.error("the door has failed", exc_info=error, extra={"event": "worker.door_failed"})
+        log.error(
+            "a step's request to the node failed unexpectedly",
+            exc_info=error,
+            extra={"event": "worker.door_failed"},
+        )
         process.send(
-            encode_frame(ToResponse(request.number, "the node has failed", "internal", retryable=True))
+            encode_frame(ToResponse(request.number, "internal error in the node", "internal", retryable=True))
         )

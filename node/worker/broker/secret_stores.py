@@ -136,9 +136,9 @@ def read_stores(path: Path, environment: Mapping[str, str]) -> dict[str, SecretS
             json.loads(text, object_pairs_hook=_reject_duplicate_keys), dict[str, dict[str, Any]]
         )
     except UnicodeDecodeError:
-        raise SecretStoresInvalid("is no text in UTF-8") from None
+        raise SecretStoresInvalid("is not valid UTF-8 text") from None
     except (ValueError, msgspec.ValidationError, RecursionError) as error:
-        raise SecretStoresInvalid(f"is no object of stores in JSON: {error}") from None
+        raise SecretStoresInvalid(f"is not a valid JSON object of stores: {error}") from None
     if len(found) > stores_max:
         raise SecretStoresInvalid(f"has {len(found)} stores (limit: stores_max={stores_max})")
     stores = {}
@@ -155,7 +155,9 @@ def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for name, value in pairs:
         if name in found:
-            raise SecretStoresInvalid(f"an object has {name[:60]!r} twice; give each store a name of its own")
+            raise SecretStoresInvalid(
+                f"an object has the key {name[:60]!r} twice; give each store a unique name"
+            )
         found[name] = value
     return found
 
@@ -165,28 +167,32 @@ def _store(
 ) -> SecretStoreConfig:
     if not STORE_NAME.fullmatch(name):
         raise SecretStoresInvalid(
-            "the name of a store is up to 40 small letters, digits, _ and -, a letter first"
+            "a store name must have up to 40 lowercase letters, digits, _ and -, and start with a letter"
         )
     if fields.get("kind", name) not in _KINDS:
-        raise SecretStoresInvalid('say its "kind": vault, file or command')
+        raise SecretStoresInvalid('"kind" must be vault, file or command')
     try:
         is_usable = b"\\u0000" not in os.fsencode(json.dumps(fields, ensure_ascii=False))
     except UnicodeEncodeError:
         is_usable = False
     if not is_usable:
-        raise SecretStoresInvalid("a text has a character that no name of a file can have here")
+        raise SecretStoresInvalid(
+            "a string contains a character that is not allowed in file names on this system"
+        )
     store: SecretStoreConfig = msgspec.convert({"kind": name} | fields, SecretStoreConfig)
     if "tenants" in fields and not store.tenants:
-        raise SecretStoresInvalid(f'tenants is empty: name some, or "{ALL}"')
+        raise SecretStoresInvalid(f'tenants is empty: list at least one tenant, or "{ALL}"')
     if isinstance(store, VaultStore):
         return _vault(store, base_dir)
     if isinstance(store, FileStore):
         if not store.folder:
-            raise SecretStoresInvalid("folder is empty: name the one that has the secrets, and nothing else")
+            raise SecretStoresInvalid("folder is empty: set it to a folder that contains only the secrets")
         folder = os.path.normpath(base_dir / _resolve_value(store.folder, environment))
         _check_placeholders("folder", folder, "tenant")
         if any(_TENANT in part and part != _TENANT for part in folder.split("/")):
-            raise SecretStoresInvalid("{tenant} is the whole name of a folder, so that no two tenants meet")
+            raise SecretStoresInvalid(
+                "{tenant} must be a complete folder name, so that two tenants cannot share a path"
+            )
         return replace(store, folder=folder, tenants=store.tenants or _default_tenants([folder]))
     return _command(store, base_dir, environment)
 
@@ -202,11 +208,11 @@ def _vault(store: VaultStore, base_dir: Path) -> VaultStore:
     except ValueError:
         is_address = False
     if not is_address or any(mark in store.address for mark in "?#@ "):
-        raise SecretStoresInvalid("address is one such as https://vault.example.com:8200")
+        raise SecretStoresInvalid("address must be a URL such as https://vault.example.com:8200")
     _check_placeholders("role", store.role, "tenant", "workflow", "step")
     auth_path, namespace = store.auth_path.strip("/").removeprefix("auth/"), store.namespace.strip("/")
     if not _NAMES.fullmatch(auth_path) or (namespace and not _NAMES.fullmatch(namespace)):
-        raise SecretStoresInvalid("auth_path and namespace are names with / between them")
+        raise SecretStoresInvalid("auth_path and namespace must be names separated by /")
     ca_file = store.ca_file and str(base_dir / store.ca_file)
     if ca_file:
         try:
@@ -233,11 +239,11 @@ def _command(store: CommandStore, base_dir: Path, environment: Mapping[str, str]
         )
     if any(re.search(r"\{tenant\}[^/:]|\{path\}[^/:]*\{tenant\}", argument) for argument in arguments):
         raise SecretStoresInvalid(
-            "run: behind {tenant} stands / or : or nothing, and / or : between it and {path}, so that no two "
-            "tenants meet"
+            "run: {tenant} must be followed by / or : or end the argument, and be separated from {path} by / or :, so "
+            "that two tenants cannot share a path"
         )
     if any(not name or "=" in name for name in store.env):
-        raise SecretStoresInvalid("env: a name is empty, or has = in it")
+        raise SecretStoresInvalid("env: a variable name is empty or contains =")
     return replace(
         store,
         run=(str(Path(found).absolute()), *arguments),
@@ -257,7 +263,7 @@ def _resolve_value(value: str | FromEnvironment, environment: Mapping[str, str])
     if isinstance(value, str):
         return value
     if not environment.get(value.env):
-        raise SecretStoresInvalid(f"the environment has no {value.env}")
+        raise SecretStoresInvalid(f"the environment variable {value.env} is not set")
     return environment[value.env]
 
 
@@ -280,5 +286,5 @@ def _check_no_overlap(stores: Mapping[str, FileStore]) -> None:
             )
             if is_inside and not is_same and not is_shared:
                 raise SecretStoresInvalid(
-                    f"{other}: its folder is in that of {name}, whose tenants could read it"
+                    f"{other}: its folder is inside the folder of {name}, whose tenants could read it"
                 )

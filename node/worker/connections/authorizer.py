@@ -19,7 +19,7 @@ from node import clocks
 from node.authorization.evaluator import AuthorizationDecision
 from node.authorization.hosts import HostInvalid, format_endpoint, split_endpoint
 from node.errors import ThaiyyalError
-from node.language.steps.url_rules import UrlRefused, allow_private_addresses, check_host
+from node.language.steps.url_rules import UrlRefused, allow_private_addresses, check_host, with_node_option
 from node.worker.broker.access_broker import (
     NODE_REFUSAL_PREFIX,
     AccessBroker,
@@ -108,7 +108,7 @@ class EgressAuthorizer:
     def count_name(self, session: AccessSession, step: str, host: str, resource: str) -> None:
         """Count a host against the attempt's limit. Raises `StepRefused` if that exceeds `names_max`."""
         if host not in session.hosts and len(session.hosts) >= names_max:
-            reason = f"the attempt has asked for {names_max} hosts already (limit: names_max={names_max})"
+            reason = f"the attempt has already requested {names_max} hosts (limit: names_max={names_max})"
             self.refuse(
                 session, step, resource, AuthorizationDecision("no", problem=NODE_REFUSAL_PREFIX + reason)
             )
@@ -162,7 +162,7 @@ class EgressAuthorizer:
             text = self._report_refusal(
                 session, step, endpoint, AuthorizationDecision("no", problem=NODE_REFUSAL_PREFIX + reason)
             )
-            raise AddressRefused(text, reason) from None
+            raise AddressRefused(with_node_option(text), with_node_option(reason)) from None
         except OSError as error:
             self._access_broker.report_access(AccessEvent(session, step, "connect", endpoint, preliminary))
             why = "no answer in time" if isinstance(error, TimeoutError) else "no such host"

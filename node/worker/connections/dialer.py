@@ -100,7 +100,7 @@ class _ConnectHandshake(asyncio.Protocol):
             return
         status = _STATUS.match(head)
         if status is None or not is_whole:
-            self.problem.set_result("the proxy answered with what is no HTTP")
+            self.problem.set_result("the proxy sent a response that is not HTTP")
         elif not status[1].startswith(b"2"):
             self.problem.set_result(f"the proxy answered {(status[1] + status[2]).decode()}")
         else:
@@ -113,7 +113,7 @@ class _ConnectHandshake(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         if not self.problem.done():
-            self.problem.set_result("the proxy has closed the connection without an answer")
+            self.problem.set_result("the proxy has closed the connection without a response")
 
 
 def _describe_error(error: OSError) -> str:

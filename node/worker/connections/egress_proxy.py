@@ -256,7 +256,9 @@ class EgressProxy:
                 continue
             except OSError as error:  # The listener stays readable, and would keep the loop busy.
                 extra = {"event": "worker.accept_failed", "error": str(error)}
-                log.warning("connections of steps have to wait", extra=extra)
+                log.warning(
+                    "the egress proxy cannot accept connections for now, so steps must wait", extra=extra
+                )
                 if self._loop.remove_reader(listener.fileno()):
                     self._loop.call_later(_NO_DESCRIPTORS_S, self._listen, listener)
                 return
@@ -282,7 +284,8 @@ class EgressProxy:
         payer = min(requesters, key=lambda each: len(each.session.refused))
         if len(payer.session.refused) >= refused_max:
             reason = (
-                f"the attempt was refused {refused_max} places already (limit: refused_max={refused_max})"
+                f"the attempt has already been denied {refused_max} destinations (limit: "
+                f"refused_max={refused_max})"
             )
             self._authorizer.refuse(
                 *payer, endpoint, AuthorizationDecision("no", problem=NODE_REFUSAL_PREFIX + reason)

@@ -103,7 +103,9 @@ class ConnectionRelay:
         self._close_if_done()
         if not opening.cancelled() and (error := opening.exception()) is not None:
             # Raising would stop the node, and steps can provoke such errors, for example by exhausting threads.
-            log.error("the door has failed", exc_info=error, extra={"event": "worker.door_failed"})
+            log.error(
+                "the egress proxy failed unexpectedly", exc_info=error, extra={"event": "worker.door_failed"}
+            )
 
     def _outer_made(self, transport: asyncio.Transport) -> None:
         keep_alive(transport)

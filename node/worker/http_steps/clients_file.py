@@ -59,12 +59,14 @@ def read_named_clients(path: Path, environment: Mapping[str, str]) -> dict[str, 
 def _client(name: str, client: _Client, environment: Mapping[str, str]) -> NamedClient:
     parts = urlsplit(client.base_url)
     if parts.scheme not in ("http", "https") or not parts.hostname or parts.query or parts.fragment:
-        raise HttpClientsFileInvalid(f"{name}.base_url must be an http or https address without ? and #")
+        raise HttpClientsFileInvalid(f"{name}.base_url must be an http or https URL without ? or #")
     headers: dict[str, str] = {}
     for header, value in client.headers.items():
         if isinstance(value, _FromEnvironment):
             if value.env not in environment:
-                raise HttpClientsFileInvalid(f"{name}.headers.{header}: the environment has no {value.env}")
+                raise HttpClientsFileInvalid(
+                    f"{name}.headers.{header}: the environment variable {value.env} is not set"
+                )
             headers[header] = value.prefix + environment[value.env]
         else:
             headers[header] = value
@@ -74,8 +76,10 @@ def _client(name: str, client: _Client, environment: Mapping[str, str]) -> Named
             raise HttpClientsFileInvalid(f"{name}.headers.{header}: {error}") from None
         if template is not None and any(e.names or e.nodes for e in template.expressions):
             raise HttpClientsFileInvalid(
-                f"{name}.headers.{header}: a template here may read secrets.NAME only"
+                f"{name}.headers.{header}: a template here can read only secrets.NAME"
             )
         if not header.isascii() or not headers[header].isprintable():
-            raise HttpClientsFileInvalid(f"{name}.headers.{header} is not a header: a text of one line")
+            raise HttpClientsFileInvalid(
+                f"{name}.headers.{header} is not a valid header: it must be a single-line string"
+            )
     return NamedClient(client.base_url, headers)

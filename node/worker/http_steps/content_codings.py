@@ -51,7 +51,7 @@ class ContentDecoder:
             try:
                 content += self._stream.decompress(data, bytes_left + 1 - len(content))
             except zlib.error as error:
-                raise BodyUnreadable(f"it is no {self._coding}: {error}") from None
+                raise BodyUnreadable(f"it is not valid {self._coding}: {error}") from None
             data = self._stream.unconsumed_tail
             if self._stream.eof:
                 data, self._stream = self._stream.unused_data, None

@@ -107,7 +107,5 @@ def _validate_proxy_url(text: str, what: str) -> str:
     except ValueError:
         is_valid = False
     if not is_valid:
-        raise ProxyInvalid(
-            f"{what} must be the address of an HTTP proxy, such as http://proxy.example.com:3128"
-        )
+        raise ProxyInvalid(f"{what} must be the URL of an HTTP proxy, such as http://proxy.example.com:3128")
     return url

@@ -388,9 +388,7 @@ class RunnerStepContext:
 
 def _audience(given: object) -> str:
     if not isinstance(given, str):
-        text = (
-            f"a token is for one audience, a text such as 'sts.amazonaws.com', not a {type(given).__name__}"
-        )
+        text = f"the audience of a token must be one string, such as 'sts.amazonaws.com', not a {type(given).__name__}"
         raise UserStepFailed(text, code="request_invalid", retryable=False)
     return given.encode("utf-8", "backslashreplace").decode()
 

@@ -41,8 +41,8 @@ _MOVES_MAX: Final = 20  # rounds of moving processes, which may fork in the mean
 _SWEEP_S_MAX: Final = 2.0  # Cgroups that are still populated after this are removed at the next start.
 _SYSTEMD: Final = Path("/run/systemd/system")
 _SETUP_ADVICE: Final = (
-    "a service needs Delegate=yes (deploy/systemd), a terminal `systemd-run --user --scope -p Delegate=yes`, "
-    "a container a control group of its own that it may write (docs/operations/resource-limits.md)"
+    "for a service, set Delegate=yes (deploy/systemd); in a terminal, use `systemd-run --user --scope -p "
+    "Delegate=yes`; give a container its own writable control group (docs/operations/resource-limits.md)"
 )
 
 
@@ -109,7 +109,7 @@ class CgroupManager:
             self._create_subgroups()
         except OSError as error:
             raise CgroupsUnavailable(
-                f"the control group {self._root} cannot be divided ({error.strerror}): {_SETUP_ADVICE}"
+                f"subgroups cannot be created in the control group {self._root} ({error.strerror}): {_SETUP_ADVICE}"
             ) from None
         self._sweep()
 
@@ -181,23 +181,21 @@ def _delegated_group(process: Path) -> Path:
     location = find_cgroup(VERSION_2, process)
     if find_cgroup("memory", process) is not None:
         raise CgroupsUnavailable(
-            "this machine has control groups of version 1: boot it with systemd.unified_cgroup_hierarchy=1"
+            "this machine uses cgroup v1: boot it with systemd.unified_cgroup_hierarchy=1"
         )
     if location is None:
-        raise CgroupsUnavailable(
-            "no control groups of version 2 are mounted here: mount them at /sys/fs/cgroup"
-        )
+        raise CgroupsUnavailable("cgroup v2 is not mounted: mount it at /sys/fs/cgroup")
     is_divided = location.folder.name == NODES and location.folder != location.top
     folder = location.folder.parent if is_divided else location.folder
     if not all(os.access(folder / name, os.W_OK) for name in ("", "cgroup.procs", "cgroup.subtree_control")):
-        raise CgroupsUnavailable(f"the node may not write its control group: {_SETUP_ADVICE}")
+        raise CgroupsUnavailable(f"the node's control group is not writable: {_SETUP_ADVICE}")
     if not is_divided and not _is_delegated(location, process):
-        raise CgroupsUnavailable(f"the node's control group is not its own: {_SETUP_ADVICE}")
+        raise CgroupsUnavailable(f"the node does not have a control group of its own: {_SETUP_ADVICE}")
     has = read_text_or_empty(folder / "cgroup.controllers").split()
     if lacking := [name for name in _CONTROLLERS if name not in has]:
         raise CgroupsUnavailable(
-            f"the node's control group lacks the controllers {', '.join(lacking)}: "
-            "enable them in the groups above it, as Delegate=yes of systemd does"
+            f"the node's control group lacks the controllers {', '.join(lacking)}: enable them in its parent groups, "
+            "as systemd's Delegate=yes does"
         )
     return folder
 

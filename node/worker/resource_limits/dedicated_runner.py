@@ -77,7 +77,7 @@ class DedicatedRunner:
         self._start_timer.cancel()
         failure = ""
         if not self.runner.is_ready and not self.runner.is_retired:
-            failure = self._start_error or f"it ended while it started: {exit_text(status)}"
+            failure = self._start_error or f"it exited during startup: {exit_text(status)}"
         elif not self.runner.is_retired:
             self.is_lost = True
         self._on_gone(self, self.runner.record_exit(status), failure)

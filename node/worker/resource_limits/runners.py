@@ -38,7 +38,7 @@ log = logging.getLogger("thaiyyal.worker")
 CHECK_INTERVAL_S: Final = 0.25
 _CLEANUP_RETRY_S: Final = 0.02  # interval between checks that killed processes have exited
 _PACKAGE_STEP_ERROR: Final = (
-    "steps of packages run in the host of their package, which they share: take `resources` out of the policy"
+    "a step from a package runs in the package's shared host process: remove `resources` from its policy"
 )
 
 
@@ -208,8 +208,8 @@ class LimitedRunners:
         self._deprioritize_shared()
 
     def _start_failed(self, dispatch: Dispatch, why: str) -> TaskOutcome:
-        reason = f"no runner starts for a step with `resources`: {why}"
-        log.error("runner does not start", extra={"event": "worker.runner_start_failed", "reason": reason})
+        reason = f"cannot start a runner for a step with `resources`: {why}"
+        log.error("a runner failed to start", extra={"event": "worker.runner_start_failed", "reason": reason})
         self._next_start_at = clocks.awake() + self._settings.restart_delay_s_max
         return dispatch.lost("not_taken", reason, started=False)
 
@@ -310,8 +310,8 @@ def _has_succeeded(outcome: TaskOutcome | None) -> bool:
 def _out_of_memory(run: LimitedRun) -> TaskOutcome:
     when = "the step" if run.started_at else "loading the node's modules for the step"
     message = (
-        f"{when} took more than the {memory_text(run.limits.size.memory)} of memory that it had asked for: "
-        "raise `memory` or `memory_max` in `resources` of its policy"
+        f"{when} used more than the {memory_text(run.limits.size.memory)} of memory that it requested: raise `memory` "
+        "or `memory_max` in `resources` of its policy"
     )
     return run.dispatch.failed(run.dispatch.error("out_of_memory", message))
 
@@ -321,7 +321,7 @@ def _with_measured_usage(measured: MeasuredRunnerUsage, run: LimitedRun, outcome
     if outcome.result is None:
         if not measured.is_victim or outcome.lost is None or outcome.lost.code != "out_of_memory":
             return outcome
-        reason = "the node ran out of memory, and the kernel ended the step although it was within its size"
+        reason = "the node ran out of memory, and the kernel killed the step although it was within its memory limit"
         return run.dispatch.lost("out_of_memory", reason, started=outcome.lost.started)
     if not run.started_at and not measured.is_exceeded:
         return outcome

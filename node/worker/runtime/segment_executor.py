@@ -81,7 +81,7 @@ class SegmentExecutor:
     ) -> LoadedPlan:
         """Compile a definition. Raises `DefinitionInvalid` if its hash is wrong or it does not compile here."""
         if hashlib.sha256(definition).digest() != plan_hash:
-            raise DefinitionInvalid("the definition does not have the hash by which it was asked for")
+            raise DefinitionInvalid("the definition does not match the requested hash")
         registry, package_of = dict(self._step_types), dict[str, PackageDescription]()
         for package in packages:
             registry |= step_types_of(package)

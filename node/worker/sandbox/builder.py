@@ -88,7 +88,8 @@ class SandboxBuilder:
         """Start Python in a sandbox. Return "" on success, or else the reason and how to fix it."""
         if os.uname().machine not in MACHINES:
             return (
-                f"walls are built on {' and '.join(MACHINES)} only, and this machine is {os.uname().machine}"
+                f"the sandbox is supported only on {' and '.join(MACHINES)}, and this machine is "
+                f"{os.uname().machine}"
             )
         if self._program is None:
             return "the program bwrap is not on the node's PATH: install the package bubblewrap, and restart the node"
@@ -193,8 +194,8 @@ def advice_for(output: str) -> str:
         return f"bubblewrap is too old ({output}): install version 0.8 or newer"
     if "proc" in output and ("mount" in output or "Read-only" in output):
         return (
-            f"parts of /proc are covered or read-only here ({output}): a container needs `procMount: Unmasked` or "
-            f"`systempaths=unconfined`, a service deploy/systemd/walls.conf ({_MANUAL})"
+            f"parts of /proc are masked or read-only ({output}): a container needs `procMount: Unmasked` or "
+            f"`systempaths=unconfined`, and a systemd service needs deploy/systemd/walls.conf ({_MANUAL})"
         )
     if (
         "namespace" in output
@@ -203,8 +204,8 @@ def advice_for(output: str) -> str:
         or output.startswith(("network", "devices"))
     ):
         return (
-            f"the system does not let the node make namespaces ({output}): a container needs the profile in "
-            "deploy/seccomp, a service deploy/systemd/walls.conf, a host user.max_user_namespaces above 0 and "
-            f"AppArmor's consent ({_MANUAL})"
+            f"the system does not allow the node to create namespaces ({output}): a container needs the profile in "
+            "deploy/seccomp, a systemd service needs deploy/systemd/walls.conf, and a host needs "
+            f"user.max_user_namespaces above 0 and permission from AppArmor ({_MANUAL})"
         )
-    return f"Python does not start behind a wall ({output}): see {_MANUAL}"
+    return f"Python does not start in the sandbox ({output}): see {_MANUAL}"

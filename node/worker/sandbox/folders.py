@@ -51,7 +51,9 @@ class WritableFolders:
                 below = os.path.relpath(folder, fixed_part(offer))
                 self._check(root, os.path.normpath(os.path.join(root, below)), folder)
                 return self._walk(root, [] if below == "." else below.split("/"))
-        raise FolderRefused("the folder is not offered here; the operator can offer it with --wall-write")
+        raise FolderRefused(
+            "the folder is not writable on this node; the operator can allow it with --sandbox-write"
+        )
 
     def _check(self, root: str, real: str, folder: str) -> None:
         def touches(paths: Sequence[str] | set[str]) -> bool:
@@ -60,12 +62,14 @@ class WritableFolders:
             )
 
         if touches(self._code.hidden):
-            raise FolderRefused("the folder holds the node's own files, or is among them; name another one")
+            raise FolderRefused(
+                "the folder contains the node's own files, or is inside them; use another folder"
+            )
         if folder == "/tmp" or touches(_NEVER):  # noqa: S108 - the runner's own
-            raise FolderRefused("the folder belongs to the system; name another one")
+            raise FolderRefused("the folder is a system folder; use another folder")
         # With write access on the import path, a tenant could create a package of any name.
         if touches([*self._code.bound, *(each for each in self._import_path if is_within(each, root))]):
-            raise FolderRefused("the node runs programs from that folder; name another one")
+            raise FolderRefused("the node runs programs from that folder; use another folder")
 
     def _walk(self, root: str, names: list[str]) -> int:
         flags = os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW
@@ -80,7 +84,7 @@ class WritableFolders:
                     os.close(above)
         except NotADirectoryError:
             raise FolderRefused(
-                "a link or a file is on the way to the folder; name it by its real path"
+                "the path to the folder contains a symbolic link or a file; use the folder's real path"
             ) from None
         except OSError as error:
             raise FolderRefused(f"the folder cannot be opened on this node: {error.strerror}") from None

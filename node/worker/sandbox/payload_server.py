@@ -51,23 +51,23 @@ class _AttemptPayloads:
         if self._named is None:
             self._named = set(task_payload_hashes(self._task))
         if digest not in self._named and digest not in self._chunks:
-            raise PayloadLost("the task names no such value")
+            raise PayloadLost("the task does not refer to this value")
         found = self._store.read_object(digest)
         if digest in self._named:
             manifest = decode_manifest(found)
             if manifest.tenant != self._tenant:
-                raise PayloadLost("the task names no such value")
+                raise PayloadLost("the task does not refer to this value")
             self._chunks.update(manifest.chunks)
         return found
 
     def write_chunk(self, size: int, piece: bytes) -> None:
         had = self._so_far
         if not piece or len(piece) != min(CHUNK_BYTES, size - had.size):
-            raise PayloadLost("a piece of a big value has another size than it must")
+            raise PayloadLost("a chunk of a large value has the wrong size")
         self._written_bytes += len(piece)
         if self._written_bytes > left_bytes_max:
             raise PayloadLost(
-                f"the step's big values are too big together (limit: left_bytes_max={left_bytes_max})"
+                f"the step's large values are too large in total (limit: left_bytes_max={left_bytes_max})"
             )
         if not had.size:
             descriptor, self._file = tempfile.mkstemp(prefix=".", dir=self._outbox)

@@ -122,7 +122,7 @@ class SandboxPool:
     def builder(self) -> SandboxBuilder:
         """Return the sandbox builder, for a package host. Raises `OSError` if sandboxes are unavailable."""
         if self.unavailable_reason:
-            raise OSError(f"it must run behind a wall, and this node has none: {self.unavailable_reason}")
+            raise OSError(f"it must run in a sandbox, and this node has none: {self.unavailable_reason}")
         return self._builder
 
     def runners(self) -> list[RunnerSlot]:
@@ -154,7 +154,7 @@ class SandboxPool:
         if self.unavailable_reason:
             self._give_back(
                 dispatch,
-                f"the step must run behind a wall, and this node has none: {self.unavailable_reason}",
+                f"the step must run in a sandbox, and this node has none: {self.unavailable_reason}",
             )
         elif ports > ports_max:
             text = f"the rules name {ports} ports for the step (limit: ports_max={ports_max})"
@@ -444,8 +444,8 @@ class SandboxPool:
         self._schedule_rebalance()
 
     def _start_failed(self, lane: SandboxLane | None, why: str) -> None:
-        reason = f"no runner starts behind a wall: {why}"
-        log.error("runner does not start", extra={"event": "worker.runner_start_failed", "reason": reason})
+        reason = f"cannot start a runner in the sandbox: {why}"
+        log.error("a runner failed to start", extra={"event": "worker.runner_start_failed", "reason": reason})
         self._reserve_from = clocks.awake() + self._settings.restart_delay_s_max
         if lane is not None:
             lane.grows_from = self._reserve_from

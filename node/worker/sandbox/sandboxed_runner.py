@@ -54,7 +54,8 @@ log = logging.getLogger("thaiyyal.worker")
 # Beyond this, the runner is sending requests without reading the responses.
 _UNREAD_BYTES_MAX: Final = 256 * MIB
 _LOAD_FAILURE_HINT: Final = (
-    "a module has no network there while it loads, and no files but those of --wall-read"
+    "while a module loads in the sandbox, it has no network access, and can read only the "
+    "files allowed by --sandbox-read"
 )
 
 
@@ -179,10 +180,10 @@ class SandboxedRunner:
             isinstance(message, FromBrokerRequest | FromRead | FromChunk)
             and process.unsent_bytes > _UNREAD_BYTES_MAX
         ):
-            self.on_garbage(process, "one more question, while it does not read the answers")
+            self.on_garbage(process, "it keeps sending requests without reading the responses")
         elif isinstance(message, FromRead | FromChunk):
             if not self._payload_server.handle_request(self.runner.tasks.get(message.ticket), message):
-                self.on_garbage(process, "a question for a big value that none of its tasks waits for")
+                self.on_garbage(process, "a request for a large value that none of its tasks is waiting for")
         elif not isinstance(message, FromPlan | FromReady | FromFailed):
             if isinstance(message, FromResults) and self._egress_proxy is not None:
                 self.used_at = clocks.awake()
@@ -206,7 +207,7 @@ class SandboxedRunner:
             self._egress_proxy.close()
         failure = ""
         if not self.runner.is_ready and not self.runner.is_retired:
-            failure = self._start_error or f"it ended while it started: {exit_text(status)}"
+            failure = self._start_error or f"it exited during startup: {exit_text(status)}"
         elif not self.runner.is_retired:
             self.is_lost = True
         self._on_gone(self, self.runner.record_exit(status), failure)
@@ -252,7 +253,7 @@ class SandboxedRunner:
         try:
             resolver, *listeners = receive_sockets(self._handoff, profile.rights.ports)
         except SocketsInvalid as error:
-            self._start_error = self._start_error or f"its sockets are of no use: {error}"
+            self._start_error = self._start_error or f"its sockets are unusable: {error}"
             self._process.kill()
             return
         finally:

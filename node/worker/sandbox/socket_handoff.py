@@ -30,7 +30,7 @@ def receive_sockets(handoff: socket.socket, ports: Sequence[int]) -> list[socket
     try:
         descriptors += socket.recv_fds(handoff, 16, len(expected) + 1)[1]
         if len(descriptors) != len(expected):
-            raise SocketsInvalid(f"{len(descriptors)} sockets came, not {len(expected)}")
+            raise SocketsInvalid(f"received {len(descriptors)} sockets, expected {len(expected)}")
         for kind, protocol, address in expected:
             each = socket.socket(fileno=descriptors[0])
             descriptors.pop(0)
@@ -38,7 +38,7 @@ def receive_sockets(handoff: socket.socket, ports: Sequence[int]) -> list[socket
             listens = bool(each.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN))
             found = (each.family, each.type, each.proto, each.getsockname(), listens)
             if found != (socket.AF_INET, kind, protocol, address, kind == socket.SOCK_STREAM):
-                raise SocketsInvalid(f"another socket came than that for port {address[1]}")
+                raise SocketsInvalid(f"received the wrong socket for port {address[1]}")
             each.set_inheritable(False)
             each.setblocking(False)
     except (OSError, SocketsInvalid) as error:

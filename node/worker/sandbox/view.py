@@ -74,14 +74,14 @@ def is_within(path: str, folder: str) -> bool:
 def why_not_mountable(path: str) -> str:
     """Return why the operator cannot make this path readable in sandboxes, or "" if it is allowed."""
     if not os.path.exists(path):
-        return f"there is no {path}"
+        return f"{path} does not exist"
     real = os.path.realpath(path)
     if (
         any(is_within(own, real) for own in _SANDBOX_OWN_PATHS)
         or is_within(real, "/proc")
         or is_within(real, "/dev")
     ):
-        return f"a wall has its own {path}, or its own files in it: name what steps need of it"
+        return f"the sandbox has its own {path}, or its own files in it: list only the paths inside it that steps need"
     return ""
 
 

@@ -232,7 +232,7 @@ class TaskAssigner:
     def _class_key(self, tenant: str) -> bytes:
         key = None if self._key_source is None else self._key_source.class_key(tenant)
         if key is None:
-            raise Unavailable("this node has not got the key that marked values need")
+            raise Unavailable("this node does not have the key for classified values")
         return key
 
     @staticmethod

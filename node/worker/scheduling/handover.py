@@ -94,7 +94,7 @@ class TaskHandover:
                 and runner.kill_reason is None
                 and self._given_up.issuperset(runner.tasks.values())
             ):
-                runner.kill(KillReason("runner_replaced", "other nodes have taken over all that it ran"))
+                runner.kill(KillReason("runner_replaced", "other nodes have taken over all of its tasks"))
         if self._given_up:
             asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._kill_abandoned_runners)
 

@@ -148,7 +148,11 @@ class PendingSecrets:
 
     def _fetched(self, dispatch: Dispatch, work: asyncio.Task[None]) -> None:
         if not work.cancelled() and (error := work.exception()) is not None:
-            log.error("the door has failed", exc_info=error, extra={"event": "worker.door_failed"})
+            log.error(
+                "fetching a secret for a step failed unexpectedly",
+                exc_info=error,
+                extra={"event": "worker.door_failed"},
+            )
             self._resolve(dispatch, dispatch.error("internal", "the node has failed to fetch a secret"))
 
     def _resolve(self, dispatch: Dispatch, error: StepError | None) -> None:

@@ -79,7 +79,7 @@ class TaskStopper:
             asyncio.get_running_loop().call_later(grace_s, self._enforce_stop, dispatch, ticket, deadline)
             return
         error = dispatch.stop_error(dispatch.stop)
-        reason = f"a task in it did not end when it was asked to ({dispatch.stop.code})"
+        reason = f"one of its tasks did not stop when requested ({dispatch.stop.code})"
         runner.kill(KillReason("runner_replaced", reason, ticket, error))
 
     def _watch(self) -> None:
@@ -107,7 +107,7 @@ class TaskStopper:
         if dispatch is None or dispatch.gently:
             return
         stop = dispatch.stop or ToStop(ticket, "timeout", dispatch.overrun_message())
-        reason = "a step in it does not let itself be cancelled"
+        reason = "one of its steps cannot be cancelled"
         error = dispatch.stop_error(stop)
         runner.kill(KillReason("runner_replaced", reason, ticket, error))
 
@@ -144,5 +144,5 @@ def _cause(lost: LostRunner) -> tuple[LostCode, str]:
         return lost.kill_reason.code, f"the runner was killed: {lost.kill_reason.reason}"
     if lost.status == -signal.SIGKILL:
         how = exit_text(lost.status)
-        return "out_of_memory", f"the runner was ended by {how}, most likely for lack of memory"
-    return "runner_died", f"the runner ended by itself: {exit_text(lost.status)}"
+        return "out_of_memory", f"the runner was killed by {how}, most likely because it ran out of memory"
+    return "runner_died", f"the runner exited unexpectedly: {exit_text(lost.status)}"

@@ -33,13 +33,13 @@ class RunnerUser(Struct, frozen=True):
 def find_runner_user(name: str) -> RunnerUser:
     """Look up a user by name. Raises `RunnerUserInvalid`."""
     if os.geteuid() != 0:
-        raise RunnerUserInvalid("only a node that was started as root can give its runners another user")
+        raise RunnerUserInvalid("only a node that was started as root can run its runners as another user")
     try:
         found = pwd.getpwnam(name)
     except KeyError:
         raise RunnerUserInvalid(f"there is no user {name!r} on this machine") from None
     if found.pw_uid == 0:
-        raise RunnerUserInvalid(f"{name} is root: name a user without rights of its own, such as `nobody`")
+        raise RunnerUserInvalid(f"{name} is root: use an unprivileged user, such as `nobody`")
     return RunnerUser(name, found.pw_uid, found.pw_gid, found.pw_dir)
 
 

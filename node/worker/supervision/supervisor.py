@@ -202,13 +202,13 @@ class RunnerSupervisor:
             runner.process.kill()
 
     def _start_failed(self, runner: RunnerSlot, status: int) -> None:
-        reason = self.start_error or f"the runner ended while it started: {exit_text(status)}"
+        reason = self.start_error or f"the runner exited during startup: {exit_text(status)}"
         self.start_error = reason
         assert self._started is not None
         if not self._started.done():
             self._started.set_exception(WorkerStartFailed(reason))
             return
-        log.error("runner does not start", extra={"event": "worker.runner_start_failed", "reason": reason})
+        log.error("a runner failed to start", extra={"event": "worker.runner_start_failed", "reason": reason})
         self._restart_later(runner)
 
     def _restart_later(self, runner: RunnerSlot) -> None:

@@ -276,7 +276,7 @@ def test_a_yaml_file_is_opened_and_warnings_appear_beside_its_steps(page: Page) 
         if name == "broken.yaml":
             expect(page.get_by_text("broken.yaml was not opened: line")).to_be_visible()
             page.get_by_role("link", name="Workflows").first.click()
-    doubt = re.compile("its input is what the first live edge brings")
+    doubt = re.compile("its input now comes from the first edge that is taken")
     expect(page.locator(".verdict")).to_have_text(re.compile("It runs, but look at this"))
     expect(page.locator(".verdict")).to_have_text(doubt)
     expect(page.locator(".step.doubtful")).to_have_text(re.compile("both"))
@@ -286,7 +286,7 @@ def test_a_yaml_file_is_opened_and_warnings_appear_beside_its_steps(page: Page) 
     expect(page.get_by_role("heading", name="Versions")).to_be_visible()
     expect(page.locator(".verdict")).to_have_text(doubt)
     page.locator(".verdict").get_by_role("button", name="both").click()
-    expect(page.locator(".panel .note")).to_contain_text("its input is what the first live edge brings")
+    expect(page.locator(".panel .note")).to_contain_text("its input now comes from the first edge that is taken")
 
 
 ASKS: dict[str, Any] = {
@@ -336,7 +336,7 @@ def test_an_approval_shows_its_approvers_and_a_signal_shows_whether_it_was_consu
     log_in(stranger, f"/#/login?token={carol.text}")
     stranger.goto(f"/#/executions/{scene.stuck['signal'][-10:]}")  # the short id from lists
     stranger.get_by_role("button", name="Decide…").click()
-    expect(stranger.get_by_text("You cannot answer it")).to_contain_text("that is for ann")
+    expect(stranger.get_by_text("You cannot answer it")).to_contain_text("its approvers are ann")
     expect(stranger.get_by_role("button", name="Approve")).to_have_count(0)
     stranger.go_back()
     stranger.get_by_role("button", name="Signal…").click()

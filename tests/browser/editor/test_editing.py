@@ -82,7 +82,7 @@ def test_an_unparsable_expression_is_reported_when_a_step_is_renamed(editor: Pag
     page.get_by_label("Id", exact=True).fill("first")
     page.locator(".react-flow__node", has_text="both").click()  # leaving the field is enough
     expect(page.locator(".verdict")).to_contain_text(
-        "big condition: may still have an old id in it, as it cannot be read"
+        "big condition: may still contain an old ID, because it cannot be parsed"
     )
 
 

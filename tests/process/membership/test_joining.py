@@ -246,9 +246,9 @@ async def handshake_identities(
 @pytest.mark.parametrize(
     ("case", "reason", "advice"),
     [
-        ("unknown", "token_unknown", "token create"),
-        ("expired", "token_expired", "token create"),
-        ("used", "token_used", "token create"),
+        ("unknown", "token_unknown", "cluster tokens create"),
+        ("expired", "token_expired", "cluster tokens create"),
+        ("used", "token_used", "cluster tokens create"),
         ("role", "token_role", "--role"),
         ("removed", "member_removed", "--data-dir"),
         ("taken", "member_exists", "--data-dir"),

@@ -301,7 +301,7 @@ def add_tax(amount: float, rate: float = 0.19) -> float:
 
 @pytest.mark.parametrize("level", [1, 2])
 def test_validation_names_a_parameter_that_gets_nothing(level: int) -> None:
-    text = "add_tax gets null for 'amount': no edge leads to 's', and its data has no 'amount'"
+    text = "add_tax receives null for 'amount': no edge leads to 's', and its data does not set 'amount'"
     assert warnings(add_tax, {}, level=level) == {"": text}
     assert warnings(add_tax, {"amount": 10}, level=level) == {}
     assert warnings(add_tax, {}, level=level, fed=True) == {}

@@ -106,10 +106,10 @@ class AdmissionController:
         queued = len(scheduler)
         if queued >= settings.tasks_queued_max:
             return self._refuse(
-                "tasks_queued_max", f"{queued} tasks wait for a worker", settings.tasks_queued_max
+                "tasks_queued_max", f"{queued} tasks are waiting for a worker", settings.tasks_queued_max
             )
         if unwritten >= settings.history_waiting_max:
-            text = f"{unwritten} finished executions wait to be written"
+            text = f"{unwritten} finished executions are waiting to be written"
             return self._refuse("history_waiting_max", text, settings.history_waiting_max)
         held = state.held + inbox.inbox_bytes
         if held >= settings.state_bytes_max:
@@ -117,7 +117,7 @@ class AdmissionController:
                 "state_bytes_max", f"live executions hold {held} bytes", settings.state_bytes_max
             )
         if commands >= settings.inbox_commands_max or inbox.inbox_bytes >= settings.inbox_bytes_max:
-            text = f"{commands} requests with {inbox.inbox_bytes} bytes wait to be logged"
+            text = f"{commands} requests with {inbox.inbox_bytes} bytes are waiting to be written to the log"
             return self._refuse("inbox_commands_max", text, settings.inbox_commands_max)
         return None
 
@@ -137,7 +137,7 @@ class AdmissionController:
         queued = self._scheduler.waiting_of(tenant)
         queued_max = _effective_limit(quota.tasks_queued_max, settings.tasks_queued_per_tenant_max)
         if queued >= queued_max:
-            text = f"{queued} tasks of tenant {tenant!r} wait for a worker"
+            text = f"{queued} tasks of tenant {tenant!r} are waiting for a worker"
             return self._refuse("tasks_queued_per_tenant_max", text, queued_max)
         return None
 
@@ -149,7 +149,7 @@ class AdmissionController:
         if held >= limit:
             return self._count(self._refuse("state_bytes_max", f"live executions hold {held} bytes", limit))
         if inbox.inbox_commands >= settings.inbox_commands_max + settings.inbox_commands_max // 4:
-            text = f"{inbox.inbox_commands} requests wait to be logged"
+            text = f"{inbox.inbox_commands} requests are waiting to be written to the log"
             return self._count(self._refuse("inbox_commands_max", text, settings.inbox_commands_max))
         return None
 

@@ -143,7 +143,7 @@ class StartHandler:
         if not self._leadership.is_leading:
             if self._commands.is_closed:
                 return Unavailable("the node is stopping; nothing was accepted")
-            return NotLeader("this node does not lead; nothing was accepted")
+            return NotLeader("this node is not the leader; nothing was accepted")
         if self._stores.problem is not None:
             return self._proposer.disk_full_error(
                 f"the store cannot be written ({self._stores.problem}); free some space"
@@ -276,7 +276,9 @@ class StartHandler:
         if first is not None:
             size += len(first.payload) + len(first.control)
         if size > self._settings.value_bytes_max:
-            raise RequestInvalid(f"the request holds {size} bytes (limit value_bytes_max)", status=400)
+            raise RequestInvalid(
+                f"the request is too large: {size} bytes (limit value_bytes_max)", status=400
+            )
         if request.tags:
             size += sum([len(name) + len(value) for name, value in request.tags.items()])
         starter = request.starter
@@ -320,14 +322,14 @@ class StartHandler:
             try:
                 inputs = bind_opaque_inputs(compiled.bind, inputs)
             except ReferenceInvalid as error:
-                raise RequestInvalid(f"the inputs are no value: {error}", status=400) from None
+                raise RequestInvalid(f"the inputs cannot be decoded: {error}", status=400) from None
         known = self._replica.state.definitions.get(compiled.plan)
         expressions = known.program.keys if known is not None else key_expressions(compiled.control)
         if expressions and request.keys is not None:
             if request.failed_keys and has_failed_key(
                 expressions, request.failed_keys, request.inputs, inputs
             ):
-                raise RequestInvalid("a key of the workflow's policies fails", code=KEY_FAILED)
+                raise RequestInvalid("a key in the workflow's policies cannot be computed", code=KEY_FAILED)
             requested = (
                 (*expressions, drawn_by) if drawn_by else expressions
             )  # The sender caches exactly these.

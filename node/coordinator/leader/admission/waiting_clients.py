@@ -116,8 +116,8 @@ class WaitingClients:
             group.refused_at = now
             self._refused[LIMIT] = self._refused.get(LIMIT, 0) + 1
             raise Overloaded(
-                f"{group.waiting} clients wait for results, and what they wait for is queued "
-                f"(limit {LIMIT}: {self._min}); without wait_s it would be accepted and queued",
+                f"{group.waiting} clients are already waiting for the results of queued executions (limit {LIMIT}: "
+                f"{self._min}); without wait_s, this request would be accepted and queued",
                 limit=LIMIT,
                 retry_after_s=1.0,
             )

@@ -46,15 +46,15 @@ def check_skip(
     has_started = attempt.stage in (Stage.CHILD, Stage.LOOP) or attempt.resume is not None or attempt.failures
     if (is_paused or not has_started) and _step_with_child_approval(state, x, _with_bodies(program, [step])):
         raise Conflict(
-            f"step {id} is not skipped before it has begun: what it starts may ask for an approval; "
-            "let it go on, and whoever may decide that can skip it then"
+            f"step {id} cannot be skipped before it starts, because the workflow that it starts may require an "
+            "approval; let it continue, and an approver can skip it then"
         )
     if is_paused and cannot_supply_result(program, segment, step, scope.outputs) is not None:
         for each, _ in _with_ancestors(state, x, path):
             if _step_needing_approval(state, each, set(state.definitions[each.plan].plan.step_ids)):
                 raise Conflict(
-                    f"step {id} is not skipped: it decides what follows it, and an approval is to decide too; "
-                    "let it go on as it is, or fork"
+                    f"step {id} cannot be skipped, because it decides which steps run next, and an approval is also "
+                    "involved; let it continue unchanged, or fork the execution"
                 )
 
 
@@ -63,15 +63,15 @@ def check_no_downstream_approval(state: State, x: Execution, step: int) -> None:
     plan = state.definitions[x.plan].plan
     cannot = f"the input of step {plan.step_ids[step]} cannot be edited"
     if plan.step_types[step] == APPROVAL:
-        raise Conflict(f"{cannot}: it would ask about something else than what the steps behind it get")
+        raise Conflict(f"{cannot}: the approvers would see different data than the downstream steps receive")
     below = x
     for each, _ in _with_ancestors(state, x, ()):
         program = state.definitions[each.plan].program
         for at in [step] if each is x else _waiting_for(program, each, below.id):
             if found := _step_needing_approval(state, each, _reachable_steps(program, at)):
                 raise Conflict(
-                    f"{cannot}: it could lead past an approval at step {found}{_execution_suffix(each, x)}; "
-                    "fork with another result instead"
+                    f"{cannot}: that could bypass the approval at step {found}{_execution_suffix(each, x)}; fork the "
+                    "execution with another result instead"
                 )
         below = each
 
@@ -90,9 +90,9 @@ async def check_edit(
     for each, at in _with_ancestors(state, x, path):
         if decided := await _decided_approval_in_scope(state, replacements, each, at):
             raise Conflict(
-                f"the input of step {id} cannot be edited: "
-                f"step {decided}{_execution_suffix(each, x)} was decided, and not for an "
-                f"input like this; let it go on as it is, or fork from {decided} and cancel this one"
+                f"the input of step {id} cannot be edited: step {decided}{_execution_suffix(each, x)} was already "
+                f"decided, based on the original input; let it continue unchanged, or fork from {decided} and cancel "
+                "this execution"
             )
 
 

@@ -144,11 +144,11 @@ async def _find(
         if (request.segment, request.path) == (each.segment, path):
             return _FoundApproval(x, each, request, None)
     if program.scope_of[each.segment] and not path:
-        raise NotFound(f"step {step} is inside a loop: say with `path` for which item it asks")
+        raise NotFound(f"step {step} is inside a loop: use `path` to select the item")
     at = "".join(f"[{index}]" for index in path)
     raise NotFound(
-        f"step {step}{at} of execution {x.id} has not asked yet, or that is not kept: of questions that are over an "
-        f"execution keeps the last {closed_max}"
+        f"step {step}{at} of execution {x.id} has not requested an approval yet, or the request is no longer stored: "
+        f"an execution retains only its last {closed_max} closed approvals"
     )
 
 
@@ -189,7 +189,7 @@ async def _view(leader: Coordinator, found: _FoundApproval, caller: Caller | Non
             )
             for talk in request.talk
         ],
-        why_not="it is not open any more",
+        why_not="it is no longer open",
         may_reply=attempt is not None and caller is not None and may_reply(leader, caller, x, request),
     )
     why_not = view.why_not if attempt is None else await _why_cannot_decide(leader, caller, x, each, attempt)
@@ -260,18 +260,19 @@ async def post_approval_message(
     program = Program(plan) if x.status else leader.state.definitions[x.plan].program
     _, each, _, place = await _find(leader, x, program, step, path)
     if place is None:
-        raise Conflict(f"the question of step {step} is not open any more")
+        raise Conflict(f"the approval at step {step} is no longer open")
     waits, by = waiting_attempt_key(*place), resolve_actor()[0]
     if kind != REPLIED:
         await leader.approvers.check_approver(x, each, place[1], is_placed=False)
     elif not _is_initiator(x, current_caller()):
-        message = f"{by} has not started execution {id}: whoever has, replies"
+        message = f"{by} did not start execution {id}, and only the user who started it can reply"
         raise RequestInvalid(message, code="not_an_approver", status=403)
     if kind == DELEGATED:
         await _check_delegate(leader, x, each, place[1], to)
     if kind == CLARIFICATION_REQUESTED and not x.started_by:
         raise Conflict(
-            f"nobody is known to have started execution {id} (a schedule, a hook): nobody can be asked"
+            f"execution {id} was not started by a known user (for example, a schedule or a webhook started it), so "
+            "there is nobody to ask"
         )
     refusal = leader.leader.admission.signal_refusal(leader.state)
     if refusal is not None:
@@ -295,14 +296,16 @@ async def _check_delegate(
     if is_delegate(resolve_actor()[0]):
         problem = "is yourself"
     elif deciders is not None and deciders.not_starter and any(map(is_delegate, x.started_by or ())):
-        problem = "has started the execution, and does not decide"
+        problem = "started the execution, and may not decide this approval"
     elif has_several and to.startswith("group:"):
-        problem = "is a group; where several decide, one vote goes to one person"
+        problem = "is a group; if several approvals are needed, a vote can be delegated only to one person"
     elif has_several and (why := votes.why_cannot_delegate(resolve_actor()[0], to)):
         problem = why
     elif has_several and not votes.is_involved(to):
         approvers = await leader.signal_cipher.decrypt_approvers(x, leader.signal_steps.approvers(x, attempt))
-        problem = "is asked already, and has one vote" if any(map(is_delegate, approvers)) else ""
+        problem = (
+            "is already an approver, and can have only one vote" if any(map(is_delegate, approvers)) else ""
+        )
     if problem:
-        message = f"it cannot be handed on: {to} {problem}"
+        message = f"the approval cannot be delegated: {to} {problem}"
         raise RequestInvalid(message, code="invalid_value", status=400, problems=[Problem("to", problem)])

@@ -64,8 +64,8 @@ class ApproverChecks:
             return
         if deciders.needed > 1:
             text = (
-                f"{deciders.needed} people decide approval {step}, and nobody does so alone: they agree or refuse "
-                "(`thaiyyal-node approvals list`); or cancel the execution"
+                f"approval {step} needs {deciders.needed} approvers, so one person cannot decide it alone: they must "
+                "approve or reject it (`thaiyyal-node approvals list`), or you can cancel the execution"
             )
             raise RequestInvalid(text, code="not_an_approver", status=403)
         self.check_vote(x, f"approval {step}", deciders, approvers or (), None)
@@ -82,11 +82,11 @@ class ApproverChecks:
         caller = current_caller()
         if caller is None or not caller.role:
             why = (
-                "several people decide it"
+                "it needs several approvers"
                 if deciders.needed > 1
-                else "who has started the execution does not decide it"
+                else "the user who started the execution may not decide it"
             )
-            text = f"{name} takes the login of whoever decides, and a link has none: {why}"
+            text = f"{name} requires a login, and cannot be decided with a signed link: {why}"
             raise RequestInvalid(text, code="not_an_approver", status=403)
         problem = objection(x, deciders, caller.subject, attempt) or self.token_objection(caller, approvers)
         if problem is not None and problem.is_duplicate:
@@ -104,9 +104,8 @@ class ApproverChecks:
         if token is None or not token.external_creator or login_of(caller.subject) in approvers:
             return None
         return VoteObjection(
-            f"{token.external_creator} has made this token, and could make more: "
-            "it counts only where `approvers` has it by its "
-            f"id, as {login_of(caller.subject)}"
+            f"{token.external_creator} created this token and could create more, so it counts only if `approvers` "
+            f"lists it by its ID, as {login_of(caller.subject)}"
         )
 
 
@@ -116,7 +115,7 @@ def is_via_signed_link(each: SignalStep, name: str) -> bool:
     if caller is None or caller.method != "link" or each.asks is None:
         return False
     if not each.asks.link:
-        text = f'{name} takes the login of whoever decides: step {each.step} does not say "link": true'
+        text = f'{name} requires a login: step {each.step} does not set "link": true'
         raise RequestInvalid(text, code="not_an_approver", status=403)
     return True
 
@@ -125,8 +124,8 @@ def check_early(each: SignalStep, name: str) -> None:
     """Raise RequestInvalid unless the caller is known to be an approver of a step that does not wait yet."""
     if each.approvers is None:
         text = (
-            f"signal {name} was not taken: who may decide step {each.step} is computed when it begins to wait, and it "
-            "does not wait yet; send it again then"
+            f"signal {name} was not accepted: the approvers of step {each.step} are computed when it starts to wait, "
+            "and it is not waiting yet; send the signal again then"
         )
         raise RequestInvalid(text, code="not_waiting", status=409)
     if not may_decide(each.approvers, current_caller()):
@@ -149,5 +148,5 @@ class NotAnApprover(RequestInvalid):
 def not_an_approver_error(name: str, approvers: Sequence[str]) -> RequestInvalid:
     """Return the error that tells the caller who may decide instead."""
     who = resolve_actor()[0]
-    text = f"{who} may not decide {name}: that is for {format_names(masked_approvers(approvers))}"
+    text = f"{who} may not decide {name}: its approvers are {format_names(masked_approvers(approvers))}"
     return RequestInvalid(text, code="not_an_approver", status=403)

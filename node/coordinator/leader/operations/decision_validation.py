@@ -24,7 +24,7 @@ from node.language.v2.steps.approval_forms import (
 from node.values.encrypted_format import blank_opaque_values
 from node.values.references import ReferenceInvalid, fields_of, object_of, reference_of
 
-_IS_REFERENCE_PROBLEM: Final = "it is the name of a payload, or too big for a decision"
+_IS_REFERENCE_PROBLEM: Final = "it is a reference to a payload, or too large for a decision"
 
 
 def check_decision(each: SignalStep, name: str, payload: bytes) -> None:
@@ -47,7 +47,7 @@ def check_decision(each: SignalStep, name: str, payload: bytes) -> None:
             if each.asks is not None and each.asks.has_form_or_choices
             else DECISION_FORMAT_HINT
         )
-        text = f"signal {name} decides an approval, and its payload does not: {problem}. Send {form}"
+        text = f"signal {name} decides an approval, but its payload is not a valid decision: {problem}. Send {form}"
         raise _invalid(text, problems or [Problem("payload", problem)])
 
 
@@ -64,7 +64,7 @@ def to_approval_result(each: SignalStep, value: bytes) -> bytes:
     if type(decision) is dict and decision.get("timed_out") is True:
         answered = [name for name in (*asks.form, "choice") if decision.get(name) is not None]
         answered += ["approved"] if decision.get("approved") not in (None, False) else []
-        problems = [Problem(name, "is no part of a result that has timed out") for name in answered]
+        problems = [Problem(name, "is not allowed in a result that has timed out") for name in answered]
         filled = {"approved": False} if not asks.choices else {"choice": None}
         filled_in = {**filled, **dict.fromkeys(asks.form), "path": "timeout"}
     else:
@@ -80,7 +80,7 @@ def to_approval_result(each: SignalStep, value: bytes) -> bytes:
             "path": None if problems else decision_port_of(asks, decision),
         }
     if problems:
-        text = f"the result of approval {each.step} is an answer to it, and this is none: {_format_problems(problems)}"
+        text = f"the result of approval {each.step} must be a valid decision: {_format_problems(problems)}"
         raise _invalid(f"{text}. Give {example_response(asks)}", problems)
     added = {codec.encode(name): codec.encode(one) for name, one in filled_in.items()}
     return object_of(list((dict(fields_of(value) or ()) | added).items()))
@@ -92,7 +92,9 @@ def _problems(asks: ApprovalSpec, value: bytes, beside: Collection[str]) -> list
     problems = {problem.path: problem.message for problem in found}
     for name in unread:
         if name in asks.form and asks.form[name].spec.choices:
-            problems.setdefault(name, "has choices, and is sent as it is, not by the name of a payload")
+            problems.setdefault(
+                name, "has choices, so it must be sent inline, not as a reference to a payload"
+            )
     return [Problem(path, message) for path, message in problems.items()]
 
 

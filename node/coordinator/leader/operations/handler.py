@@ -87,7 +87,7 @@ class OperationHandler:
             x = await self._commands.propose(c.Cancel(execution_id, reason[:1000]), size=len(reason))
         except NotFound:
             ended, _ = await self._executions.ended(execution_id)
-            raise Conflict(f"execution {execution_id} is {ended.status} already") from None
+            raise Conflict(f"execution {execution_id} is already {ended.status}") from None
         return self._executions.view(x)
 
     async def execute(self, id: str, operation: InPlaceOperation, *, key: str = "") -> ExecutionView:
@@ -116,7 +116,7 @@ class OperationHandler:
             ended, plan = await self._executions.ended(id)
             if is_repetition(ended, key):
                 return view_of(ended, plan, nobody_runs, meters=self._executions.meters)
-            raise Conflict(f"execution {id} is {ended.status} already") from None
+            raise Conflict(f"execution {id} is already {ended.status}") from None
         return self._executions.view(x)
 
     # ---- Retry ---------------------------------------------------------------------------------------------
@@ -132,7 +132,7 @@ class OperationHandler:
         Conflict.
         """
         if id in self._reviving:
-            raise Conflict(f"execution {id} is being retried or resealed; try again")
+            raise Conflict(f"execution {id} is being retried or re-encrypted; try again")
         self._reviving.add(id)
         try:
             yield
@@ -147,17 +147,19 @@ class OperationHandler:
             if is_repetition(x, key):
                 return self._executions.view(x)
             state = "ending" if x.ending else "live"
-            raise Conflict(f"execution {id} is {state}; only a failed one is retried")
+            raise Conflict(f"execution {id} is {state}; only a failed execution can be retried")
         ended, plan = await self._executions.ended(id)
         if is_repetition(ended, key):
             return view_of(ended, plan, nobody_runs, meters=self._executions.meters)
         if ended.status != "failed":
             raise Conflict(
-                f"execution {id} is {ended.status}; only a failed one is retried (fork it instead)"
+                f"execution {id} is {ended.status}; only a failed execution can be retried (fork it instead)"
             )
         check_not_refused(ended)
         if len(ended.journal) > self._settings.limits.journal_max:
-            raise Conflict(f"the history of execution {id} is too long to go on (limit journal_max); fork it")
+            raise Conflict(
+                f"the history of execution {id} is too long to continue (limit journal_max); fork it instead"
+            )
         step, value = -1, b""
         if isinstance(operation, SkipOperation):
             step, value = self._step_index(plan, operation.step), operation.value
@@ -191,11 +193,14 @@ class OperationHandler:
         segment = segment_of(program, step)
         name = plan.step_ids[step]
         if path or program.scope_of[segment]:
-            text = f"step {name} is inside a loop, which a retry runs again: skip the loop, or retry"
+            text = (
+                f"step {name} is inside a loop, which a retry runs again: skip the whole loop, or retry "
+                "the execution"
+            )
             raise Conflict(text)
         failed_step = x.error.node if x.error is not None else None
         if failed_step != name:
-            raise Conflict(f"execution {x.id} failed at step {failed_step}; only that one can be skipped")
+            raise Conflict(f"execution {x.id} failed at step {failed_step}; only that step can be skipped")
         refusal = cannot_supply_result(program, segment, step, x.outputs)
         if refusal is not None:
             raise Conflict(refusal)
@@ -240,7 +245,7 @@ class OperationHandler:
             x, program, step, operation.value, operation.path
         )
         if x.plan != program.plan.hash:
-            raise Conflict(f"execution {id} has migrated meanwhile: ask again")
+            raise Conflict(f"execution {id} was migrated in the meantime; try again")
         caller = current_caller()
         by_admin = caller is None or caller.role == "admin"
         check_skip(self._replica.state, x, step, operation.path, by_admin=by_admin)
@@ -260,7 +265,7 @@ class OperationHandler:
                 worker = self._scheduler.assignments.worker_of(attempt_key)
                 at = f" at worker {worker.id}" if worker is not None else ""
                 raise Conflict(
-                    f"step {operation.step} runs{at}; only a step that waits or has failed is skipped"
+                    f"step {operation.step} is running{at}; only a waiting or failed step can be skipped"
                 )
         (by, claimed_by), reason = self._commands.caller_names(operation.by), operation.reason
         skip = c.SkipStep(id, step, operation.path, value, by, reason, key, claimed_by, times_migrated(x))

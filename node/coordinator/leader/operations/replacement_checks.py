@@ -87,7 +87,9 @@ class ReplacementChecks:
                 raise not_an_approver_error(f"approval {approval.step}", [*(approvers or ()), "admins"])
         plain = await self._signal_cipher.decrypt(x, value)
         if reference_of(plain) is not None:
-            text = f"the result of approval {approval.step} is sent as it is, not by the name of a payload"
+            text = (
+                f"the result of approval {approval.step} must be sent inline, not as a reference to a payload"
+            )
             raise RequestInvalid(text)
         result = with_decider(to_approval_result(approval, plain), resolve_actor()[0])
         return await self._signal_cipher.encrypt(
@@ -150,9 +152,10 @@ class ReplacementChecks:
             if not has_other_inputs and not others:
                 continue
             if await self.was_decided(origin, program, step, value):
-                what = "inputs" if has_other_inputs else f"a result of {others[0]}"
+                what = "the inputs" if has_other_inputs else f"the result of {others[0]}"
                 raise Conflict(
-                    f"step {ids[step]} was decided, and not for {what} like these: fork from {ids[step]}, or before it"
+                    f"step {ids[step]} was already decided, before you changed {what}: fork from {ids[step]} or an "
+                    "earlier step"
                 )
 
     async def was_decided(self, x: Execution, program: Program, step: int, value: bytes) -> bool:

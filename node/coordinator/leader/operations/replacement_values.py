@@ -19,5 +19,5 @@ def check_replacement_value(value: bytes, bytes_max: int) -> None:
         raise RequestInvalid(f"the value cannot be read: {error}", status=400) from None
     if caught_error(decoded) is not None:
         raise RequestInvalid(
-            "an object of `error` and `failed_step` alone stands for a failure, not for a value"
+            "an object with only the keys `error` and `failed_step` represents a failure, and cannot be used as a value"
         )

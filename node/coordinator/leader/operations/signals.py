@@ -119,7 +119,9 @@ class SignalHandler:
         overloaded = self._admission.signal_refusal(self._replica.state)
         if overloaded is not None and self._leadership.is_leading:
             raise overloaded
-        refusal: ThaiyyalError = Conflict(f"what waits for signal {name} changes all the time: send it again")
+        refusal: ThaiyyalError = Conflict(
+            f"the steps that wait for signal {name} keep changing; send it again"
+        )
         is_current = False
         rounds: Collection[StepLocation] | None = () if require_path and at is None else None
         for _ in range(TRIES_MAX):
@@ -168,7 +170,7 @@ class SignalHandler:
             return replace(
                 view_of(x, plan, nobody_runs, meters=self._executions.meters), signal=SignalView(True, [])
             )
-        raise Conflict(f"execution {id} is {x.status}, and takes no more signals")
+        raise Conflict(f"execution {id} is {x.status}, and accepts no more signals")
 
     async def _validate(
         self,
@@ -187,7 +189,7 @@ class SignalHandler:
         program = state.definitions[x.plan].program
         has_level = state.level >= EXTENDED_FIELDS_LEVEL
         if x.ending:
-            raise Conflict(f"execution {x.id} is ending ({x.ending}), and takes no more signals")
+            raise Conflict(f"execution {x.id} is ending ({x.ending}), and accepts no more signals")
         if x.key_rows:
             receivers = self._signal_steps.receivers(x, program.plan, name) if at is None else [at[0]]
             payload = await self._signal_cipher.encrypt_for_steps(x, program.plan, receivers, payload)
@@ -195,7 +197,7 @@ class SignalHandler:
         awaited = self._signal_steps.awaited(x.plan)
         if awaited is None:
             if APPROVAL in program.plan.step_types:
-                raise Conflict(f"who may decide steps of execution {x.id} cannot be read from its definition")
+                raise Conflict(f"the approvers of execution {x.id} cannot be read from its definition")
             return _ValidatedSignal(payload, None, None)
         now = list(waiting_for(x, name))
         known = {each.segment: each for each in awaited}
@@ -204,7 +206,7 @@ class SignalHandler:
             now = [(scope, one) for scope, one in now if one.segment in meant and scope.path == at[1]]
             if not now:
                 step = at[0] + "".join(f"[{index}]" for index in at[1])
-                text = f"step {step} of execution {x.id} does not wait for signal {name} now"
+                text = f"step {step} of execution {x.id} is not currently waiting for signal {name}"
                 raise RequestInvalid(text, code="not_waiting", status=409)
         elif now and rounds is not None:
             now = _unambiguous(x, program, name, now, rounds)
@@ -236,7 +238,7 @@ class SignalHandler:
             raise RequestInvalid(text, code="not_waiting", status=409)
         if is_surplus_vote(x, program, name, upcoming, resolve_actor()[0]):
             raise Conflict(
-                f"{resolve_actor()[0]} has decided {name} already, and it waits for no second time"
+                f"{resolve_actor()[0]} has already decided {name}, and the execution does not need a second decision"
             )
         return _ValidatedSignal(decision, None, segments)
 
@@ -331,7 +333,7 @@ def _unambiguous(
 def _check_not_migrated(x: Execution, program: Program) -> None:
     """Raise Conflict if the execution was migrated during an `await`."""
     if x.plan != program.plan.hash:
-        raise Conflict(f"execution {x.id} has migrated meanwhile: send the signal again")
+        raise Conflict(f"execution {x.id} was migrated in the meantime; send the signal again")
 
 
 def _has_taken(x: Execution, key: str) -> bool:

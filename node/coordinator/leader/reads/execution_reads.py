@@ -101,7 +101,7 @@ class ExecutionReader:
         else:
             ended = self._stores.ended_in_memory(x.id)
             if ended is None:  # A snapshot has removed the execution and its definition.
-                raise OutcomeUnknown(f"this node was brought up to date; ask again for execution {x.id}")
+                raise OutcomeUnknown(f"this node has just loaded a snapshot; request execution {x.id} again")
             plan = ended.definition.plan
         return view_of(x, plan, nobody_runs if x.status else self.is_running, steps=steps, meters=self.meters)
 
@@ -433,5 +433,5 @@ def _cursor_number(cursor: str | None) -> int:
     if cursor is None:
         return _NO_NUMBER
     if not (cursor.isascii() and cursor.isdigit()) or len(cursor) > 18:
-        raise RequestInvalid(f"{cursor!r} is not a cursor of this list", status=400)
+        raise RequestInvalid(f"{cursor!r} is not a valid cursor for this list", status=400)
     return int(cursor)

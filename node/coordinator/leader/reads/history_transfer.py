@@ -70,7 +70,9 @@ class HistoryTransfer:
         if self._stores.history_index >= index:
             return
         if self._replica.applied_index < index:
-            text = f"this node has applied entry {self._replica.applied_index}, {index} is asked for"
+            text = (
+                f"this node has applied entry {self._replica.applied_index}, but entry {index} was requested"
+            )
             raise Unavailable(text)
         try:
             async with asyncio.timeout(self._settings.history_source_wait_s):
@@ -80,7 +82,7 @@ class HistoryTransfer:
                     else:
                         await self._replica.flush()
         except TimeoutError:
-            raise Unavailable("the store of this node is behind; ask again") from None
+            raise Unavailable("the store of this node is lagging; try again") from None
 
     async def record(self, execution_id: str) -> bytes | None:
         """Return the record of an ended execution for another node, or None if this node does not have it."""
@@ -102,5 +104,5 @@ class HistoryTransfer:
 
     async def give_up_missing(self) -> None:
         """Treat the history as complete despite its gap. An operator does this when no node has the missing part."""
-        log.warning("missing history is given up", extra={"event": "coordinator.history_given_up"})
+        log.warning("gave up copying the missing history", extra={"event": "coordinator.history_given_up"})
         await self._stores.close_gap()

@@ -52,7 +52,7 @@ class ResultWaiters:
             return
         if self.count >= self._settings.waiters_max:
             raise Overloaded(
-                f"{self.count} clients wait for results; ask again without waiting",
+                f"{self.count} clients are already waiting for results; try again without waiting",
                 limit="waiters_max",
             )
         wait_s = min(wait_s, self._settings.wait_s_max)

@@ -338,7 +338,7 @@ class Dispatcher:
                 worker.sink.submit(frames)
             except ThaiyyalError as error:
                 log.warning(
-                    "a worker takes no tasks",
+                    "a worker is not accepting tasks",
                     extra={
                         "event": "coordinator.worker_refuses",
                         "worker_id": worker.id,

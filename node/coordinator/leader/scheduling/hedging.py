@@ -200,7 +200,7 @@ class HedgeController:
         self._tokens -= 1.0
         self.sent_total += 1
         log.debug(
-            "a slow attempt has a second worker",
+            "a slow attempt was also sent to a second worker",
             extra={
                 "event": "coordinator.hedged",
                 "execution_id": key[0],

@@ -53,9 +53,9 @@ def why_unschedulable(
 def _only_preemptible(nodes: list[str]) -> UnschedulableReason:
     return UnschedulableReason(
         "only_preemptible",
-        "it may write, and every live node that would take it is pre-emptible",
-        'start a node without the label preemptible=true; or give the step "effect": "read" if it changes nothing, '
-        'or "labels": {"preemptible": "true"} if it may be cut off',
+        "it may write, and every live node that could run it is preemptible",
+        'start a node without the label preemptible=true; or give the step "effect": "read" if it changes nothing, or '
+        '"labels": {"preemptible": "true"} if it may be interrupted',
         {"nodes": nodes[:100]},
     )
 
@@ -65,17 +65,15 @@ def _too_big(size: ResourceSize, fitting: list[Worker]) -> UnschedulableReason:
     largest = {name: max([offer.get(name, 0) for offer in offers], default=0) for name in amounts_of(size)}
     short = {name: amount for name, amount in amounts_of(size).items() if amount > largest[name]}
     if not offers:
-        text = f"needs {size_text(size)}; no live node that would take it offers resources"
+        text = f"needs {size_text(size)}; no live node that could run it offers resources"
     elif short:
         needs = " and ".join(amount_text(name, amount) for name, amount in short.items())
         has = " and ".join(amount_text(name, largest[name]) for name in short)
         text = f"needs {needs}; the largest live node has {has}"
     else:
-        text = f"needs {size_text(size)}; no live node has all of that together"
+        text = f"needs {size_text(size)}; no single live node has all of these resources"
     counted = ",".join(f"{name}={amount}" for name, amount in size.counts if name in short)
-    change = (
-        f"start a node {f'with --resources {counted}' if counted else 'that has so much'}, or ask for less"
-    )
+    change = f"start a node {f'with --resources {counted}' if counted else 'with enough resources'}, or request less"
     return UnschedulableReason(
         "too_big",
         text,
@@ -93,11 +91,11 @@ def _above_quota(entry: LaneEntry, quotas: ResourceQuotas) -> UnschedulableReaso
     needs, has, quota = (amount_text(name, int(each[index])) for each in (use, used, limit))
     text = f"needs {needs}; the quota of {tenant} is {quota}"
     if use[index] <= limit[index] and used[index]:
-        text += f", of which its steps have {has}"
+        text += f", of which its steps are using {has}"
     if tenant in quotas.unknown_tenants:
-        text += "; a new leader is finding out what of it is used"
+        text += "; a new leader is still determining the current usage"
     elif use.plus(used).is_within(limit):
-        text += "; the rest is kept for a step that has waited longer"
+        text += "; the rest is reserved for a step that has waited longer"
     change = f"thaiyyal-node access quotas set {shlex.quote(tenant)} --{name} …"
     return UnschedulableReason("quota", text, change, {"tenant": tenant, "resource": name})
 
@@ -106,18 +104,18 @@ def _no_capacity(
     entry: LaneEntry, size: ResourceSize, capable: list[Worker], allocator: ResourceAllocator
 ) -> UnschedulableReason:
     reserved = sorted(worker.id for worker, each in allocator.reservations.items() if each.entry is entry)
-    nodes = f"{len(capable)} nodes that have" if len(capable) > 1 else "one node that has"
-    text = f"needs {size_text(size)}; on the {nodes} so much there is no room beside other steps"
+    nodes = f"{len(capable)} nodes that are" if len(capable) > 1 else "one node that is"
+    text = f"needs {size_text(size)}; other steps are using the capacity of the {nodes} large enough"
     if not any(worker.capacity for worker in capable):
-        text = f"needs {size_text(size)}; every node that has so much drains, is paused or is not linked"
+        text = f"needs {size_text(size)}; every node that is large enough is draining, paused or disconnected"
     if reserved:
-        text += f"; {', '.join(reserved[:3])} {'fills' if len(reserved) == 1 else 'fill'} up no further until there is"
+        text += f"; capacity is being reserved for it on {', '.join(reserved[:3])}"
     detail: dict[str, object] = {
         "needs": _in_display_units(amounts_of(size)),
         "nodes": len(capable),
         "kept": reserved[:100],
     }
-    return UnschedulableReason("no_room", text, "more nodes, or ask for less", detail)
+    return UnschedulableReason("no_room", text, "add nodes, or request less", detail)
 
 
 def _in_display_units(amounts: dict[str, int]) -> dict[str, float]:

@@ -32,7 +32,7 @@ from node.resource_offer import ResourceOffer
 from node.worker.capabilities import WorkerCapabilities
 from node.worker.messages import TaskFrame
 
-NOT_REPORTED: Final = "it has not told this leader yet"
+NOT_REPORTED: Final = "it has not reported to this leader yet"
 UNPACKING: Final = "it is being unpacked"
 SHORT_TASK_S: Final = 0.0002
 """The total CPU time for sending a task to another node and receiving its report. A shorter task stays local."""
@@ -229,7 +229,7 @@ class Worker:
             return ""
         return (
             self.capabilities.why_no_sandbox if self.capabilities is not None else ""
-        ) or "its release knows no walls"
+        ) or "its version does not support the sandbox"
 
 
 class Candidates(Protocol):

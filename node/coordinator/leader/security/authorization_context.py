@@ -234,22 +234,24 @@ def raise_denied(
     who = f"{caller.subject} may not do this ({permission}) to {thing}{whose}"
     named = format_policy_names(verdict.rules)
     if verdict.problem:
-        raise RuleFailed(f"{who}: a rule cannot be evaluated, and then nobody may: {verdict.problem}")
+        raise RuleFailed(
+            f"{who}: a rule cannot be evaluated, so access is denied to everyone: {verdict.problem}"
+        )
     if verdict.answer == "held":
         required = " and ".join(map(str, dict.fromkeys(verdict.agreements)))
-        text = f"this ({permission}) to {thing} needs the agreement of {required} ({named})"
+        text = f"this action ({permission}) on {thing} needs the approval of {required} ({named})"
         raise AgreementNeeded(text, rules=verdict.rules, thing=str(thing))
     if verdict.max_age_s is not None:
         raise login_too_old_error(caller, verdict)
     if verdict.signers is not None:
         raise Unsigned(f"{who}: {named} forbids it{_signatures_text(caller, thing, verdict.signers)}")
     if verdict.rules:
-        raise Forbidden(f"{who}: {named} forbids it, whatever role one has")
+        raise Forbidden(f"{who}: {named} forbids it for every role")
     limited = f" --workflow {thing.name}" if thing.kind == "Workflow" and thing != ANY else ""
     command = f"thaiyyal-node access request {PERMISSION_REQUIREMENTS[permission].role}{limited} --for 2h --why REASON"
     raise Forbidden(
-        f"{describe_missing_permission(caller, permission)}, "
-        f"or a rule that permits it for {thing}; `{command}` asks for it"
+        f"{describe_missing_permission(caller, permission)}, or a rule that permits it for {thing}; request it with "
+        f"`{command}`"
     )
 
 
@@ -258,7 +260,7 @@ def _signatures_text(caller: Caller, thing: PolicyResource, named: Sequence[str]
     if caller.signers:
         return f"{required}, and only {' and '.join(caller.signers)} signed this: {HOW_TO_SIGN}"
     if thing == INLINE_WORKFLOW:
-        return f"{required}, and a workflow that is sent along or tried has none: {HOW_TO_SIGN}, and start it by its id"
+        return f"{required}, and an inline workflow or a test run has none: {HOW_TO_SIGN}, and start it by its ID"
     return f"{required}: {HOW_TO_SIGN}"
 
 
@@ -266,5 +268,8 @@ def login_too_old_error(caller: Caller, verdict: AuthorizationDecision) -> Login
     """Return the error for a denial that a fresh login would reverse."""
     assert verdict.max_age_s is not None, "whoever asks has looked"
     by = f" ({format_policy_names(verdict.rules)})" if verdict.rules else ""
-    text = f"this takes a login of the last {verdict.max_age_s} s{by}, and that of {caller.subject} is older"
+    text = (
+        f"this action requires a login within the last {verdict.max_age_s} s{by}, and the login of {caller.subject} "
+        "is older"
+    )
     return LoginTooOld(text, max_age_s=verdict.max_age_s)

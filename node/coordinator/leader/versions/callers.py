@@ -180,7 +180,7 @@ def check_no_broken_callers(found: Compatibility) -> None:
     if count := len(problems) + found.hidden:
         inputs = [
             f"; {what}: {', '.join(names)[:500]}"
-            for what, names in (("inputs now required", found.required), ("inputs gone", found.gone))
+            for what, names in (("inputs now required", found.required), ("inputs removed", found.gone))
             if names
         ]
         text = f"this would break {count} caller{'s' * (count > 1)}{''.join(inputs)}"

@@ -44,6 +44,6 @@ def check_analytics_access(authorizer: Authorizer, caller: Caller, compiled: Com
         return
     if not may_read_all(authorizer, caller):
         raise Forbidden(
-            f"{need.path}: an analytics step reads the executions of all workflows, and {caller.subject} may not "
-            f"({Permission.READ}); somebody who may has to register it"
+            f"{need.path}: an analytics step reads the executions of all workflows, which {caller.subject} may not do "
+            f"({Permission.READ}); a user with that permission must register the workflow"
         )

@@ -76,4 +76,4 @@ class DefinitionStore:
         try:
             return await self.fetch_plan(x.plan)
         except NotFound:
-            raise Conflict(f"the definition of execution {x.id} is not kept any more") from None
+            raise Conflict(f"the definition of execution {x.id} is no longer stored") from None

@@ -70,7 +70,7 @@ def check_nodes_available(state: State, name: str, plan: bytes) -> None:
         if not _count_nodes_with(state, labels):
             where, options = describe_placement(dict(labels))[:500], format_start_options(dict(labels))[:500]
             raise Conflict(
-                f"{name} runs on nodes{where}, and none of these takes work: start one with{options}"
+                f"{name} runs on nodes{where}, and no such node is accepting work: start one with{options}"
             )
 
 

@@ -41,8 +41,10 @@ RECALL_TIMEOUT_S: Final = 0.15
 """A recalled task that has not come back within this time is assumed to have started."""
 RECALL_REPEAT_S: Final = 1.0
 """The interval for repeating a recall, because a broken peer connection loses messages."""
-_TOO_LONG: Final = "its node leaves before the step would end; another one runs it, and no retry is used up"
-_GONE: Final = "its node has left, as announced; the step runs again, and no retry is used up"
+_TOO_LONG: Final = (
+    "its node leaves before the step would finish; another node runs it, and this does not count as a retry"
+)
+_GONE: Final = "its node has left, as announced; the step runs again, and this does not count as a retry"
 
 NotifyWorker = Callable[[str, list[AttemptKey]], None]
 
@@ -169,7 +171,7 @@ class DrainDeadlines:
         if keys:
             leader.dispatcher.schedule()  # Quota was freed, whatever happens to these attempts.
             log.info(
-                "tasks of a node that leaves go to others",
+                "the tasks of a departing node are reassigned",
                 extra={"event": "coordinator.handed_over", "worker_id": worker.id, "tasks": len(keys)},
             )
 

@@ -124,7 +124,7 @@ class LeaseRenewer:
                     await self._confirm_leading()
                 except Exception as error:  # Whatever the error, never acknowledge without confirmation.
                     log.info(
-                        "heartbeats are not answered: this node may not lead any more",
+                        "worker heartbeats are not being acknowledged, because this node may no longer be the leader",
                         extra={"event": "coordinator.unconfirmed", "error": str(error)},
                     )
                     return

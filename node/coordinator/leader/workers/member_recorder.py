@@ -90,7 +90,7 @@ class MemberRecorder:
                 break
             except ThaiyyalError as error:
                 log.info(
-                    "a worker is not down yet",
+                    "could not record that a worker is down; retrying",
                     extra={
                         "event": "coordinator.member_down_again",
                         "worker_id": peer,

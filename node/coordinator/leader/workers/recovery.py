@@ -144,7 +144,7 @@ class AttemptRecovery:
             self._recover_attempt(ready, set(), receipt)
         if verdict.not_running or verdict.in_doubt:
             log.info(
-                "attempts of the last leader are decided",
+                "the previous leader's attempts have been resolved",
                 extra={
                     "event": "coordinator.taken_over",
                     "not_running": len(verdict.not_running),

@@ -237,7 +237,7 @@ class RemoteWorkers:
         membership = self._leader.membership
         member = membership.members.get(peer)
         if member is None and (membership.members or peer in membership.removed):
-            gone = "was removed from" if peer in membership.removed else "is no member of"
+            gone = "was removed from" if peer in membership.removed else "is not a member of"
             self._refuse(peer, f"node {peer} {gone} this cluster")
             return
         now = self._loop.time()
@@ -273,7 +273,7 @@ class RemoteWorkers:
         if self._table.refused.get(peer) != reason:
             self._table.refused[peer] = reason
             log.warning(
-                "a node gets no tasks",
+                "refused to send tasks to a node",
                 extra={"event": "coordinator.worker_refused", "worker_id": peer, "reason": reason},
             )
         self._port.send(peer, (Misplaced if is_misplaced else Refusal)(self._table.term, reason))
@@ -353,7 +353,7 @@ class RemoteWorkers:
                 answer = CommandRefused("invalid", error.message)
             except ThaiyyalError as error:
                 log.info(
-                    "a worker is not up yet",
+                    "could not record that a worker is up",
                     extra={"event": "coordinator.member_up_again", "worker_id": peer, "error": error.message},
                 )
                 await asyncio.sleep(self._settings.retry_s)

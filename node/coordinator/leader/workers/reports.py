@@ -204,7 +204,7 @@ class ReportHandler:
             try:
                 result = _decode_result(encoded)
             except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-                text = f"the worker sent what is no result: {error}"
+                text = f"the worker sent an invalid result: {error}"
                 result = failure_result(self._replica.state, key, "result_invalid", text, retryable=False)
         if result.problems:
             state, problems = self._replica.state, dict(result.problems)

@@ -53,9 +53,11 @@ class SessionSink:
             return
         unsent = self._send(tasks)
         if len(unsent) == len(tasks):
-            raise Overloaded(f"the task link to {self._peer} takes no more", limit="task_link")
+            raise Overloaded(f"the task connection to {self._peer} accepts no more tasks", limit="task_link")
         if unsent:
-            lost = AttemptLoss("not_taken", f"the task link to {self._peer} takes no more", False, False)
+            lost = AttemptLoss(
+                "not_taken", f"the task connection to {self._peer} accepts no more tasks", False, False
+            )
             self._report_unsent(unsent, lost=lost)
 
     def _send(self, tasks: Sequence[TaskFrame]) -> Sequence[TaskFrame]:
@@ -64,7 +66,7 @@ class SessionSink:
         if len(frame) <= FRAME_BYTES_MAX or (len(tasks) == 1 and len(frame) <= SINGLE_BYTES_MAX):
             return () if self._port.send_encoded(self._peer, frame) else tasks
         if len(tasks) == 1:
-            text = f"task too large: {len(frame)} bytes (limit on the way to a worker: {SINGLE_BYTES_MAX})"
+            text = f"task too large: {len(frame)} bytes (limit for sending to a worker: {SINGLE_BYTES_MAX})"
             error = StepError("task_too_large", text, None, retryable=False)
             self._report_unsent(tasks, result=_encode_result(error_result(error)))
             return ()

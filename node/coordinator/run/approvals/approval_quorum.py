@@ -64,7 +64,7 @@ def objection(
         return None
     for login in [each.by for each in attempt.decided or ()]:
         if not names.isdisjoint(names_of_login(login)):
-            return VoteObjection(f"{by} has decided already{f', as {login}' if login != by else ''}", True)
+            return VoteObjection(f"{by} has already decided{f', as {login}' if login != by else ''}", True)
     if deciders.needed > 1 and (problem := votes_of(attempt).why_no_vote(by)):
         return VoteObjection(problem)
     return None
@@ -72,15 +72,22 @@ def objection(
 
 def _initiator_problem(x: Execution, by: str, names: frozenset[str]) -> str | None:
     if x.started_by is None or len(x.started_by) > initiators_max:
-        why = "an earlier release did" if x.started_by is None else "too many have retried or forked it"
-        return f"nobody decides who has started the execution, and who that was is not known: {why}; start it anew"
+        why = (
+            "it was started on an earlier release"
+            if x.started_by is None
+            else "too many users have retried or forked it"
+        )
+        return (
+            f"the user who started the execution may not decide, and that user is unknown: {why}; start a new "
+            "execution"
+        )
     for login in x.started_by:
         if not names.isdisjoint(names_of_login(login)):
-            return f"{by} has started the execution{f', as {login}' if login != by else ''}: somebody else decides"
+            return f"{by} started the execution{f', as {login}' if login != by else ''}, so somebody else must decide"
     if x.by_admin and not by.startswith(EXTERNAL_LOGIN_PREFIXES):
         return (
-            f"{' or '.join(x.started_by)} has started the execution, and may make API tokens: so only logins from "
-            f"outside the cluster decide, by OpenID Connect or a client certificate, and {by} is none"
+            f"{' or '.join(x.started_by)} started the execution and may create API tokens, so only external logins "
+            f"(OpenID Connect or a client certificate) can decide, and {by} is not one"
         )
     return None
 

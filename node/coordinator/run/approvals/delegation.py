@@ -35,18 +35,18 @@ class DelegatedVotes(NamedTuple):
         """Return why delegation has left this login without a vote, or "" if it has not."""
         chains = self._chains_of(by)
         if not chains and self.is_involved(by):
-            return f"the vote that {by} was handed has been handed back, or taken back"
+            return f"the vote that was delegated to {by} has been returned or withdrawn"
         for login in self.decided:
             if any(_index_of(chain, login) is not None for chain in chains):
-                return f"{login} has decided with the vote that was handed on, and it counts once"
+                return f"{login} has already used the delegated vote, which counts only once"
         return ""
 
     def why_cannot_delegate(self, by: str, to: str) -> str:
         """Return why `by` cannot delegate their vote to `to`, or "" if no reason is known here."""
         if _index_of(self.decided, to) is not None:
-            return "has decided already"
+            return "has already decided"
         if any(_index_of(chain, by) is None for chain in self._chains_of(to)):
-            return "is asked already, and has one vote"
+            return "is already an approver, and can have only one vote"
         return ""
 
 

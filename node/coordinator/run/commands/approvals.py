@@ -50,7 +50,7 @@ class PostApprovalMessage(Command, frozen=True, tag=39):
         x = t.state.executions.get(self.id)
         if x is not None and is_repetition(x, self.key):
             return None
-        closed = CommandRefused("conflict", f"the question of step {self.step} is not open any more")
+        closed = CommandRefused("conflict", f"the approval at step {self.step} is no longer open")
         if x is None:
             return closed
         program = t.state.definitions[x.plan].program
@@ -62,7 +62,9 @@ class PostApprovalMessage(Command, frozen=True, tag=39):
         approval, deciders = approval_request_of(scope, attempt), deciders_of(program, attempt)
         if self.kind == REPLIED:
             if approval.pending_clarification is None:
-                return CommandRefused("conflict", f"nothing about step {self.step} waits for a reply")
+                return CommandRefused(
+                    "conflict", f"the approval at step {self.step} is not waiting for a reply"
+                )
             to = [approval.pending_clarification.by]
         else:
             problem = objection(x, deciders, self.by, attempt) if deciders is not None else None
@@ -74,11 +76,12 @@ class PostApprovalMessage(Command, frozen=True, tag=39):
                 and self.kind == DELEGATED
                 and (why := votes_of(attempt).why_cannot_delegate(self.by, self.to))
             ):
-                return CommandRefused("conflict", f"it cannot be handed on: {self.to} {why}")
+                return CommandRefused("conflict", f"the approval cannot be delegated: {self.to} {why}")
             # a final reply is still allowed
             if sum(bool(activity.by) for activity in approval.talk) >= talk_max:
                 text = (
-                    f"it was handed on, asked back or replied to {talk_max} times (limit talk_max): answer it"
+                    f"the approval already has {talk_max} delegations, clarification requests and replies (limit "
+                    "talk_max); decide it"
                 )
                 return CommandRefused("conflict", text)
             to = [self.to] if self.kind == DELEGATED else list(x.started_by or ())

@@ -39,7 +39,7 @@ class RedriveDeadLettersCommand(Command, frozen=True, tag=40):
                     return CommandRefused("payload_unknown", unknown)
                 source = program.editable_input_source(attempt.segment)
                 if source == -1 and not is_object(found[2].item):
-                    source = "the item of its loop is too big to be kept with the execution"
+                    source = "its loop item is too large to be stored with the execution"
                 if loop_has_written(t.state, x, program, scope, attempt.segment):
                     source = LOOP_HAS_WRITTEN
                 if type(source) is str:
@@ -73,7 +73,7 @@ class PurgeDeadLettersCommand(Command, frozen=True, tag=41):
                 purge_dead_letter(t, *found)
                 handled.append(number)
             elif len(self.numbers) == 1:
-                text = f"{letter_id(number)} is not purged: its execution is under a hold"
+                text = f"{letter_id(number)} cannot be deleted: its execution is under a legal hold"
                 return CommandRefused("conflict", f"{text}; redrive or resolve it, or have the hold released")
         if not handled and len(self.numbers) == 1:
             return _not_found(self.numbers[0])
@@ -123,7 +123,9 @@ def _find_step(t: Transition, number: int) -> tuple[Execution, Program, Scope, A
 
 
 def _not_found(number: int) -> CommandRefused:
-    return CommandRefused("not_found", f"no dead letter {letter_id(number)} waits (any more)")
+    return CommandRefused(
+        "not_found", f"dead letter {letter_id(number)} does not exist, or is no longer waiting"
+    )
 
 
 def _format_ids(numbers: list[int]) -> str:

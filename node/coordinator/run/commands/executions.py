@@ -89,7 +89,9 @@ class Start(Command, frozen=True, tag=1, gc=False):
                 return earlier
         definition = state.definitions.get(self.plan)
         if definition is None:
-            return CommandRefused("definition_unknown", "the definition is not stored; send it along")
+            return CommandRefused(
+                "definition_unknown", "the definition is not stored; include it in the request"
+            )
         known = state.executions.get(self.id)
         if known is not None:
             return StartAccepted(self.id, known, True)
@@ -378,7 +380,7 @@ class Signal(Command, frozen=True, tag=8):
     def apply(self, t: Transition) -> CommandResponse:
         x = t.state.executions.get(self.id)
         if x is None or x.ending:
-            return CommandRefused("conflict", f"execution {self.id} takes no more signals")
+            return CommandRefused("conflict", f"execution {self.id} accepts no more signals")
         limits = t.state.limits
         missing = t.state.payloads.reference_problem(x.tenant, self.payload)
         if missing:
@@ -387,7 +389,7 @@ class Signal(Command, frozen=True, tag=8):
             return x
         if self.migrations != times_migrated(x):
             return CommandRefused(
-                "conflict", f"execution {x.id} has migrated meanwhile: send the signal again"
+                "conflict", f"execution {x.id} was migrated in the meantime; send the signal again"
             )
         waiting = sum(map(len, x.signals.values())) if x.signals else 0
         if waiting >= limits.signals_max:
@@ -406,7 +408,9 @@ class Signal(Command, frozen=True, tag=8):
             places = waiting_for(x, self.name)
             to = next((each for each in places if waiting_attempt_key(*each) == self.to), None)
         if to is None and not _is_awaited(x, program, self):
-            return CommandRefused("conflict", f"what waited for signal {self.name} has gone on meanwhile")
+            return CommandRefused(
+                "conflict", f"the step that waited for signal {self.name} has already continued"
+            )
         if to is None and t.state.level >= LEVEL_0_23:
             problem = why_not_buffered(x, program, self.name, self.segments or (), self.by)
             if problem is not None:
@@ -443,7 +447,10 @@ def _vote_refusal(
     else:
         is_late = does_not_count(x, program, receiver[1], command.payload)
     if is_late:
-        return CommandRefused("conflict", f"who has decided {command.name} is another matter by now")
+        return CommandRefused(
+            "conflict",
+            f"the decisions on {command.name} have changed in the meantime, so this one no longer counts",
+        )
     size = len(command.payload)
     if (
         receiver is None
@@ -454,7 +461,7 @@ def _vote_refusal(
     stored_bytes = pending_vote_bytes(x)
     if stored_bytes + size <= bytes_max:
         return None
-    text = f"execution {x.id} has {stored_bytes} bytes of decisions that wait for others"
+    text = f"execution {x.id} has {stored_bytes} bytes of decisions that are waiting for other approvers"
     return CommandRefused("overloaded", text, limit="signal_bytes_max")
 
 

@@ -224,7 +224,7 @@ class RaiseLevel(InternalCommand, frozen=True, tag=23):
         members = state.membership.members.values()
         behind = sorted(member.id for member in members if member.level < self.level)
         if behind:
-            text = f"level {self.level} is not spoken by {', '.join(behind[:5])}"
+            text = f"feature level {self.level} is not supported by {', '.join(behind[:5])}"
             return CommandRefused("level_held_back", text)
         if state.level < LEVEL_0_23 <= self.level:  # steps that wait for their own execution can now borrow
             t.keys_to_settle += tuple(state.slots.waiters)
@@ -310,8 +310,8 @@ def _check_level(t: Transition, member: ClusterMember) -> None:
     level = t.state.level
     if member.level < level:
         text = (
-            f"node {member.id} (version {member.version}) speaks feature levels up to {member.level}, the cluster has "
-            f"level {level}: upgrade that node"
+            f"node {member.id} (version {member.version}) supports feature levels up to {member.level}, but the "
+            f"cluster has level {level}: upgrade that node"
         )
         raise Refusal("level_too_low", text)
 

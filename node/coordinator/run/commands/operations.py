@@ -143,13 +143,15 @@ class Revive(Command, frozen=True, tag=34):
         if known is not None:
             if is_repetition(known, self.key):
                 return known
-            return CommandRefused("conflict", f"execution {self.id} is not failed: it is live again")
+            return CommandRefused("conflict", f"execution {self.id} is no longer failed: it is running again")
         x = decode_execution(self.record)
         definition = state.definitions.get(x.plan)
         if definition is None:
-            return CommandRefused("definition_unknown", "the definition is not stored; send it along")
+            return CommandRefused(
+                "definition_unknown", "the definition is not stored; include it in the request"
+            )
         if missing := why_values_are_gone(state, x, self.value):
-            return CommandRefused("conflict", f"execution {x.id} cannot go on: {missing}")
+            return CommandRefused("conflict", f"execution {x.id} cannot continue: {missing}")
         program = definition.program
         revive(t, x, definition, attribution_of(self))
         retried_by_person(x)
@@ -194,7 +196,7 @@ class SkipStep(Command, frozen=True, tag=35):
         if isinstance(x, CommandRefused) or is_repetition(x, self.key):
             return x
         if self.migrations != times_migrated(x):
-            return CommandRefused("conflict", f"execution {x.id} has migrated meanwhile: ask again")
+            return CommandRefused("conflict", f"execution {x.id} was migrated in the meantime; try again")
         program = t.state.definitions[x.plan].program
         refusal = cannot_skip(t.state, x, program, self.step, self.path)
         if refusal is not None:
@@ -249,7 +251,9 @@ class Fork(Command, frozen=True, tag=36):
         x = decode_execution(self.record)
         definition = state.definitions.get(x.plan)
         if definition is None:
-            return CommandRefused("definition_unknown", "the definition is not stored; send it along")
+            return CommandRefused(
+                "definition_unknown", "the definition is not stored; include it in the request"
+            )
         missing = state.payloads.reference_problem(x.tenant, *values_of(x))
         if missing:
             return CommandRefused("payload_unknown", missing)

@@ -123,7 +123,9 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
     def apply(self, t: Transition) -> CommandResponse:
         state, details = t.state, self.how or RegistrationDetails()
         if self.plan not in state.definitions:
-            return CommandRefused("definition_unknown", "the definition is not stored; send it along")
+            return CommandRefused(
+                "definition_unknown", "the definition is not stored; include it in the request"
+            )
         workflow = state.workflows.get(self.workflow_id)
         if workflow is None and len(state.workflows) >= state.limits.workflows_max:
             text = f"{len(state.workflows)} workflows are registered"
@@ -214,7 +216,7 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
             return ""
         for router in () if details.hold else state.extensions[VersionRouter]:
             if why := router.registration_conflict(name, workflow):
-                return f"{why}; with --hold (`hold`) this is registered meanwhile"
+                return f"{why}; use --stage (`hold`) to register this as a staged version in the meantime"
         seen, live = [workflow.current], workflow.effective_labels.get(LIVE)
         # the newest is staged or was rolled back
         if live is None or workflow.versions[-1].version not in live.before:

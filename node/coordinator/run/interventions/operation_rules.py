@@ -60,27 +60,29 @@ def cannot_skip(state: State, x: Execution, program: Program, step: int, path: t
     scope = scope_at(x, program, segment, path)
     at = "".join(f"[{index}]" for index in path)
     if scope is None:
-        return f"step {name} does not run under the loop path {list(path)}; give `path` as the step's view has it"
+        return f"step {name} is not running at the loop path {list(path)}; use the `path` that is shown for the step"
     attempt = scope.attempts.get(segment)
     if attempt is None:
         phase = SegmentPhase(scope.phases[program.local[segment]] & PHASE_MASK)
         status = (
-            "has not been reached" if phase == SegmentPhase.UNRESOLVED else f"is {phase.name.lower()} already"
+            "has not been reached" if phase == SegmentPhase.UNRESOLVED else f"is already {phase.name.lower()}"
         )
-        return f"step {name}{at} {status}; only a step that waits or has failed is skipped"
+        return f"step {name}{at} {status}; only a waiting or failed step can be skipped"
     if scope.failed is not None:
         return f"the loop item of step {name}{at} has failed, and is ending"
     if attempt.stage == Stage.LOOP:
-        return f"items of the loop {name}{at} run; skip steps inside it, with their path"
+        return f"items of the loop {name}{at} are running; skip the steps inside it, using their path"
     if attempt.stage == Stage.DEAD:
-        return f"step {name}{at} waits as a dead letter: resolve that"
+        return f"step {name}{at} is in the dead-letter queue; resolve the dead letter instead"
     if attempt.stop is not None and attempt.stop.by:
         paused_step = attempt.stop.step
         return (
             None
             if paused_step == name
-            else f"step {paused_step}{at} is held at a {pause_in(state, attempt.stage).wait_kind}, "
-            f"in one task with {name}: skip or continue {paused_step}"
+            else (
+                f"step {paused_step}{at} is paused at a {pause_in(state, attempt.stage).wait_kind}, in the same task "
+                f"as {name}: skip or continue {paused_step}"
+            )
         )
     return cannot_supply_result(program, segment, step, scope.outputs)
 
@@ -89,7 +91,7 @@ def cannot_supply_result(program: Program, segment: int, step: int, outputs: dic
     """Return why a supplied value cannot replace this step's result, or None if it can."""
     name, last = program.plan.step_ids[step], program.last_steps[segment]
     if step != program.segments[segment].steps[-1]:
-        return f"step {name} runs in one task with {last}, which comes after it: skip {last}, or fork"
+        return f"step {name} runs in the same task as {last}, which comes after it: skip {last}, or fork the execution"
     why = program.cannot_resolve(segment, outputs)
     return None if why is None else f"step {name} cannot be skipped: {why}"
 
@@ -120,11 +122,11 @@ def build_fork(
         and any(s not in inherited and _is_settled(origin, program, s) for s in _root(program))
     ):
         return (
-            "at language level 1 steps share a state, which is kept for the point where the execution failed only: "
+            "in language version 1, steps share state that is stored only for the point where the execution failed: "
             "fork from there, or from the first step"
         )
     if program.level == 1 and inherited and program.segments[segment].shared_state and origin.shared is None:
-        return "the shared state of the steps is not kept any more: fork from the first step"
+        return "the shared state of the steps is no longer stored: fork from the first step"
     needs_state = _needs_state(origin, program, inherited, state_uses, inputs not in (None, origin.context))
     if isinstance(needs_state, str):
         return needs_state
@@ -133,7 +135,10 @@ def build_fork(
     }
     for name, value in results.items():
         if name not in ids or ids.index(name) not in outputs:
-            return f"step {name} is not before {step} with a result of its own: it cannot be given one"
+            return (
+                f"the result of step {name} cannot be replaced: it must come before {step} and have a result of its "
+                "own"
+            )
         outputs[ids.index(name)] = value
     sources = {edge.index: edge.source_segment for edge in program.plan.edges}
     chosen = [e for e in origin.chosen or () if (sources[e] if e >= 0 else ~e) in inherited]
@@ -221,13 +226,13 @@ def _needs_state(
     if carried is None:
         return False
     writer = ids[carried.writer]
-    need = f"step {ids[carried.reader]} reads {carried.name} as step {writer} has left it"
+    need = f"step {ids[carried.reader]} reads {carried.name}, which step {writer} wrote"
     if origin.shared is None or any(use.changes and use.step in ran for use in again):
-        stored_for = "the point where an execution stands or has failed"
-        return f"{need}, and shared state is kept only for {stored_for}: fork from {writer}"
+        stored_for = "the point that an execution has reached or failed at"
+        return f"{need}, and shared state is stored only for {stored_for}: fork from {writer}"
     stale = [step for step in readers_of_inputs(before, again) if segments[step].shared_state]
     if has_other_inputs and stale:
-        why = f"step {ids[stale[0]]} reads inputs as context, which that state has as they were"
+        why = f"step {ids[stale[0]]} reads inputs as context, and that state still has the old inputs"
         return f"{need}, and {why}: fork from {writer}"
     return True
 

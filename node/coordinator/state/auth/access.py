@@ -64,7 +64,7 @@ class AccessTables:
         known = self.tokens.get(token.id)
         if known is not None:
             if known.hash != token.hash:
-                raise Refusal("conflict", f"there is another API token {token.id}")
+                raise Refusal("conflict", f"an API token with the ID {token.id} already exists")
             return known
         if len(self.tokens) >= limits.api_tokens_max:
             for id in [each.id for each in self.tokens.values() if each.expires_at <= now]:

@@ -171,10 +171,13 @@ class ChangeRequests(Rows[RequestKey, ChangeRequest]):
             elif not known.encrypted_body:  # its key row must be erased first, or that would be orphaned
                 ended.append(number)
         if waiting >= limits.waiting_max:
-            text = f"{waiting} calls wait for an agreement (limit {limits.waiting_max})"
+            text = f"{waiting} change requests are waiting for approval (limit {limits.waiting_max})"
             raise Refusal("overloaded", text, limit="requests.waiting_max")
         if size + len(request.body) + len(request.encrypted_body) > limits.waiting_bytes_max:
-            text = f"calls that wait for an agreement hold {size} bytes (limit {limits.waiting_bytes_max})"
+            text = (
+                f"the change requests that are waiting for approval take {size} bytes (limit "
+                f"{limits.waiting_bytes_max})"
+            )
             raise Refusal("overloaded", text, limit="requests.waiting_bytes_max")
         for number in ended[: max(len(ended) - limits.ended_kept + 1, 0)]:
             del self[tenant, number]
@@ -198,7 +201,7 @@ class ChangeRequests(Rows[RequestKey, ChangeRequest]):
         if request is None:
             raise Refusal("not_found", f"there is no request rq-{number}")
         if request.status not in statuses:
-            raise Refusal("conflict", f"rq-{number} is {request.status} already")
+            raise Refusal("conflict", f"rq-{number} is already {request.status}")
         return request
 
     def check_invariants(self) -> None:

@@ -80,7 +80,9 @@ class RbacTables:
         """Replace a tenant's policy if its current revision is `revision`. An empty text deletes the policy."""
         known = self.texts.get(tenant)
         if revision != (known.revision if known is not None else 0):
-            raise Refusal("conflict", "the rules were changed meanwhile: look at them, and put yours again")
+            raise Refusal(
+                "conflict", "the rules were changed in the meantime: review them, and submit yours again"
+            )
         self.changes += 1
         self.text_changes += 1
         for key in [key for key, grant in self.grants.items() if grant.rules and tenant in (key[0], ALL)]:
@@ -106,7 +108,7 @@ class RbacTables:
                     del self.grants[key]
             own = [key for key in own if key in self.grants]
         if len(own) >= limits.grants_max:
-            text = f"{len(own)} roles are given for a time; take some back (limit {limits.grants_max})"
+            text = f"there are {len(own)} temporary grants; revoke some (limit {limits.grants_max})"
             raise Refusal("overloaded", text, limit="grants_max")
         self.changes += 1
         self.grants[tenant, id] = grant

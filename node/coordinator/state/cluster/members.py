@@ -195,7 +195,7 @@ class MembershipTables:
         if known is None:
             self._check_usable(token_hash, member.role, now)
         elif not member.key or (known.key, known.token) != (member.key, token_hash):
-            text = f"a node {member.id} is a member already; join with an empty data directory"
+            text = f"node {member.id} is already a member; join with an empty data directory"
             raise Refusal("member_exists", text)
 
     def _check_usable(self, token_hash: bytes, role: Role, now: float) -> None:
@@ -203,16 +203,20 @@ class MembershipTables:
         if token is None:
             raise Refusal(
                 "token_unknown",
-                "the join token is unknown or was revoked; create a new one with 'token create'",
+                "the join token is unknown or was revoked; create a new one with `thaiyyal-node cluster tokens create`",
             )
         if token.expires_at <= now:
-            raise Refusal("token_expired", "the join token has expired; create a new one with 'token create'")
+            raise Refusal(
+                "token_expired",
+                "the join token has expired; create a new one with `thaiyyal-node cluster tokens create`",
+            )
         if token.uses_left <= 0:
             raise Refusal(
-                "token_used", "the join token has been used up; create a new one with 'token create'"
+                "token_used",
+                "the join token has been used up; create a new one with `thaiyyal-node cluster tokens create`",
             )
         if token.role not in ("any", role):
-            text = f"the join token is for role {token.role}, the node asks for {role}"
+            text = f"the join token is for role {token.role}, but the node requests {role}"
             raise Refusal("token_role", text)
 
     def mark_up(self, member: ClusterMember, now: float, limits: MembersLimits) -> ClusterMember:
@@ -220,7 +224,10 @@ class MembershipTables:
         known = self.members.get(member.id)
         if known is not None:
             if (known.role, member.role) == ("worker", "voter"):
-                text = f"node {member.id} joined as a worker; to vote it has to join anew, with another data directory"
+                text = (
+                    f"node {member.id} joined as a worker; to become a voter, it must join again with a new data "
+                    "directory"
+                )
                 raise Refusal("member_role", text)
             return self._put_member(known, replace(_merge_report(member, known), up=True), limits)
         if member.id in self.removed:
@@ -281,7 +288,7 @@ class MembershipTables:
     ) -> ClusterMember:
         size = len(_encode(member))
         if size > limits.member_bytes_max:
-            text = f"node {member.id} describes itself with {size} bytes (limit {limits.member_bytes_max})"
+            text = f"the description of node {member.id} takes {size} bytes (limit {limits.member_bytes_max})"
             raise Refusal("overloaded", text, limit="member_bytes_max")
         if known is None and len(self.members) >= limits.members_max:
             text = f"the cluster has {len(self.members)} members (limit {limits.members_max})"

@@ -354,9 +354,9 @@ class Program:
         """
         plan = self.segments[segment]
         if self.level == 1:
-            return "at language level 1 a step sees more than its input"
+            return "in language version 1, a step can read more than its input"
         if len(plan.steps) > 1:
-            return "the steps before it run in the same task, and would run with the value that they had"
+            return "the steps before it run in the same task, and would run with the original value"
         into = [
             edge
             for edge in self.plan.edges
@@ -365,12 +365,12 @@ class Program:
             and self.scope_of[edge.source_segment] == plan.scope
         ]
         if any(not edge.live_by_default for edge in into):
-            return "an edge with a condition leads to it, which another value may not meet"
+            return "a conditional edge leads to it, and another value might not satisfy the condition"
         if len(plan.needs) > 1 or (plan.needs and not into):
-            return "it sees other results beside its input"
+            return "it reads other results besides its input"
         if into:
-            return plan.needs[0] if plan.needs else "it gets no value of another step"
-        return -1 if plan.scope else "it gets no value of another step"
+            return plan.needs[0] if plan.needs else "it receives no value from another step"
+        return -1 if plan.scope else "it receives no value from another step"
 
     def paused_input_source(self, step: int) -> int | str:
         """Return the source of a paused step's input, in the format of `editable_input_source`.
@@ -378,7 +378,7 @@ class Program:
         This works for any step of a segment, because the runner substitutes the value.
         """
         if self.level == 1:
-            return "at language level 1 a step sees more than its input"
+            return "in language version 1, a step can read more than its input"
         plan = self.segments[self.segment_of(step)]
         if step != plan.steps[0]:
             return plan.steps[plan.steps.index(step) - 1]
@@ -393,7 +393,7 @@ class Program:
             return "several steps lead to it"
         if sources:
             return sources.pop()
-        return -1 if plan.scope else "it gets no value of another step"
+        return -1 if plan.scope else "it receives no value from another step"
 
     def cannot_resolve(self, segment: int, outputs: dict[int, bytes]) -> str | None:
         """Return why a supplied value cannot replace the outcome of a segment's last step, or None if it can."""
@@ -402,7 +402,7 @@ class Program:
             edge.flow and not edge.live_by_default and edge.number not in plan.error_edges
             for edge in self.edges_out[segment]
         ):
-            return "which of its ports go on depends on its own outcome"
+            return "the port that it takes depends on its own outcome"
         if len(plan.steps) > 1 and (plan.shared_state or any(s not in outputs for s in plan.steps[:-1])):
             return "the results of the steps before it, in the same task, are not known"
         return None

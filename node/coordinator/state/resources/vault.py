@@ -96,9 +96,13 @@ class VaultTable:
         """
         known = self.rows.get(name)
         if name[1] in ("key", "classes") and instead_of is None:
-            raise Refusal("conflict", "a data key is only put in the place of a known one, or of none")
+            raise Refusal(
+                "conflict",
+                "a data key can be stored only if the request names the key that it replaces, or says that there is "
+                "none",
+            )
         if name[1] in _CONNECTION_KINDS and not instead_of:
-            raise Refusal("conflict", "credentials come and go with their connection")
+            raise Refusal("conflict", "credentials can be changed only together with their connection")
         if instead_of is not None and instead_of != (known.value if known is not None else b""):
             raise Refusal("conflict", f"the {name[1]} {name[2]!r} was changed by somebody else")
         if len(value) > limits.value_bytes_max:
@@ -112,7 +116,7 @@ class VaultTable:
             own = len(self.of_tenant(name[0])) - self._connection_rows[name[0]]
             of_all = len(self.rows) - self._connection_rows.total()
             if own >= limits.rows_per_tenant_max or of_all >= limits.rows_max:
-                text = f"the tenant has {own} secrets and keys, the cluster {of_all}; delete some"
+                text = f"the tenant has {own} secrets and keys, and the cluster has {of_all}; delete some"
                 raise Refusal("overloaded", text, limit="rows_per_tenant_max")
         return self.put_unchecked(name, VaultRow(value, known.created_at if known is not None else now, now))
 

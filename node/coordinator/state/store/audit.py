@@ -172,7 +172,9 @@ class AuditStore:
             self.give_up_gap()  # the other node's retention has deleted the missing records
             return 0
         if start.number < gap.next - 1 or (not found.rows and start.number < gap.last):
-            raise Unavailable(f"another node sent records from {start.number + 1}, not from {gap.next} on")
+            raise Unavailable(
+                f"another node sent records starting at {start.number + 1} instead of {gap.next}"
+            )
         if before is not None and start.number == before.number and start.hash != before.hash:
             raise Unavailable(
                 f"the audit log of another node differs from the one here at record {start.number}"
@@ -181,7 +183,9 @@ class AuditStore:
         for row in found.rows:
             number, hash = number + 1, link(hash, digest(row.record))
             if row.number != number or row.hash != hash or number > gap.last:
-                raise Unavailable(f"record {number} of another node's audit log does not fit its chain")
+                raise Unavailable(
+                    f"record {number} of another node's audit log does not match its hash chain"
+                )
         if number == gap.last and hash != gap.hash:
             raise Unavailable(
                 f"the audit log of another node does not lead to record {number} of this cluster"

@@ -192,8 +192,8 @@ async def begin_copy(
         if stores.durable_index >= target:
             if not stores.is_complete:
                 raise Unavailable(
-                    "the history of this node is not whole yet (it is being copied from another voter); "
-                    "wait for that, or back up from another voter"
+                    "the history of this node is not complete yet (it is being copied from another voter); wait for "
+                    "the copy, or back up from another voter"
                 )
             copy = await stores._write(lambda: stores._exclusively(lambda: _copy_now(stores, target)))
             if copy is not None:
@@ -202,7 +202,7 @@ async def begin_copy(
         await asyncio.sleep(_POLL_INTERVAL_S)
     raise Unavailable(
         f"the stores could not be written up to entry {target} within {wait_s:g} s "
-        f"({stores.problem or 'they are slow'}); look at the disk, then try again"
+        f"({stores.problem or 'they are slow'}); check the disk, then try again"
     )
 
 

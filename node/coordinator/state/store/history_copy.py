@@ -75,10 +75,10 @@ async def serve_page(request: bytes, stores: Stores, settings: Settings) -> byte
     """
     page_request = _request_decoder.decode(request)
     if not stores.is_complete:
-        raise Unavailable("the history of this node is not whole itself; ask another voter")
+        raise Unavailable("the history of this node is also incomplete; use another voter")
     if stores.history_index < page_request.log_index:
         raise Unavailable(
-            f"history is written up to entry {stores.history_index}, {page_request.log_index} is asked for"
+            f"history is written up to entry {stores.history_index}, but entry {page_request.log_index} was requested"
         )
     if page_request.audit is not None:
         after, up_to = page_request.audit
@@ -226,7 +226,7 @@ class HistoryCopier:
         self.bytes_copied += size
         if self._stores.is_complete:
             log.info(
-                "history is whole",
+                "history is complete",
                 extra={"event": "coordinator.history_complete", "rows": self.rows_copied},
             )
 
@@ -252,7 +252,7 @@ def decode_record(data: bytes) -> tuple[bytes, bytes]:
     try:
         return _record_decoder.decode(data)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise Unavailable(f"another node sent no execution: {error}") from error
+        raise Unavailable(f"another node sent an invalid execution: {error}") from error
 
 
 def chunks_of(data: bytes) -> Iterator[bytes]:

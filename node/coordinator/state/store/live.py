@@ -88,7 +88,9 @@ class LiveStore:
             for _, row in self._connection.execute(EXECUTIONS.select):
                 state.add_loaded(decode_execution(row))
         except (msgspec.DecodeError, KeyError, ValueError) as error:
-            raise StoreDamaged(f"{self._path} holds what this version cannot read: {error}") from error
+            raise StoreDamaged(
+                f"{self._path} contains data that this version cannot read: {error}"
+            ) from error
         if missing := missing_tables(state):
             raise self._missing_feature_error(missing[0])
         return state, index, term

@@ -34,9 +34,9 @@ async def scrub_stores(stores: Stores, *, wait_s: float) -> None:
     except (sqlite3.Error, OSError) as error:
         if _is_disk_full(error):
             raise StorageFull(
-                "the disk became full while the stores were written anew; free some space"
+                "the disk became full while the stores were being rewritten; free some space"
             ) from error
-        raise Unavailable(f"the stores could not be written anew: {error}; look at the disk") from error
+        raise Unavailable(f"the stores could not be rewritten: {error}; check the disk") from error
     live.reader.close()
     await stores.read_history(lambda reader: reader.drop_cache())
 
@@ -65,5 +65,5 @@ async def _retry_until(stores: Stores, succeeds: Callable[[], bool], wait_s: flo
     deadline = loop.time() + wait_s
     while not await stores._write(lambda: stores._exclusively(succeeds)):
         if loop.time() >= deadline:
-            raise Unavailable(f"what was deleted cannot be overwritten yet: {why_not}; try again afterwards")
+            raise Unavailable(f"deleted data cannot be overwritten yet: {why_not}; try again afterwards")
         await asyncio.sleep(_POLL_INTERVAL_S)

@@ -81,6 +81,6 @@ def check_free_space(connection: sqlite3.Connection, path: Path) -> None:
     free = shutil.disk_usage(path.parent).free
     if free < needed:
         raise StorageFull(
-            f"{path.name} cannot be written anew: that takes {needed >> 20} MiB for a while, and the disk has "
-            f"{free >> 20} MiB; free some space"
+            f"{path.name} cannot be rewritten: that temporarily needs {needed >> 20} MiB, and the disk has "
+            f"{free >> 20} MiB free; free some space"
         )

@@ -67,7 +67,7 @@ def _hyphen_hint(text: str, position: int, current: Value) -> str:
 
 def _unknown_name_hint(names: list[str], current: Value, name: str) -> str:
     if name == "node":
-        return "; name a step after it, as in node.total"
+        return "; add a step ID after it, as in node.total"
     fields = current if type(current) is dict else ()
     suggestions = get_close_matches(name, [*names, "node", *fields], n=1)
     return (
@@ -92,10 +92,10 @@ def step_result(step_id: str, position: int) -> Closure:
 def secret(name: str, position: int, fields: list[str]) -> Closure:
     def run(scope: ExpressionScope) -> Value:
         if scope.secrets is None:
-            text = f"secrets.{name}: secrets are kept by nodes, and are not to be had here"
+            text = f"secrets.{name}: secrets are stored on nodes, and are not available here"
             raise ExpressionError(text, position)
         if name not in scope.secrets:  # not Missing: `??` must not hide it
-            text = f"there is no secret {name!r}: `thaiyyal-node secrets set {name}` keeps one"
+            text = f"there is no secret {name!r}; create it with `thaiyyal-node secrets set {name}`"
             raise ExpressionError(text, position)
         if isinstance(scope.secrets, SampleSecrets):
             return scope.secrets.with_fields(name, fields)

@@ -124,9 +124,9 @@ def bind_call(name: str, arguments: Sequence[Closure | LambdaFunction], position
     _check_count(name, spec.arguments_min, spec.arguments_max, len(arguments))
     for at, argument in enumerate(arguments):
         if isinstance(argument, LambdaFunction) and at not in spec.lambda_positions:
-            raise ExpressionError(f"{name} takes no function (x => …) as argument {at + 1}")
+            raise ExpressionError(f"{name} does not accept a function (x => …) as argument {at + 1}")
         if at in spec.lambda_positions and not isinstance(argument, LambdaFunction):
-            raise ExpressionError(f"{name} takes a function (x => …) as argument {at + 1}")
+            raise ExpressionError(f"{name} requires a function (x => …) as argument {at + 1}")
     if name in ("default", "coalesce", "get"):
         return _lenient(name, spec.run, arguments, position)
     return _call(name, spec.run, arguments, position)
@@ -149,7 +149,7 @@ def _link(arguments: Sequence[Closure | LambdaFunction], position: int) -> Closu
     closures: list[Closure] = []
     for at, argument in enumerate(arguments):
         if isinstance(argument, LambdaFunction):
-            raise ExpressionError(f"link takes no function (x => …) as argument {at + 1}")
+            raise ExpressionError(f"link does not accept a function (x => …) as argument {at + 1}")
         closures.append(argument)
 
     def text(value: Value, what: str, chars_max: int) -> str:
@@ -662,148 +662,238 @@ def _date_function(run: Callable[..., Value], about: str) -> FunctionSpec:
 
 FUNCTIONS: dict[str, FunctionSpec] = {
     # strings
-    "upper": FunctionSpec(1, 1, lambda s: _text(s).upper(), "text in capitals"),
-    "lower": FunctionSpec(1, 1, lambda s: _text(s).lower(), "text in small letters"),
-    "trim": FunctionSpec(1, 1, lambda s: _text(s).strip(), "text without white space at its ends"),
-    "split": FunctionSpec(2, 2, _split, "parts of a text between separators"),
-    "join": FunctionSpec(1, 2, _join, "elements as one text, with a separator"),
-    "replace": FunctionSpec(3, 3, _replace, "every occurrence of a text replaced"),
-    "startsWith": FunctionSpec(2, 2, lambda s, p: _text(s).startswith(_text(p)), "whether a text starts so"),
-    "endsWith": FunctionSpec(2, 2, lambda s, p: _text(s).endswith(_text(p)), "whether a text ends so"),
+    "upper": FunctionSpec(1, 1, lambda s: _text(s).upper(), "a string in uppercase"),
+    "lower": FunctionSpec(1, 1, lambda s: _text(s).lower(), "a string in lowercase"),
+    "trim": FunctionSpec(
+        1, 1, lambda s: _text(s).strip(), "a string without leading and trailing whitespace"
+    ),
+    "split": FunctionSpec(2, 2, _split, "a string split into an array at each separator"),
+    "join": FunctionSpec(1, 2, _join, "the elements joined into one string, with a separator"),
+    "replace": FunctionSpec(3, 3, _replace, "a string with every occurrence of `old` replaced by `new`"),
+    "startsWith": FunctionSpec(
+        2, 2, lambda s, p: _text(s).startswith(_text(p)), "whether a string starts with `part`"
+    ),
+    "endsWith": FunctionSpec(
+        2, 2, lambda s, p: _text(s).endswith(_text(p)), "whether a string ends with `part`"
+    ),
     "contains": FunctionSpec(2, 2, lambda h, n: operators.contains(n, h), "the same as `b in a`"),
-    "includes": FunctionSpec(2, 2, lambda h, n: operators.contains(n, h), "the same as contains"),
-    "indexOf": FunctionSpec(2, 2, _index_of, "place of a part or element, -1 when absent"),
+    "includes": FunctionSpec(2, 2, lambda h, n: operators.contains(n, h), "an alias of `contains`"),
+    "indexOf": FunctionSpec(2, 2, _index_of, "the index of a substring or element, or -1 if it is not found"),
     "substring": FunctionSpec(
-        2, 3, lambda s, a, b=None: _slice(_text(s), a, b), "part of a text from a to, without, b"
+        2,
+        3,
+        lambda s, a, b=None: _slice(_text(s), a, b),
+        "the part of a string from index a up to, but not including, b",
     ),
-    "repeat": FunctionSpec(2, 2, _repeat, "a text n times"),
+    "repeat": FunctionSpec(2, 2, _repeat, "a string repeated n times"),
     "padStart": FunctionSpec(
-        2, 3, lambda s, w, f=" ": _pad(s, w, f, left=True), "text filled up at its start"
+        2, 3, lambda s, w, f=" ": _pad(s, w, f, left=True), "a string padded at the start to the given width"
     ),
-    "padEnd": FunctionSpec(2, 3, lambda s, w, f=" ": _pad(s, w, f, left=False), "text filled up at its end"),
-    "toUpperCase": FunctionSpec(1, 1, lambda s: _text(s).upper(), "the same as upper"),
-    "toLowerCase": FunctionSpec(1, 1, lambda s: _text(s).lower(), "the same as lower"),
+    "padEnd": FunctionSpec(
+        2, 3, lambda s, w, f=" ": _pad(s, w, f, left=False), "a string padded at the end to the given width"
+    ),
+    "toUpperCase": FunctionSpec(1, 1, lambda s: _text(s).upper(), "an alias of `upper`"),
+    "toLowerCase": FunctionSpec(1, 1, lambda s: _text(s).lower(), "an alias of `lower`"),
     # numbers
     "abs": FunctionSpec(
-        1, 1, lambda x: abs(x if _is_exact_integer(x) else number(x, "abs")), "without its sign"
+        1, 1, lambda x: abs(x if _is_exact_integer(x) else number(x, "abs")), "the absolute value"
     ),
-    "floor": FunctionSpec(1, 1, _floor_like(math.floor), "next whole number below"),
-    "ceil": FunctionSpec(1, 1, _floor_like(math.ceil), "next whole number above"),
-    "round": FunctionSpec(1, 2, _round, "rounded to digits (default 0), half away from zero"),
-    "sqrt": FunctionSpec(1, 1, _sqrt, "square root"),
+    "floor": FunctionSpec(1, 1, _floor_like(math.floor), "a number rounded down to an integer"),
+    "ceil": FunctionSpec(1, 1, _floor_like(math.ceil), "a number rounded up to an integer"),
+    "round": FunctionSpec(
+        1,
+        2,
+        _round,
+        "a number rounded to `digits` decimal places (default 0), with halves rounded away from zero",
+    ),
+    "sqrt": FunctionSpec(1, 1, _sqrt, "the square root"),
     "pow": FunctionSpec(2, 2, operators.power, "the same as `a ** b`"),
-    "min": FunctionSpec(1, None, _extreme(min, "smallest"), "smallest of an array or of the arguments"),
-    "max": FunctionSpec(1, None, _extreme(max, "largest"), "largest of an array or of the arguments"),
+    "min": FunctionSpec(
+        1, None, _extreme(min, "smallest"), "the smallest element of an array, or the smallest argument"
+    ),
+    "max": FunctionSpec(
+        1, None, _extreme(max, "largest"), "the largest element of an array, or the largest argument"
+    ),
     "sum": FunctionSpec(
-        1, None, lambda *a: operators.sum_numbers(_numbers(a)), "sum of an array or of the arguments"
+        1, None, lambda *a: operators.sum_numbers(_numbers(a)), "the sum of an array or of the arguments"
     ),
-    "avg": FunctionSpec(1, None, _average, "average of an array or of the arguments"),
+    "avg": FunctionSpec(1, None, _average, "the average of an array or of the arguments"),
     # arrays
-    "map": FunctionSpec(2, 2, _map, "each element through a function (element, index)", (1,), lambda_arity=2),
-    "filter": FunctionSpec(2, 2, _filter, "elements for which a function is true", (1,), lambda_arity=2),
+    "map": FunctionSpec(
+        2, 2, _map, "the results of calling a function (element, index) on each element", (1,), lambda_arity=2
+    ),
+    "filter": FunctionSpec(
+        2, 2, _filter, "the elements for which a function returns true", (1,), lambda_arity=2
+    ),
     "find": FunctionSpec(
-        2, 2, _find, "first element for which a function is true, or null", (1,), lambda_arity=2
+        2, 2, _find, "the first element for which a function returns true, or null", (1,), lambda_arity=2
     ),
-    "any": FunctionSpec(2, 2, _any, "true for some element", (1,), lambda_arity=2),
-    "all": FunctionSpec(2, 2, _all, "true for each element", (1,), lambda_arity=2),
+    "any": FunctionSpec(
+        2, 2, _any, "whether a function returns true for at least one element", (1,), lambda_arity=2
+    ),
+    "all": FunctionSpec(
+        2, 2, _all, "whether a function returns true for every element", (1,), lambda_arity=2
+    ),
     "reduce": FunctionSpec(
-        3, 3, _reduce, "one value out of all: function (result, element, index), start", (1,), lambda_arity=3
+        3,
+        3,
+        _reduce,
+        "the elements combined into one value by a function (result, element, index), beginning with `start`",
+        (1,),
+        lambda_arity=3,
     ),
-    "sort": FunctionSpec(1, 3, _sort, 'sorted, by a key function, "asc" or "desc"', (1,)),
-    "unique": FunctionSpec(1, 2, _unique, "first of each, by a key function", (1,)),
-    "groupBy": FunctionSpec(2, 2, _group_by, "object of arrays, by a key function", (1,)),
-    "keyBy": FunctionSpec(2, 2, _key_by, "object of elements, by a key function", (1,)),
-    "reverse": FunctionSpec(1, 1, _reverse, "back to front"),
-    "flatten": FunctionSpec(1, 2, _flatten, "nested arrays opened, by levels (default 1)"),
-    "slice": FunctionSpec(2, 3, _slice, "elements from a to, without, b; negative from the end"),
-    "chunk": FunctionSpec(2, 2, _chunk, "arrays of n elements"),
-    "range": FunctionSpec(1, 3, _range, "numbers from a to, without, b"),
-    "zip": FunctionSpec(1, None, _zip, "first elements together, second elements together, …"),
-    "first": FunctionSpec(1, 1, lambda a: _ends(a, 0), "first element, or null"),
-    "last": FunctionSpec(1, 1, lambda a: _ends(a, -1), "last element, or null"),
-    "length": FunctionSpec(1, 1, _length, "characters, elements, keys or bytes"),
+    "sort": FunctionSpec(
+        1, 3, _sort, 'a sorted array, with an optional key function and order ("asc" or "desc")', (1,)
+    ),
+    "unique": FunctionSpec(
+        1,
+        2,
+        _unique,
+        "an array without duplicates, compared by an optional key function; the first occurrence is kept",
+        (1,),
+    ),
+    "groupBy": FunctionSpec(
+        2, 2, _group_by, "an object that maps each key to an array of the elements with that key", (1,)
+    ),
+    "keyBy": FunctionSpec(2, 2, _key_by, "an object that maps each key to the element with that key", (1,)),
+    "reverse": FunctionSpec(1, 1, _reverse, "an array or a string in reverse order"),
+    "flatten": FunctionSpec(
+        1, 2, _flatten, "an array with nested arrays flattened by `levels` levels (default 1)"
+    ),
+    "slice": FunctionSpec(
+        2,
+        3,
+        _slice,
+        "the elements from index a up to, but not including, b; negative indexes count from the end",
+    ),
+    "chunk": FunctionSpec(2, 2, _chunk, "an array split into arrays of n elements"),
+    "range": FunctionSpec(1, 3, _range, "the numbers from a up to, but not including, b"),
+    "zip": FunctionSpec(
+        1, None, _zip, "arrays combined by index: all first elements, all second elements, and so on"
+    ),
+    "first": FunctionSpec(1, 1, lambda a: _ends(a, 0), "the first element, or null"),
+    "last": FunctionSpec(1, 1, lambda a: _ends(a, -1), "the last element, or null"),
+    "length": FunctionSpec(1, 1, _length, "the number of characters, elements, keys or bytes"),
     "size": FunctionSpec(
-        1, 1, lambda v: float(len(bytes_functions.raw_bytes_of(v))), "bytes; of a text in UTF-8", newer_from=0
+        1,
+        1,
+        lambda v: float(len(bytes_functions.raw_bytes_of(v))),
+        "the size in bytes; a string is measured in UTF-8",
+        newer_from=0,
     ),
     # objects
-    "keys": FunctionSpec(1, 1, lambda o: sorted(_object(o)), "keys, sorted"),
+    "keys": FunctionSpec(1, 1, lambda o: sorted(_object(o)), "the keys of an object, sorted"),
     "values": FunctionSpec(
-        1, 1, lambda o: [_object(o)[k] for k in sorted(_object(o))], "values, in the order of the keys"
+        1, 1, lambda o: [_object(o)[k] for k in sorted(_object(o))], "the values of an object, sorted by key"
     ),
     "entries": FunctionSpec(
         1,
         1,
         lambda o: [{"key": k, "value": _object(o)[k]} for k in sorted(_object(o))],
-        "{key, value} of each",
+        "the fields of an object, as an array of {key, value}",
     ),
-    "fromEntries": FunctionSpec(1, 1, _from_entries, "object of {key, value}"),
-    "merge": FunctionSpec(1, None, _merge, "one object out of several, later ones win"),
-    "pick": FunctionSpec(2, 2, lambda o, k: _pick(o, k, keep=True), "only these keys"),
-    "omit": FunctionSpec(2, 2, lambda o, k: _pick(o, k, keep=False), "without these keys"),
-    "has": FunctionSpec(2, 2, lambda o, k: _text(k) in _object(o), "whether a key is there"),
-    "get": FunctionSpec(2, 3, _get, "value at a dotted path, or a default"),
+    "fromEntries": FunctionSpec(1, 1, _from_entries, "an object built from an array of {key, value}"),
+    "merge": FunctionSpec(1, None, _merge, "several objects merged into one; later values take precedence"),
+    "pick": FunctionSpec(2, 2, lambda o, k: _pick(o, k, keep=True), "an object with only the given keys"),
+    "omit": FunctionSpec(2, 2, lambda o, k: _pick(o, k, keep=False), "an object without the given keys"),
+    "has": FunctionSpec(2, 2, lambda o, k: _text(k) in _object(o), "whether an object has a key"),
+    "get": FunctionSpec(2, 3, _get, "the value at a dotted path, or a default"),
     # types and conversions
     "text": FunctionSpec(
         1,
         2,
         _text_in,
-        "as text; arrays and objects as JSON, bytes by their encoding (default UTF-8)",
+        "a value as a string; arrays and objects become JSON, and bytes are decoded (UTF-8 by default)",
         newer_from=2,
     ),
-    "string": FunctionSpec(1, 2, _text_in, "the same as text", newer_from=2),
-    "number": FunctionSpec(1, 1, _to_number, "text or boolean as a number"),
-    "type": FunctionSpec(1, 1, kind_name, "number, text, boolean, null, array, object, date or bytes"),
-    "isNull": FunctionSpec(1, 1, lambda v: v is None, "whether it is null"),
+    "string": FunctionSpec(1, 2, _text_in, "an alias of `text`", newer_from=2),
+    "number": FunctionSpec(1, 1, _to_number, "a string or boolean converted to a number"),
+    "type": FunctionSpec(
+        1, 1, kind_name, "the type of a value: number, text, boolean, null, array, object, date or bytes"
+    ),
+    "isNull": FunctionSpec(1, 1, lambda v: v is None, "whether a value is null"),
     "coalesce": FunctionSpec(
-        1, None, lambda *a: next((x for x in a if x is not None), None), "first that is not null or missing"
+        1,
+        None,
+        lambda *a: next((x for x in a if x is not None), None),
+        "the first argument that is not null or missing",
     ),
     "default": FunctionSpec(
-        2, 2, lambda v, d: d if v is None else v, "the second when the first is null or missing"
+        2,
+        2,
+        lambda v, d: d if v is None else v,
+        "the first argument, or the second if the first is null or missing",
     ),
-    "toJson": FunctionSpec(1, 1, _to_json, "as JSON text"),
-    "parseJson": FunctionSpec(1, 1, _parse_json, "value of a JSON text"),
-    "base64": FunctionSpec(1, 1, bytes_functions.to_base64, "base64 of bytes or a text"),
+    "toJson": FunctionSpec(1, 1, _to_json, "a value as a JSON string"),
+    "parseJson": FunctionSpec(1, 1, _parse_json, "the value parsed from a JSON string"),
+    "base64": FunctionSpec(1, 1, bytes_functions.to_base64, "bytes or a string encoded as base64"),
     "fromBase64": FunctionSpec(
-        1, 1, bytes_functions.from_base64, "text of base64, or bytes where that is none"
+        1, 1, bytes_functions.from_base64, "base64 decoded to a string, or to bytes if the data is not text"
     ),
     "bytes": FunctionSpec(
         1,
         4,
         bytes_functions.to_bytes,
-        "bytes of a text: encoding (also base64, hex), type, file name",
+        "a string converted to bytes, with an optional encoding (including base64 and hex), media type and file name",
         newer_from=0,
     ),
-    "sha256": FunctionSpec(1, 1, bytes_functions.sha256, "hash of bytes or a text, in hex"),
+    "sha256": FunctionSpec(1, 1, bytes_functions.sha256, "the SHA-256 hash of bytes or a string, in hex"),
     "encodeUrl": FunctionSpec(
-        1, 1, lambda v: quote(text_of(v), safe=""), "text as one value of a URL: `/` is `%2F`", newer_from=0
+        1,
+        1,
+        lambda v: quote(text_of(v), safe=""),
+        "a value percent-encoded for use in a URL; `/` becomes `%2F`",
+        newer_from=0,
     ),
     "decodeUrl": FunctionSpec(
-        1, 1, lambda s: unquote(_text(s)), "text of such a value; `+` stays `+`", newer_from=0
+        1,
+        1,
+        lambda s: unquote(_text(s)),
+        "a percent-encoded string decoded; `+` is left unchanged",
+        newer_from=0,
     ),
     # dates
-    "parseDate": _date_function(dates.to_date, "date of RFC 3339, RFC 1123 text or Unix seconds"),
-    "formatDate": FunctionSpec(
-        1, 3, dates.format_date, 'RFC 3339 text, or after a pattern such as "%d.%m.%Y"', (), 3, 2
+    "parseDate": _date_function(
+        dates.to_date, "a date parsed from an RFC 3339 or RFC 1123 string, or from Unix seconds"
     ),
-    "toEpoch": FunctionSpec(1, 1, dates.epoch, "Unix seconds"),
-    "toEpochMillis": FunctionSpec(1, 1, lambda d: dates.epoch(d) * 1000.0, "Unix milliseconds"),
+    "formatDate": FunctionSpec(
+        1,
+        3,
+        dates.format_date,
+        'a date formatted as RFC 3339, or with a pattern such as "%d.%m.%Y"',
+        (),
+        3,
+        2,
+    ),
+    "toEpoch": FunctionSpec(1, 1, dates.epoch, "a date as Unix seconds"),
+    "toEpochMillis": FunctionSpec(1, 1, lambda d: dates.epoch(d) * 1000.0, "a date as Unix milliseconds"),
     "fromEpoch": FunctionSpec(
-        1, 1, lambda s: dates.from_epoch(number(s, "fromEpoch")), "date of Unix seconds"
+        1, 1, lambda s: dates.from_epoch(number(s, "fromEpoch")), "the date for a Unix time in seconds"
     ),
     "fromEpochMillis": FunctionSpec(
-        1, 1, lambda s: dates.from_epoch(number(s, "fromEpochMillis") / 1000.0), "date of milliseconds"
+        1,
+        1,
+        lambda s: dates.from_epoch(number(s, "fromEpochMillis") / 1000.0),
+        "the date for a Unix time in milliseconds",
     ),
-    "dateAdd": FunctionSpec(2, 4, dates.add, "date moved by an amount of a unit (default second)", (), 4, 3),
-    "dateDiff": FunctionSpec(2, 4, dates.difference, "a - b in a unit (default second)", (), 4, 3),
-    "startOf": FunctionSpec(2, 3, dates.start_of, "first moment of the unit that a date is in", (), 0, 2),
-    "year": _date_function(lambda *d: float(dates.to_local_time(*d).year), "year of a date"),
-    "month": _date_function(lambda *d: float(dates.to_local_time(*d).month), "month, 1 to 12"),
-    "day": _date_function(lambda *d: float(dates.to_local_time(*d).day), "day of the month"),
-    "hour": _date_function(lambda *d: float(dates.to_local_time(*d).hour), "hour, 0 to 23"),
-    "minute": _date_function(lambda *d: float(dates.to_local_time(*d).minute), "minute"),
-    "second": _date_function(lambda *d: float(dates.to_local_time(*d).second), "second"),
+    "dateAdd": FunctionSpec(
+        2, 4, dates.add, "a date plus an amount of a unit (seconds by default)", (), 4, 3
+    ),
+    "dateDiff": FunctionSpec(
+        2, 4, dates.difference, "the difference a - b in a unit (seconds by default)", (), 4, 3
+    ),
+    "startOf": FunctionSpec(
+        2, 3, dates.start_of, "the start of the day, month or other unit that contains a date", (), 0, 2
+    ),
+    "year": _date_function(lambda *d: float(dates.to_local_time(*d).year), "the year of a date"),
+    "month": _date_function(lambda *d: float(dates.to_local_time(*d).month), "the month, from 1 to 12"),
+    "day": _date_function(lambda *d: float(dates.to_local_time(*d).day), "the day of the month"),
+    "hour": _date_function(lambda *d: float(dates.to_local_time(*d).hour), "the hour, from 0 to 23"),
+    "minute": _date_function(lambda *d: float(dates.to_local_time(*d).minute), "the minute, from 0 to 59"),
+    "second": _date_function(lambda *d: float(dates.to_local_time(*d).second), "the second, from 0 to 59"),
     "weekday": _date_function(
-        lambda *d: float(dates.to_local_time(*d).isoweekday()), "1 (Monday) to 7 (Sunday)"
+        lambda *d: float(dates.to_local_time(*d).isoweekday()),
+        "the day of the week, from 1 (Monday) to 7 (Sunday)",
     ),
 }
 

@@ -62,7 +62,9 @@ def _no_clock() -> datetime:
 
 
 def _no_link(name: str, to: str = "", /) -> str:
-    raise ExpressionError("nodes make these addresses, for steps of an execution; none is to be had here")
+    raise ExpressionError(
+        "signed links are not available here; only a node can create them, for a step of an execution"
+    )
 
 
 class SampleSecrets(dict[str, str]):

@@ -145,12 +145,12 @@ def _end_of(text: str, start: int) -> int:
         delimiter = found[0]
         if delimiter == "{":
             depth += 1
-            hint = "; each { inside needs a } of its own"
+            hint = "; each { inside it needs a matching }"
         elif delimiter == "}" and depth:
             depth -= 1
         elif delimiter == "}" and text.startswith("}}", found.start()):
             return found.start()
-    raise ExpressionError(f"a template does not end: {{{{ without }}}}{hint}", start, text)
+    raise ExpressionError(f"unclosed template: {{{{ without }}}}{hint}", start, text)
 
 
 def to_template_text(value: Value) -> str:
@@ -160,6 +160,6 @@ def to_template_text(value: Value) -> str:
     text = scalar_text(value)
     if text is None and type(value) is Bytes:
         raise ExpressionError(
-            "a file that is no text cannot stand inside a text; write base64(…), or {{ … }} alone"
+            "a binary file cannot be inserted into a string; use base64(…), or {{ … }} with no other text"
         )
     return text if text is not None else json_form(value)

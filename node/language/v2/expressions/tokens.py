@@ -37,7 +37,7 @@ def tokenize(text: str) -> list[ExpressionToken]:
             while text[position].isspace():
                 position += 1
             shown = text[position]
-            hint = " (a text that does not end)" if shown in "\"'" else ""
+            hint = " (unclosed string)" if shown in "\"'" else ""
             hint = " (compare with ==)" if shown == "=" else hint
             hint = f"; write {bracket_notation(text, position)}" if shown.isalnum() else hint
             raise ExpressionError(f"unexpected {shown!r}{hint}", position, text)
@@ -67,7 +67,7 @@ def unquote(token: ExpressionToken, text: str) -> str:
             return chr(int(code[1:], 16))
         if code not in _ESCAPES:
             raise ExpressionError(
-                f"unknown escape \\{code} in a text", token.position + match.start() + 1, text
+                f"unknown escape \\{code} in a string", token.position + match.start() + 1, text
             )
         return _ESCAPES[code]
 

@@ -76,7 +76,7 @@ def read_csv_table(
 def _offset_of_line(text: str, number: int) -> int:
     found = next(islice(_LINE_END.finditer(text), number - 2, None), None) if number > 1 else None
     if number > 1 and found is None:
-        raise InvalidTable(f"the header is said to stand in line {number}, and the text has fewer lines")
+        raise InvalidTable(f'"header" is set to line {number}, but the input has fewer lines')
     return found.end() if found else 0
 
 

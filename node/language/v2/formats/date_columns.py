@@ -78,7 +78,7 @@ def _is_day_first(cells: Sequence[str], texts: Sequence[str]) -> bool:
     if not evidence and ambiguous_cell:
         choice = '"day_first" or "month_first"'
         raise InvalidCell(
-            ambiguous_cell, f'may have its day or its month first: say {choice} in place of "date"'
+            ambiguous_cell, f'could have the day or the month first: use {choice} instead of "date"'
         )
     return next(iter(evidence), True)
 
@@ -119,7 +119,7 @@ def _date(cell: str, text: str, is_day_first: bool, is_order_declared: bool) -> 
     except InvalidCell:
         raise
     except (ValueError, StopIteration):
-        raise InvalidCell(cell, "is no date such as 2026-01-31, 31.01.2026 or 31 Jan 2026") from None
+        raise InvalidCell(cell, "is not a date such as 2026-01-31, 31.01.2026 or 31 Jan 2026") from None
 
 
 def _month(name: str) -> int:

@@ -40,9 +40,7 @@ def text_of(file: Bytes, encoding: str | None) -> str:
 def _codec(encoding: str) -> str:
     codec = "utf-8" if re.fullmatch(r"(?i)utf-?8(-sig)?", encoding) else charset(f";charset={encoding}")
     if not codec:
-        raise InvalidEncoding(
-            f'the encoding {encoding[:40]!r} is not known; there are "utf-8", "utf-16", "windows-1252", …'
-        )
+        raise InvalidEncoding(f'unknown encoding {encoding[:40]!r}; use "utf-8", "utf-16", "windows-1252", …')
     return codec
 
 
@@ -52,6 +50,6 @@ def _decoded(data: bytes, codec: str, shown: str) -> str:
     except UnicodeDecodeError as error:
         line = data.count(b"\n", 0, error.start) + 1
         raise InvalidEncoding(
-            f"line {line} is no text in {shown} (byte 0x{data[error.start]:02x}): say the encoding of the file, as in "
+            f"line {line} is not valid {shown} (byte 0x{data[error.start]:02x}): set the encoding of the file, as in "
             '"encoding": "windows-1252"'
         ) from None

@@ -138,19 +138,19 @@ def read_excel(file: Bytes, options: TableOptions, sheet: str | None) -> list[di
     Raises `InvalidTable`, or `StepFailed` if openpyxl is not installed.
     """
     if file.data.startswith(_XLS_MAGIC):
-        raise InvalidTable("the file is of the old format .xls: save it as .xlsx")
+        raise InvalidTable("the file has the old .xls format: save it as .xlsx")
     openpyxl = _openpyxl()
     try:
         with zipfile.ZipFile(io.BytesIO(file.data)) as parts:
             unpacked = sum(part.file_size for part in parts.infolist())
         if unpacked > unpacked_bytes_max:
             raise InvalidTable(
-                f"the file unfolds to {unpacked} bytes, over the limit of {unpacked_bytes_max}"
+                f"the file is {unpacked} bytes when uncompressed, over the limit of {unpacked_bytes_max}"
             )
         book = openpyxl.load_workbook(io.BytesIO(file.data), read_only=True, data_only=True)
     except (zipfile.BadZipFile, KeyError, ValueError, TypeError) as error:
         raise (
-            error if isinstance(error, InvalidTable) else InvalidTable(f"it is no Excel file: {error}")
+            error if isinstance(error, InvalidTable) else InvalidTable(f"it is not an Excel file: {error}")
         ) from None
     try:
         return list(read_sheet(book.worksheets, options, sheet))
@@ -179,8 +179,8 @@ def _check_other_sheets(first: Any, others: Sequence[Any]) -> None:
         rows = other.iter_rows(max_row=NAMES_ABOVE_MAX, values_only=True)
         if any(sum(cell is not None for cell in row) > 1 for row in rows):
             raise InvalidTable(
-                f"the first sheet, {first.title!r}, has no table of several columns, and {other.title!r} has one: say "
-                f'which is meant, as in "sheet": "{other.title}"'
+                f"the first sheet, {first.title!r}, has no table with several columns, but {other.title!r} does: "
+                f'choose a sheet, as in "sheet": "{other.title}"'
             )
 
 
@@ -215,7 +215,7 @@ def write_excel(
         try:
             cell = WriteOnlyCell(page, text)
         except IllegalCharacterError:
-            raise ValueError(f"{text[:40]!r} has a character that Excel does not know") from None
+            raise ValueError(f"{text[:40]!r} contains a character that Excel does not allow") from None
         cell.data_type = "s"
         return cell
 

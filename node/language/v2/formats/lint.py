@@ -52,20 +52,23 @@ def check_format_steps(plan: Plan) -> Iterable[ValidationIssue]:
         kind = given.upper()
         if kind not in known:
             yield ValidationIssue(
-                f"{path}.{field}", f"{step.id!r} fails: {given!r} is none of {', '.join(known)}"
+                f"{path}.{field}", f"{step.id!r} will fail: {given!r} is not one of {', '.join(known)}"
             )
             continue
         for name, kinds in _ONLY_FOR.items():
             if kind not in kinds and kind != "AUTO" and data.get(name) is not None:
                 yield ValidationIssue(
-                    f"{path}.{name}", f"passed over: it is of {', '.join(sorted(kinds))}, not of {kind}"
+                    f"{path}.{name}", f"is ignored: it applies to {', '.join(sorted(kinds))}, not to {kind}"
                 )
         if kind not in _TABLES:
             continue
         if step.type == "parse" and data.get("types") is None:
             yield from _check_numeric_columns(plan, step, path)
         if step.type == "format" and data.get("include_headers") is False and data.get("columns") is None:
-            text = "the columns stand as the keys come, in earlier versions by the alphabet; name them in columns"
+            text = (
+                "the columns follow the order of the keys, whereas earlier versions sorted them alphabetically; list "
+                "them in `columns`"
+            )
             yield ValidationIssue(path, text)
 
 
@@ -83,9 +86,9 @@ def _check_numeric_columns(plan: Plan, parse: StepPlan, path: str) -> Iterable[V
         if _calculates_with_rows(step, sources, having_rows):
             yield ValidationIssue(
                 path,
-                "a column is numbers only if each cell is written as numbers are: one such as 01067, 1e5 or n/a makes "
-                f"it texts, where earlier versions looked at each cell alone. {step.id!r} counts with columns: say "
-                'which, as in "types": {"price": "number"}',
+                "a column is read as numbers only if every cell is a plain number. One cell such as 01067, 1e5 or n/a "
+                "turns the whole column into strings, whereas earlier versions converted each cell separately. "
+                f'{step.id!r} calculates with columns, so declare their types, as in "types": {{"price": "number"}}',
             )
             return
         if sources and step.type in _PASSES_ROWS_THROUGH:

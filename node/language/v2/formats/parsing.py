@@ -69,14 +69,16 @@ def _parsed(kind: str, value: Value, data: Mapping[str, Any], warnings: set[str]
         return read_excel(value, table_options(data, warnings), data.get("sheet"))
     if kind == "EXCEL":
         raise _InvalidSyntax(
-            f"an Excel file is bytes, as an http step gives them, and this is {kind_name(value)}"
+            f"an Excel file must be bytes, such as the result of an http step, but this is {kind_name(value)}"
         )
     if type(value) is Bytes:
         text = text_of(value, data.get("encoding"))
     elif isinstance(value, (dict, list)):  # Already parsed, for example by an `http` step.
         if kind in ("AUTO", "JSON"):
             return value
-        raise _InvalidSyntax(f"it is no text but an {kind_name(value)}: a value that needs no parse")
+        raise _InvalidSyntax(
+            f"it is already an {kind_name(value)}, not a string, so it does not need to be parsed"
+        )
     else:
         text = "" if value is None else scalar_text(value) or ""
     text = strip_bom_and_fence(text)
@@ -102,7 +104,10 @@ def _parsed(kind: str, value: Value, data: Mapping[str, Any], warnings: set[str]
     except _InvalidSyntax as error:
         if kind == "JSON" or text.lstrip()[:1] in ("", "{", "[", '"', "/"):
             raise
-        hint = 'if it is something else, such as a table of one line or column, say what, as in "input_type": "CSV"'
+        hint = (
+            "if it has another format, such as a table with one line or one column, set the format, as in "
+            '"input_type": "CSV"'
+        )
         raise _InvalidSyntax(f"{error}; {hint}") from None
 
 
@@ -193,14 +198,14 @@ def _explain_json_error(error: ValueError, text: str, trimmed: str) -> str:
     shown = repr(trimmed[error.pos : error.pos + 20]) if error.pos < len(trimmed) else "the end"
     where = f"line {line}, column {error.colno}, at {shown}"
     hint = (
-        '; if each line is a value of its own, say "input_type": "JSONL"' if error.msg == "Extra data" else ""
+        '; if each line is a separate value, set "input_type": "JSONL"' if error.msg == "Extra data" else ""
     )
     return f"{where}: {_reason(error, trimmed)}{hint}"
 
 
 def _reason(error: ValueError, text: str) -> str:
     if not isinstance(error, json.JSONDecodeError):
-        return f"JSON has no number {error}: write null, or a text"
+        return f"{error} is not a valid JSON number: use null or a string"
     reason = explain_json_error(error, text)
     if reason != error.msg:
         return reason
@@ -227,7 +232,7 @@ def _json_lines(text: str) -> list[Value]:
             raise _InvalidSyntax(f"line {number} is nested too deeply") from None
         except ValueError as error:
             raise _InvalidSyntax(
-                f"line {number} is no JSON value of its own: {_reason(error, line)}"
+                f"line {number} is not a complete JSON value: {_reason(error, line)}"
             ) from None
         if may_exceed_limit and (size := size + len(codec.encode(values[-1]))) > codec.size_max:
             raise ResultTooLarge

@@ -23,7 +23,7 @@ from node.language.v2.formats.typed_columns import OTHER_COLUMNS, convert_column
 NAMES_ABOVE_MAX: Final = 100
 """The number of leading rows to search for titles and the header."""
 _SHOWN_CHARS: Final = 60
-_OTHER_LINE: Final = 'if the names of the columns stand in another line, give its number as "header"'
+_OTHER_LINE: Final = 'if the column names are in another line, set "header" to its number'
 
 CellRow = list[str]
 _RowIndexes = dict[int, set[int]]
@@ -203,7 +203,7 @@ class _TableReader:
                 lines -= begins.keys()
             last.extend((at, index) for index, row in enumerate(rows) if any(row))
         if lines:
-            raise InvalidTable(f"skip names line {min(lines)}, and no row begins there")
+            raise InvalidTable(f'"skip" lists line {min(lines)}, but no row starts there')
         counted: _RowIndexes = {}
         for number, (at, index) in enumerate(reversed(last), 1):
             if -number in skip:
@@ -252,8 +252,8 @@ class _TableReader:
             self._check_header(at, rows, remaining[index : index + NAMES_ABOVE_MAX])
         if self._options.header is None and _unnamed_above_names(remaining[index:]):
             raise InvalidTable(
-                f"line {line} names all columns but one, and the next line may have the names of all: say the number "
-                'of the line with the names as "header"'
+                f'line {line} names all columns except one, and the next line may name all of them: set "header" to '
+                "the number of the line with the column names"
             )
         self._set_names(_deduplicate_names([name.strip() for name in remaining[index]]))
         return remaining[index + 1 :]
@@ -367,12 +367,12 @@ class _TableReader:
             f"{len(wrong)} cell{'s' * (len(wrong) > 1)}",
         )
         if len(wrong) < width:
-            why = "it is cut off, or no part of the table"
+            why = "it is truncated, or not part of the table"
         else:
             why = (
                 f"a cell with {between} in it needs quotes around it"
                 if between
-                else "the others have no names"
+                else "the extra cells have no column names"
             )
             why += f"; {_OTHER_LINE}" if line < NAMES_ABOVE_MAX else ""
         shown += f", separated by {between}," if between else ""
@@ -409,7 +409,7 @@ def _check_names(types: Mapping[str, str], names: Sequence[str]) -> None:
                 if suggestions
                 else (f"there are {', '.join(map(_shown, names[:20]))}; {_OTHER_LINE}")
             )
-            raise InvalidTable(f"types names the column {_shown(name)}, which the table has not; {hint}")
+            raise InvalidTable(f'"types" lists the column {_shown(name)}, which is not in the table; {hint}')
 
 
 def _shown_row(row: CellRow) -> str:

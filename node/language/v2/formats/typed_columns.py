@@ -193,7 +193,7 @@ def _decimal_sign(cells: Sequence[str], numbers: Sequence[str]) -> str:
     if not evidence and ambiguous_cell:
         choice = '"decimal_comma" or "decimal_point"'
         raise InvalidCell(
-            ambiguous_cell, f'may have a decimal comma or not: say {choice} in place of "number"'
+            ambiguous_cell, f'may or may not have a decimal comma: use {choice} instead of "number"'
         )
     return next(iter(evidence), ".")
 
@@ -202,7 +202,7 @@ def _number(cell: str, number: str, point: str) -> Value:
     """Parse `number`, which is the content of `cell` without its unit."""
     if cell in _NO_VALUE:
         return None
-    wrong = InvalidCell(cell, f"is no number with a decimal {'point' if point == '.' else 'comma'}")
+    wrong = InvalidCell(cell, f"is not a number with a decimal {'point' if point == '.' else 'comma'}")
     group = "," if point == "." else "."
     whole, sign, fraction = _GROUP_SPACE.sub("", number).partition(point)
     if group in whole:

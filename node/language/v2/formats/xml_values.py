@@ -133,7 +133,7 @@ def write_xml(value: Value) -> str:
     """Write an object with one key, the root element, as an XML document. Raises `InvalidXml`."""
     if type(value) is not dict or len(value) != 1 or isinstance(next(iter(value.values())), list):
         many = f"an object with {len(value)} keys" if type(value) is dict else kind_name(value)
-        wanted = 'an object with one key that is no array, as in {"orders": …}'
+        wanted = 'an object with one key whose value is not an array, as in {"orders": …}'
         raise InvalidXml(f"XML has one root element: give {wanted}; got {many}")
     ((name, content),) = value.items()
     return '<?xml version="1.0" encoding="UTF-8"?>\n' + "".join(_element(name, content, "\n")) + "\n"
@@ -144,7 +144,7 @@ def _element(name: str, value: Value, line: str) -> Iterator[str]:
         raise InvalidXml(f"nested more than {depth_max} levels deep")
     if not _NAME.fullmatch(name):
         raise InvalidXml(
-            f"{name[:60]!r} is no name of an element: begin with a letter, then letters, digits, . - _"
+            f"{name[:60]!r} is not a valid element name: use a letter followed by letters, digits, . - or _"
         )
     if type(value) is not dict:
         yield f"<{name}>{escape(_text(value))}</{name}>"
@@ -153,7 +153,7 @@ def _element(name: str, value: Value, line: str) -> Iterator[str]:
     for key, item in value.items():
         if key.startswith("@"):
             if not _NAME.fullmatch(key[1:]):
-                raise InvalidXml(f"{key[:60]!r} is no name of an attribute")
+                raise InvalidXml(f"{key[:60]!r} is not a valid attribute name")
             attributes += f" {key[1:]}={quoteattr(_text(item))}"
     yield f"<{name}{attributes}>"
     own_text = value.get(_TEXT)
@@ -170,5 +170,5 @@ def _text(value: Value) -> str:
     text = "" if value is None else scalar_text(value)
     text = json_text(value) if text is None else text
     if (invalid := _INVALID_CHARACTER.search(text)) is not None:
-        raise InvalidXml(f"XML has no character U+{ord(invalid[0]):04X}")
+        raise InvalidXml(f"XML does not allow the character U+{ord(invalid[0]):04X}")
     return text

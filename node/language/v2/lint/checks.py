@@ -118,7 +118,7 @@ def check_missing_input(plan: Plan) -> Iterable[ValidationIssue]:
         if step.sources or step.type in _PER_ELEMENT_TYPES:
             continue
         names = input_names(step, in_body=False)
-        why, path = f"null here: no edge leads to {step.id!r}", f"nodes[{step.step.index}].data"
+        why, path = f"null here, because no edge leads to {step.id!r}", f"nodes[{step.step.index}].data"
         if "input" in names or "item" in names:
             yield ValidationIssue(path, f"input is {why}")
         for name in names:
@@ -167,7 +167,7 @@ def check_hyphenated_names(plan: Plan) -> Iterable[ValidationIssue]:
         ):
             if word in known.get(root, ()):
                 first, _, rest = word.partition("-")
-                text = f'{root}.{word} is {root}.{first} minus {rest}; the name is written {root}["{word}"]'
+                text = f'{root}.{word} is read as {root}.{first} minus {rest}; write {root}["{word}"] instead'
                 yield ValidationIssue(f"nodes[{step.step.index}].data", text)
 
 
@@ -185,37 +185,43 @@ def check_ineffective_fields(plan: Plan) -> Iterable[ValidationIssue]:
             name for name in _FIELD_PRECEDENCE.get(step.type, ()) if data.get(name) not in (None, "", [])
         ]
         for name in present[1:]:
-            yield ValidationIssue(f"{path}.{name}", f"passed over: {present[0]!r} is there too, and decides")
+            yield ValidationIssue(
+                f"{path}.{name}", f"is ignored: {present[0]!r} is also set, and takes precedence"
+            )
         if step.type in ("parallel", "join") and data.get("timeout") is not None:
             yield ValidationIssue(
-                f"{path}.timeout", f"bounds nothing: what {step.type} gets is there when it runs"
+                f"{path}.timeout", f"has no effect: {step.type} runs only after its inputs have arrived"
             )
         if step.type == "approval" and not has_template(data.get("approvers")):
             needed = approver_requirements_of(data).needed
             if has_too_few_approvers(data.get("approvers"), needed):
                 yield ValidationIssue(
-                    f"{path}.approvers", f"{step.id!r} fails: {needed} have to agree, and these are fewer"
+                    f"{path}.approvers",
+                    f"{step.id!r} will fail: it needs {needed} approvals, but has fewer approvers",
                 )
         if step.type == "approval":
             yield from _check_approval(path, step, (step.id, REMIND) in taken)
         if step.type == "extract" and not data.get("field") and not data.get("fields"):
             yield ValidationIssue(
-                path, f"{step.id!r} names neither a field nor fields, and gives an empty object"
+                path, f"{step.id!r} sets neither `field` nor `fields`, so it returns an empty object"
             )
         for name, value in (("start", 0), ("end", 10)) if step.type == "range" else ():
             if data.get(name) is None:
-                yield ValidationIssue(path, f"{step.id!r} names no {name}, which counts as {value}")
+                yield ValidationIssue(path, f"{step.id!r} does not set {name}, which defaults to {value}")
         for field in (shape_of(step.step) or _OPEN).fields:
             given = data.get(field.name)
             if field.kind == "duration" and type(given) is str and given.isdecimal():
-                text = f"{given!r} counts as milliseconds; write {given}ms, or {given}s for seconds"
+                text = f"{given!r} is read as milliseconds; write {given}ms, or {given}s for seconds"
                 yield ValidationIssue(f"{path}.{field.name}", text)
         if step.type == "delay" and data.get("zone") is not None and data.get("until") is None:
-            yield ValidationIssue(f"{path}.zone", "changes nothing without 'until'")
+            yield ValidationIssue(f"{path}.zone", "has no effect without 'until'")
         cases = data.get("cases") if step.type == "switch" else None
         ports = [case.get("output_path") for case in cases or ()] + [data.get("error_output_path")]
         if ERROR_PORT in ports:
-            text = f"no edge is taken for the way {ERROR_PORT!r}: that port is for steps that fail; use another name"
+            text = (
+                f"a branch named {ERROR_PORT!r} is never taken, because that port is reserved for failed steps; use "
+                "another name"
+            )
             yield ValidationIssue(path, text)
         if step.type == "zip" and data.get("arrays") and step.sources:
             yield from _left_out_of_zip(path, step, types)
@@ -226,20 +232,22 @@ def _check_approval(path: str, step: StepPlan, has_reminders: bool) -> Iterable[
     data: Mapping[str, Any] = step.step.data or {}
     timeout_s = duration_s(data.get("timeout"))
     if data.get("remind") is not None and not has_reminders:
-        text = "tells nobody: put a step that sends a message behind the port 'remind'"
+        text = "notifies nobody: connect a step that sends a message to the 'remind' port"
         yield ValidationIssue(f"{path}.remind", text)
     escalate = data.get("escalate")
     after = escalate.get("after") if isinstance(escalate, dict) else None
     for field_path, given in (("remind", data.get("remind")), ("escalate.after", after)):
         seconds = duration_s(given)
         if timeout_s is not None and seconds is not None and seconds >= timeout_s:
-            yield ValidationIssue(f"{path}.{field_path}", "never comes: the timeout ends the question before")
+            yield ValidationIssue(
+                f"{path}.{field_path}", "is never reached, because the approval times out first"
+            )
     if (
         len(data.get("choices") or ()) > 1
         and approver_requirements_of(data).needed > 1
         and data.get("timeout") is None
     ):
-        text = f"{step.id!r} waits for ever if too few make the same choice; give it a timeout"
+        text = f"{step.id!r} waits forever if too few approvers make the same choice; give it a timeout"
         yield ValidationIssue(f"{path}.needed", text)
 
 
@@ -261,7 +269,10 @@ def _left_out_of_zip(path: str, step: StepPlan, types: Mapping[str, str]) -> Ite
     if types.get(source) not in _GIVES_OBJECT_WITH_ARRAY or not isinstance(data, StepData):
         return
     if not any("input" in known.names or source in known.nodes for known in data.expressions):
-        text = f"what {source!r} gives is passed over, as it is an object; name its array here, as in {{{{ input }}}}"
+        text = (
+            f"the result of {source!r} is ignored, because it is an object; list its array here, as "
+            "in {{ input }}"
+        )
         yield ValidationIssue(f"{path}.arrays", text)
 
 
@@ -274,7 +285,7 @@ def check_null_templates(plan: Plan) -> Iterable[ValidationIssue]:
                 continue
             given = data.get(field.name)
             if type(given) is str and _GIVES_NULL.fullmatch(given):
-                text = f"may be null, and then {step.id!r} fails; write behind ?? what is to count"
+                text = f"may be null, which makes {step.id!r} fail; put a default value after ??"
                 yield ValidationIssue(f"nodes[{step.step.index}].data.{field.name}", text)
 
 
@@ -293,7 +304,7 @@ def check_time_literals(plan: Plan) -> Iterable[ValidationIssue]:
         if type(given) is str and _TIME_OF_DAY.search(given):
             yield from _without_zone(f"{path}.datetime_value", given)
         calls = {call for expression in data.expressions for call in expression.calls}
-        yield from _failing_calls(path, f"{step.id!r} fails", calls)
+        yield from _failing_calls(path, f"{step.id!r} will fail", calls)
         for text in sorted({text for call in calls for text in call.date_literals()}):
             if _TIME_OF_DAY.search(text):
                 yield from _without_zone(path, text)
@@ -309,7 +320,7 @@ def check_policy_keys(plan: Plan) -> Iterable[ValidationIssue]:
     for owner, expressions in keys:
         for field_path, text in expressions.items():
             calls = compile_expression(text).calls
-            what = "the loop fails" if uses_item(text) else "every start is refused"
+            what = "the loop fails" if uses_item(text) else "every start will be rejected"
             yield from _failing_calls(f"{owner}policy.{field_path}", what, calls)
 
 
@@ -325,7 +336,7 @@ def _check_delay_until(path: str, step_id: str, until: Any, zone: Any) -> Iterab
     try:
         dates.to_date(until if is_known else 0.0, *known_zone)
     except ExpressionError as error:
-        yield ValidationIssue(f"{path}.until", f"{step_id!r} fails: {error}")
+        yield ValidationIssue(f"{path}.until", f"{step_id!r} will fail: {error}")
     else:
         if is_known and zone is None:
             yield from _without_zone(f"{path}.until", until)
@@ -334,7 +345,10 @@ def _check_delay_until(path: str, step_id: str, until: Any, zone: Any) -> Iterab
 def _without_zone(path: str, text: str) -> Iterable[ValidationIssue]:
     if dates.has_zone(text) is False:
         in_utc = dates.format_date(text)
-        text = f"{text!r} names no zone and counts as {in_utc}; write that, or your own: {in_utc[:-1]}+01:00"
+        text = (
+            f"{text!r} has no time zone, and is read as {in_utc}; write that, or add your own offset, as in "
+            f"{in_utc[:-1]}+01:00"
+        )
         yield ValidationIssue(path, text)
 
 
@@ -371,14 +385,17 @@ def _link_warning(name: str, step: StepPlan, waiting: Sequence[StepPlan], approv
         if each.type != "approval":
             continue
         if approver_requirements_of(data) != ApproverRequirements():
-            return " decides nothing: this approval asks who decides, and that takes a login"
+            return " cannot decide this approval: it must know who decides, which requires a login"
         if receivers and not data.get("approvers") and approval_spec_of(data) is None:
             continue
         if has_link(each):
-            return f" leads to no question: several steps wait for this signal; write link({each.id!r})"
+            return (
+                " does not identify one approval, because several steps wait for this signal; write "
+                f"link({each.id!r})"
+            )
         return (
-            f' decides nothing until the approval {each.id!r} says "link": true; then whoever has the link '
-            "can read its question and answer it"
+            f' cannot decide the approval {each.id!r} unless that step sets "link": true; anyone who has the link can '
+            "then read the request and decide it"
         )
     if receivers or is_computed:
         return ""
@@ -423,13 +440,17 @@ def check_branch_merges(plan: Plan) -> Iterable[ValidationIssue]:
                 others = [edge for edge in others if edge[0] != source]
             if any(paths.may_run_without(other, (source, port)) for other, _ in others):
                 change = (
-                    f"it gets only what live edges bring, and got the result of {source!r} there"
+                    "it now receives results only from edges that are taken, but version 0.1 passed the result of "
+                    f"{source!r}"
                     if takes_all
-                    else f"its input is what the first live edge brings, and was the result of {source!r} there"
+                    else (
+                        "its input now comes from the first edge that is taken, but in version 0.1 it was the result "
+                        f"of {source!r}"
+                    )
                 )
                 text = (
-                    f"nothing is wrong in a new workflow; in one that was made for version 0.1, look at {step.id!r}: "
-                    f"{change}, also when its port {port!r} was not taken"
+                    f"ignore this for a new workflow. If the workflow was written for version 0.1, check {step.id!r}: "
+                    f"{change}, even when the port {port!r} was not taken"
                 )
                 yield ValidationIssue(f"nodes[{step.step.index}]", text)
                 break

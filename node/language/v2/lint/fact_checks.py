@@ -20,10 +20,11 @@ def check_facts(plan: Plan) -> Iterable[ValidationIssue]:
         return
     if plan.level == 1:
         if looks_like_facts(given):
-            yield ValidationIssue(KEY, 'passed over at language level 1; write "language": 2')
+            yield ValidationIssue(KEY, 'is ignored in language version 1; set "language": 2')
     elif not looks_like_facts(given):
         text = (
-            'passed over: facts are expressions of inputs, node.ID and output, as {"amount": "inputs.amount"}'
+            'is ignored: facts must be expressions of inputs, node.ID and output, such as {"amount": '
+            '"inputs.amount"}'
         )
         yield ValidationIssue(KEY, text)
     elif plan.classification is not None and plan.steps:
@@ -44,7 +45,8 @@ def classified_facts(plan: Plan, spread: ClassPropagator, given: object) -> dict
 def _check_classified_facts(plan: Plan, spread: ClassPropagator, given: object) -> Iterable[ValidationIssue]:
     for name, classes in classified_facts(plan, spread, given).items():
         text = (
-            f"reads {', '.join(sorted(classes))}, and is left out, because analytics stores no encrypted data. If "
-            'everybody may read the value, compute it in a step with "class": "none", and read that step'
+            f"reads data classified as {', '.join(sorted(classes))}, so it is omitted, because analytics stores no "
+            'encrypted data. If everybody may read the value, compute it in a step with "class": "none", and read '
+            "that step"
         )
         yield ValidationIssue(f"{KEY}.{name}", text)

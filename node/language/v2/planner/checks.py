@@ -50,10 +50,10 @@ def check_hedges(graph: StepGraph) -> None:
             continue
         effect = graph.effect(step, graph.step_type(step))
         if effect not in ("pure", "read"):
-            text = "the step may write" if effect == "write" else "the step waits for something outside"
+            text = "the step may write" if effect == "write" else "the step waits for an external event"
             graph.problem(
                 f"{graph.path_of(step.id)}.policy.hedge",
-                f'{text}: only what computes or reads may run twice (`"effect": "read"` says that it does)',
+                f'{text}, and only pure and read steps can be hedged (set `"effect": "read"` if the step only reads)',
             )
 
 
@@ -67,10 +67,12 @@ def check_resources(graph: StepGraph) -> None:
         elif graph.definition.package_of(step):
             graph.problem(path, PACKAGE_RESOURCES_MESSAGE)
         elif is_analytics_step(step, 2):
-            graph.problem(path, "analytics steps only wait for the tables, which have limits of their own")
+            graph.problem(
+                path, "analytics steps only wait for the analytics service, which has its own limits"
+            )
         elif shape is not None and shape.guard:
             graph.problem(
-                path, f"{step.type} steps only watch the step that feeds them; give resources to that"
+                path, f"{step.type} steps only wrap the previous step; set resources on that step instead"
             )
 
 

@@ -38,10 +38,13 @@ class Guards:
                 continue
             kind, feeders = self._graph.steps[step_id].type, incoming.get(step_id, ())
             if len(feeders) != 1:
-                text = f"{kind} watches the one step that feeds it; {len(feeders)} edges lead here"
+                text = (
+                    f"a {kind} step must have exactly one incoming edge, from the step that it wraps; this one has "
+                    f"{len(feeders)}"
+                )
                 self._graph.problem(self._graph.path_of(step_id), text)
             elif feeders[0].handle is not None:
-                text = f"{kind} watches the step that feeds it, by its unnamed port; this edge is of the port"
+                text = f"a {kind} step must be connected to the default port of the step that it wraps, not to the port"
                 self._graph.problem(self._graph.path_of(step_id), f"{text} {feeders[0].handle!r}")
             else:
                 self.feeder[step_id] = feeders[0].source
@@ -62,7 +65,7 @@ class Guards:
             same = [step for step in found if step.type == kind]
             if len(same) > 1:
                 text = (
-                    f"{root!r} is watched by two {kind} steps, {same[0].id!r} and {same[1].id!r}; one must go"
+                    f"{root!r} is wrapped by two {kind} steps, {same[0].id!r} and {same[1].id!r}; remove one"
                 )
                 self._graph.problem(self._graph.path_of(same[1].id), text)
             policy = self._graph.steps[root].policy
@@ -72,7 +75,8 @@ class Guards:
                 and (policy.retry if kind == "retry" else policy.timeout_s) is not None
             ):
                 text = (
-                    f"{root!r} has a policy with the same in it; {kind} steps and policies exclude each other"
+                    f"{root!r} already has this setting in its policy; use either the policy or a {kind} step, not "
+                    "both"
                 )
                 self._graph.problem(self._graph.path_of(same[0].id), text)
         return found

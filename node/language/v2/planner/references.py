@@ -30,7 +30,10 @@ class References:
                 for name in sorted(expression.nodes):
                     intended = next(self._intended_step_ids(name, expression), None)
                     if intended is not None:
-                        text = f'node.{intended}: a name with a hyphen or a digit first is written node["{intended}"]'
+                        text = (
+                            f"node.{intended}: an ID that contains a hyphen or starts with a digit must be written "
+                            f'node["{intended}"]'
+                        )
                         self._graph.problem(f"{self._graph.path_of(step.id)}.data", text)
                     else:
                         self._reference(step, name, pairs)
@@ -52,19 +55,19 @@ class References:
             self._graph.problem(path, f"node.{name}: there is no step with this id")
             return
         if name == step.id:
-            self._graph.problem(path, f"node.{name}: a step cannot see its own result")
+            self._graph.problem(path, f"node.{name}: a step cannot read its own result")
             return
         enclosing = self._graph.enclosing_loops(step.id)
         scope = self._graph.scope_of[name]
         if scope not in enclosing:
-            where = f"inside the loop {scope!r}, whose results are seen at its done port"
+            where = f"inside the loop {scope!r}; read the loop's results from its done port"
             if self._graph.is_reminder(scope):
-                where = f"behind the remind port of {scope!r}, and may run often or never"
-            self._graph.problem(path, f"node.{name}: it stands {where}")
+                where = f"downstream of the remind port of {scope!r}, and may run many times or not at all"
+            self._graph.problem(path, f"node.{name}: that step is {where}")
             return
         if name in enclosing:
             what = (
-                "the question of this reminder"
+                "the approval that this reminder belongs to"
                 if self._graph.is_reminder(name)
                 else "the loop around this step"
             )

@@ -36,13 +36,13 @@ def find_scopes(graph: StepGraph) -> None:
         if len(scopes) > 1:
             fed = ", ".join(repr(edge.source) for edge in scopes.values() if edge is not None)
             text = (
-                f"{step_id!r} is fed from inside the loop {scope!r} and from outside it ({fed}), and an edge must "
-                "not cross the border of a loop's body; what follows a loop hangs on its done port"
+                f"{step_id!r} has incoming edges from both inside and outside the loop {scope!r} ({fed}). An edge "
+                "must not cross the boundary of a loop's body; connect the steps that follow the loop to its done port"
             )
             if graph.is_reminder(scope):
                 text = (
-                    f"{step_id!r} stands behind the remind port of {scope!r}, and is fed from elsewhere too "
-                    f"({fed}); a reminder runs by itself, and reads earlier results as node.…"
+                    f"{step_id!r} is downstream of the remind port of {scope!r}, but also has other incoming edges "
+                    f"({fed}). A reminder runs independently, so read earlier results with node.ID instead"
                 )
             graph.problem(graph.path_of(step_id), text)
             return
@@ -50,11 +50,13 @@ def find_scopes(graph: StepGraph) -> None:
         if port is not None:
             depths[step_id] = depths[scope] + 1
             if depths[step_id] > LOOP_DEPTH_MAX:
-                graph.problem(graph.path_of(step_id), f"loops are nested over {LOOP_DEPTH_MAX} deep")
+                graph.problem(
+                    graph.path_of(step_id), f"loops are nested more than {LOOP_DEPTH_MAX} levels deep"
+                )
                 return
             if not any(edge.handle == port for edge in targets.get(step_id, ())):
                 graph.problem(
-                    graph.path_of(step_id), f"no step stands behind the {port!r} port of {step_id!r}"
+                    graph.path_of(step_id), f"no step is connected to the {port!r} port of {step_id!r}"
                 )
 
 
@@ -69,12 +71,16 @@ def _report_cycle(graph: StepGraph, stuck: Sequence[str], targets: Mapping[str, 
         port = graph.body_port(graph.steps[step_id])
         entries = [edge.target for edge in targets.get(step_id, ()) if edge.handle == port]
         if port is not None and step_id in reachable_from(entries, targets):
-            text = f"the body of {step_id!r} leads back to it; a loop goes on by itself"
+            text = f"the body of {step_id!r} leads back to it; remove that edge, because a loop repeats automatically"
             if graph.is_reminder(step_id):
-                text = f"the remind port of {step_id!r} leads back to it; the question stays open by itself"
+                text = (
+                    f"the remind port of {step_id!r} leads back to it; remove that edge, because the approval stays "
+                    "open after a reminder"
+                )
             graph.problem(graph.path_of(step_id), text)
             return
     shown = ", ".join(map(repr, stuck[:SHOWN_MAX]))
     graph.problem(
-        "edges", f"workflow contains cycles (circular dependencies): {shown} are on a cycle or behind one"
+        "edges",
+        f"workflow contains cycles (circular dependencies): {shown} are in a cycle or downstream of one",
     )

@@ -83,9 +83,11 @@ class SharedStateOrder:
                 touching.append((step_id, touches))
             if self._graph.scope_of[step_id] and any(touches.values()):
                 name = next(name for name, writes in touches.items() if writes)
-                text = f"{name} would be changed by all rounds of a loop at once; use their results"
+                text = f"{name} would be changed by concurrent iterations of a loop; use the loop's results instead"
                 if self._graph.is_reminder(self._graph.scope_of[step_id]):
-                    text = f"{name} would be changed by a reminder, which runs beside everything else"
+                    text = (
+                        f"{name} would be changed by a reminder, which runs concurrently with all other steps"
+                    )
                 self._graph.problem(self._graph.path_of(step_id), text)
         if not touching or not writers or self._graph.problems:
             return []
@@ -173,7 +175,10 @@ class SharedStateOrder:
                 conflicts &= ~before[rooted] & ~bit
                 if conflicts:
                     earlier = order[conflicts.bit_length() - 1]
-                    text = f"{name} is also touched by {earlier!r}, and no path orders the two; connect them"
+                    text = (
+                        f"{name} is also used by {earlier!r}, and the two steps may run in any order; connect them "
+                        "with an edge"
+                    )
                     self._graph.problem(self._graph.path_of(step_id), text)
                 touched[name] = touched.get(name, 0) | bit
                 if writes:

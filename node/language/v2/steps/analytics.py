@@ -53,15 +53,18 @@ async def run_analytics(step: Step, inputs: Sequence[Value], state: RunState, se
         raise StepFailed(f"analytics: params: {error}", code="invalid_data", retryable=False) from None
     if services.ask_tables is None:
         text = (
-            "analytics: the tables of ended executions are kept by a cluster, and this runs without one; "
-            "start a node, and run it there, without --local"
+            "analytics: this step needs a cluster, which stores the tables of finished executions; start a node, and "
+            "run the workflow there without --local"
         )
         raise StepFailed(text, code="needs_node", retryable=False)
     request = {"sql": data.get("sql") or "", "query": data.get("query") or "", "params": params}
     response = await services.ask_tables(step.id, request)
     names = [column["name"] for column in response["columns"]]
     if duplicates := [name for name, count in Counter(names).items() if count > 1]:
-        text = f"analytics: two columns are called {duplicates[0][:100]!r}, and a row is an object; name them with AS"
+        text = (
+            f"analytics: two columns are named {duplicates[0][:100]!r}, but each row becomes an object; rename one "
+            "with AS"
+        )
         raise StepFailed(text, code="query_invalid", retryable=False)
     rows = [dict(zip(names, map(from_json, row), strict=True)) for row in response["rows"]]
     result = {"rows": rows, **{key: response[key] for key in ("columns", "complete_until", "gaps")}}
@@ -71,12 +74,12 @@ async def run_analytics(step: Step, inputs: Sequence[Value], state: RunState, se
 def _parameters(given: Mapping[str, Value]) -> dict[str, Any]:
     """Convert query parameters to JSON values. Raises `ValueError`, whose message never contains a value."""
     if len(given) > params_max:
-        raise ValueError(f"there are {len(given)} (limit: {params_max}); an array is one")
+        raise ValueError(f"there are {len(given)} parameters (limit: {params_max}); an array counts as one")
     found: dict[str, Any] = {}
     for name, value in given.items():
         if not PARAM_NAME.fullmatch(name):
             raise ValueError(
-                "a name has up to 64 of A-Z, a-z, 0-9 and _, and no digit first; its $ is left out"
+                "a name must have up to 64 characters from A-Z, a-z, 0-9 and _, and must not start with a digit or $"
             )
         found[name] = [_cell(name, each) for each in value] if isinstance(value, list) else _cell(name, value)
     return found
@@ -91,5 +94,5 @@ def _cell(name: str, value: Value) -> Any:
         return int(value) if value.is_integer() and abs(value) <= INTEGER_EXACT_MAX else value
     if isinstance(value, int) and abs(value) <= _INT64_MAX:
         return int(value)
-    what = "a number that 64 bits do not hold" if isinstance(value, int | float) else kind_name(value)
-    raise ValueError(f"{name} must be a text, a number, true, false, null or an array of these; got {what}")
+    what = "a number that does not fit in 64 bits" if isinstance(value, int | float) else kind_name(value)
+    raise ValueError(f"{name} must be a string, a number, true, false, null or an array of these; got {what}")

@@ -49,7 +49,7 @@ def wait_approval(step: Step, inputs: Sequence[Value], state: RunState, services
         _check_approvers(approvers)
     needed = approver_requirements_of(data).needed
     if has_too_few_approvers(data.get("approvers"), needed):
-        raise _invalid(f"needed is {needed}, and its approvers are fewer")
+        raise _invalid(f"needed is {needed}, but the step has fewer approvers")
     return Suspend("signal", duration_s=timeout_s_of(step, data), name=name, data=approvers, ask=prompt)
 
 
@@ -57,9 +57,11 @@ def _check_approvers(approvers: Sequence[str]) -> None:
     """Fail the step if the computed approvers are empty, blank or over the limits."""
     problem = None
     if not approvers or not all(name.strip() for name in approvers):
-        problem = "are computed, and one of them is empty" if approvers else "are computed, and there is none"
+        problem = (
+            "were computed, and one of them is empty" if approvers else "were computed, and the list is empty"
+        )
     elif len(approvers) > approvers_max:
-        problem = f"are {len(approvers)}, over {approvers_max}: name a group"
+        problem = f"have {len(approvers)} entries (limit: {approvers_max}); use a group instead"
     elif any(len(name) > approver_chars_max for name in approvers):
         problem = f"have a name of more than {approver_chars_max} characters"
     if problem is not None:
@@ -89,7 +91,7 @@ def _build_prompt(data: Mapping[str, Any]) -> ApprovalPrompt | None:
 def _field_text(data: Mapping[str, Any], field: str) -> str:
     value = data.get(field)
     if type(value) is Bytes and scalar_text(value) is None:
-        raise _invalid(f"{field} is a file that is no text; put it into `show`")
+        raise _invalid(f"{field} is a binary file; put it in `show` instead")
     return "" if value is None else _text(value)
 
 

@@ -12,7 +12,7 @@ from node.language.messages import ApproverRequirements
 from node.language.v2.expressions.operators import kind_name
 from node.language.values import Value
 
-DECISION_FORMAT_HINT: Final = '{"approved": true} or {"approved": false}, with a "comment" if you like'
+DECISION_FORMAT_HINT: Final = '{"approved": true} or {"approved": false}, with an optional "comment"'
 CLAIMED_BY: Final = "claimed_by"
 """The field for the identity that an approver claimed. `by` holds the login. The sender can set neither."""
 signal_chars_max: Final = 200
@@ -36,12 +36,12 @@ def decision_problem(payload: Value, *, is_checked: bool = False) -> str | None:
     if type(payload) is not dict:
         return f"it is {_with_article(kind_name(payload))}, not an object"
     if "approved" not in payload:
-        return "it does not say whether that is `approved`"
+        return "it has no `approved` field"
     if type(payload["approved"]) is not bool:
         return f"`approved` is {_with_article(kind_name(payload['approved']))}, not true or false"
     unknown = sorted(payload.keys() - FIELDS - ({CLAIMED_BY, DECISIONS} if is_checked else set()))
     if unknown:
-        return f"it has a field {unknown[0][:100]!r}, which decisions do not have"
+        return f"it has the unknown field {unknown[0][:100]!r}"
     return None
 
 

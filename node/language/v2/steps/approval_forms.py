@@ -114,7 +114,10 @@ def check_approval_data(data: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     if isinstance(data.get("escalate"), dict) and (found := escalation_problem(data["escalate"])):
         yield found
     if data.get("link") is True and _needs_identity(data):
-        text = "a link has no login, and with `needed` or `not_starter` it matters who decides; leave one of them out"
+        text = (
+            "cannot be combined with `needed` or `not_starter`, which must know who decides, because a signed link "
+            "has no login; remove one of them"
+        )
         yield "link", text
 
 
@@ -125,7 +128,7 @@ def _needs_identity(data: Mapping[str, Any]) -> bool:
 
 def _check_choices(choices: list[Any]) -> Iterator[tuple[str, str]]:
     if not 0 < len(choices) <= choices_max:
-        yield "choices", f"must be 1 to {choices_max}, not {len(choices)}"
+        yield "choices", f"must have 1 to {choices_max} entries, not {len(choices)}"
         return
     for index, choice in enumerate(choices):
         if type(choice) is not str:
@@ -133,9 +136,9 @@ def _check_choices(choices: list[Any]) -> Iterator[tuple[str, str]]:
         if not _is_name(choice):
             yield f"choices[{index}]", f"must have 1 to {name_chars_max} printable characters"
         elif choice in (*_OTHER_PORTS, "error"):
-            yield f"choices[{index}]", f"{choice!r} is a port of every approval; use another word"
+            yield f"choices[{index}]", f"{choice!r} is a built-in port of every approval; use another name"
         elif choice in choices[:index]:
-            yield f"choices[{index}]", "is there twice"
+            yield f"choices[{index}]", "is a duplicate"
 
 
 def _check_form(form: Mapping[str, Any], ports: tuple[str, ...]) -> Iterator[tuple[str, str]]:
@@ -148,7 +151,7 @@ def _check_form(form: Mapping[str, Any], ports: tuple[str, ...]) -> Iterator[tup
             continue
         path = f"form.{name}"
         if name in _RESERVED:
-            yield path, f"the result of an approval needs the name {name!r} for itself; use another one"
+            yield path, f"the name {name!r} is reserved for the approval's result; use another name"
         problems: list[ValidationIssue] = []
         read_field(name, field, path, problems, also=("required_when",))
         yield from [(problem.path, problem.message) for problem in problems]
@@ -163,9 +166,9 @@ def _is_name(name: str) -> bool:
 def show_problem(show: Mapping[str, Any]) -> str | None:
     """Return what is wrong with `show`, or None. It is checked at load time and again after rendering."""
     if len(show) > shown_max:
-        return f"has {len(show)} values (limit shown_max: {shown_max}); put some into one object"
+        return f"has {len(show)} values (limit shown_max: {shown_max}); combine some of them into one object"
     if not all(map(_is_name, show)):
-        return f"has a name that is not of 1 to {name_chars_max} printable characters"
+        return f"has an invalid name; names must have 1 to {name_chars_max} printable characters"
     return None
 
 
@@ -173,7 +176,10 @@ def escalation_problem(given: Mapping[str, Any], *, is_filled: bool = False) -> 
     """Return (path, message) if `escalate` is invalid. Templates are checked only after they are rendered."""
     for name in given:
         if name not in ("after", "to"):
-            return "escalate", f"has a field {name[:name_chars_max]!r}; it takes `after` and `to`"
+            return (
+                "escalate",
+                f"has the unknown field {name[:name_chars_max]!r}; the valid fields are `after` and `to`",
+            )
     for name in ("after", "to"):
         if given.get(name) is None:
             return f"escalate.{name}", 'is missing: write {"after": "48h", "to": ["group:leads"]}'
@@ -240,7 +246,9 @@ def validate_response(
         suggestions = get_close_matches(shown, known, n=1)
         found.append(
             ValidationIssue(
-                shown, "is not asked" + (f"; did you mean {suggestions[0]!r}?" if suggestions else "")
+                shown,
+                "is not a field of this approval"
+                + (f"; did you mean {suggestions[0]!r}?" if suggestions else ""),
             )
         )
     return found

@@ -318,7 +318,7 @@ def wait_for_each(step: Step, inputs: Sequence[Value], state: RunState, services
         if data.get("null_items") == "empty":
             return None
         what = "items" if "items" in data else "its input, which has the items,"
-        text = f'for_each: {what} is null; "null_items": "empty" takes that for no items'
+        text = f'for_each: {what} is null; set "null_items": "empty" to treat null as an empty array'
         raise StepFailed(text, code="wrong_type", retryable=False)
     items = array_of(step, given)
     limit = int(data.get("max_iterations") or FOR_EACH_ITEMS_MAX)

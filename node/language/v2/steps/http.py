@@ -29,6 +29,7 @@ from node.language.steps.url_rules import (
     allow_private_addresses,
     check_url,
     refusal_without_secrets,
+    with_node_option,
 )
 from node.language.v2.expressions.operators import scalar_text
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope, secrets_of
@@ -98,9 +99,8 @@ async def run_http(step: Step, inputs: Sequence[Value], state: RunState, service
         body = body_value(response)
     except ValueError as error:
         text = (
-            f"{request.method} {uris.redact_url(response.url or request.url, strict=True)} "
-            f"answered {response.status} with "
-            f"what it calls JSON and is none ({error}): {preview_body(response)}"
+            f"{request.method} {uris.redact_url(response.url or request.url, strict=True)} answered {response.status} "
+            f"with a JSON content type but invalid JSON ({error}): {preview_body(response)}"
         )
         raise StepFailed(text, code="http_bad_json") from None
     if data.get("response") != "full":
@@ -120,8 +120,8 @@ def _slash_hint(step: Step, url: str, status: int) -> str:
     ):
         return ""
     return (
-        " (a / in a value of the path was sent as %2F, as it is one part of it; "
-        'several parts are an array: {{ split(VALUE, "/") }})'
+        " (a / in a path value was sent as %2F, because a value is one path segment; for several segments, use an "
+        'array: {{ split(VALUE, "/") }})'
     )
 
 
@@ -133,7 +133,7 @@ def _build_request(
     try:
         check_url(url, settings)
     except UrlRefused as error:
-        problem = refusal_without_secrets(error, url)
+        problem = with_node_option(refusal_without_secrets(error, url))
         raise StepFailed(f"URL validation failed: {problem}", code="url_refused", retryable=False) from None
     headers = (
         checked_headers(named.headers) | checked_headers(data.get("headers"))
@@ -197,7 +197,10 @@ def _named_client(name: Any, services: Services) -> NamedClient:
         known = ", ".join(sorted(services.http_clients)) or "none; start it with --http-clients FILE"
         text = f"this node has no HTTP client {str(name)[:80]!r} (it has {known})"
         if services.ask_client is not None:
-            text += "; `thaiyyal-node connections set NAME --type http` makes one, to be named by fixed text"
+            text += (
+                "; create one with `thaiyyal-node connections set NAME --type http`, and refer to it by "
+                "a literal name"
+            )
         raise StepFailed(text, code="http_client_unknown", retryable=False)
     template = compile_template(dict(found.headers))
     if template is None:
@@ -237,7 +240,7 @@ def _resolve_under_base_url(named: NamedClient, url: str) -> str:
         path = f"./{path}"  # else `orders:batch` would have the scheme `orders`
     url = uris.resolve(base, path)
     if not url.startswith(base) or uris.has_path_traversal(uris.split(url).path):
-        refusal = "http.url leaves the base URL of its client; give a path below it, without .."
+        refusal = "http.url is outside the base URL of its client; use a path below the base URL, without .."
         raise StepFailed(refusal, code="url_refused", retryable=False)
     return url
 
@@ -253,7 +256,7 @@ def checked_headers(given: Any) -> dict[str, str]:
             or not _TOKEN.fullmatch(name)
         ):
             raise StepFailed(
-                f"http.headers.{name[:40]!r} is not a header: a text of one line",
+                f"http.headers.{name[:40]!r} is not a valid header: it must be a single-line string",
                 code="invalid_data",
                 retryable=False,
             )

@@ -36,7 +36,7 @@ def encode_request_body(data: Mapping[str, Any], given_type: str) -> tuple[bytes
     """
     kinds = [name for name in ("body", "form", "multipart") if data.get(name) is not None]
     if len(kinds) > 1:
-        raise _invalid(f"http has {kinds[0]} and {kinds[1]}, and a request has one body")
+        raise _invalid(f"http sets both {kinds[0]} and {kinds[1]}, but a request can have only one body")
     if not kinds:
         return None
     value = data[kinds[0]]

@@ -90,7 +90,9 @@ def build_url(parts: Iterable[UrlPart], *, is_relative: bool) -> str:
             text = "".join(map(_segments, values))
             is_all = before.endswith("/") and after[:1] in ("", "/", "?", "#")
             if uris.has_path_traversal(text) or (is_all and text == "."):
-                raise ExpressionError(f"{text[:40]!r} in the path of url would lead to another place")
+                raise ExpressionError(
+                    f"{text[:40]!r} is not allowed in the path of url, because it would point to a different path"
+                )
             url.append(text)
         elif component is UrlComponent.QUERY and not (
             before[-1:] in ("?", "&") and after[:1] in ("", "&", "#")
@@ -196,8 +198,8 @@ def url_template_warnings(text: str, *, is_relative: bool) -> Iterable[str]:
             before = piece
         elif component is UrlComponent.PATH and _MULTI_SEGMENT_NAME.search(piece.text):
             yield (
-                f"{{{{ {piece.text} }}}} is one part of the path: a / in it is sent as %2F; "
-                f'several parts are written {{{{ split({piece.text}, "/") }}}}'
+                f"{{{{ {piece.text} }}}} is one path segment, so a / in it is sent as %2F; for several segments, "
+                f'write {{{{ split({piece.text}, "/") }}}}'
             )
         elif (
             component is UrlComponent.QUERY
@@ -205,6 +207,6 @@ def url_template_warnings(text: str, *, is_relative: bool) -> Iterable[str]:
             and _MULTI_FIELD_NAME.search(piece.text)
         ):
             yield (
-                f"{{{{ {piece.text} }}}} belongs to the value before it: a & in it is sent as %26; "
-                "further fields go behind a & of the address"
+                f"{{{{ {piece.text} }}}} becomes part of the preceding query value, so a & in it is sent as %26; to "
+                "add more parameters, put a & before it in the URL"
             )
