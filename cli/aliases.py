@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final, NamedTuple
 
 import click
@@ -146,24 +145,52 @@ DEFAULT_VERBS: Final = {
 
 
 class OptionAlias(NamedTuple):
-    """An old option of a command. If it had another meaning, `convert` turns its value into the new option's."""
+    """An old option of a command, and the option that replaced it."""
 
     old: str
     new: str
-    convert: Callable[[str], str] | None = None
 
 
+class OldValue(str):
+    """A value that was given with an old option, and that keeps the old option's meaning.
+
+    For example, `cost report --until DAY` includes that day, although `--before DAY` does not.
+    """
+
+
+_FROM: Final = OptionAlias("--from", "--since")
+_TO: Final = OptionAlias("--to", "--before")
+_UNTIL: Final = OptionAlias("--until", "--before")
 _HOLD: Final = OptionAlias("--hold", "--stage")
 _OUT: Final = OptionAlias("--out", "--output")
 
 OPTION_ALIASES: Final[dict[str, list[OptionAlias]]] = {
+    "analytics anomalies": [_UNTIL],
+    "analytics compare": [_UNTIL],
+    "analytics export": [_UNTIL],
+    "analytics paths": [_UNTIL],
+    "analytics time": [_UNTIL],
     "apply": [_HOLD],
-    "audit compliance report": [_OUT],
+    "audit compliance report": [_FROM, _TO, _OUT],
+    "audit export": [_UNTIL],
+    "audit list": [_UNTIL],
     "cluster certificates request": [_OUT],
     "cluster restore": [OptionAlias("--check", "--dry-run")],
+    "cost export": [_UNTIL],
+    "cost report": [_UNTIL],
+    "cost usage": [_UNTIL],
+    "debug replay": [_UNTIL, OptionAlias("--trials", "--test-runs")],
     "executions show": [OptionAlias("--save", "--output")],
     "plan": [_HOLD],
     "privacy export": [_OUT],
+    "schedules backfills create": [_FROM, _TO],
+    "schedules calendars set": [OptionAlias("--until", "--last-day")],
+    "schedules next": [_FROM, _UNTIL],
+    "start": [  # The old keys of the configuration file and the old environment variables follow from these.
+        OptionAlias("--wall-read", "--sandbox-read"),
+        OptionAlias("--wall-write", "--sandbox-write"),
+        OptionAlias("--walled-runners-max", "--sandbox-runners-max"),
+    ],
     "templates publish": [OptionAlias("--to", "--output")],
     "templates update": [_HOLD, OptionAlias("--add-packages", "--add-integrations")],
     "templates use": [OptionAlias("--add-packages", "--add-integrations")],

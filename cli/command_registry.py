@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cli.aliases import COMMAND_ALIASES, DEFAULT_VERBS, OLD_NAME_KEY, OPTION_ALIASES, OptionAlias
+from cli.aliases import COMMAND_ALIASES, DEFAULT_VERBS, OLD_NAME_KEY, OPTION_ALIASES, OldValue, OptionAlias
 from cli.common import exits
 
 if TYPE_CHECKING:
@@ -48,6 +48,11 @@ class CommandGroup(click.Group):
         """Return the subcommand with this current or old name, or None if there is none."""
         path = self._path_of(cmd_name)
         return self.commands.get(cmd_name) or load_command(COMMAND_ALIASES.get(path, path))
+
+    def get_params(self, ctx: click.Context) -> list[click.Parameter]:
+        """Return the group's own parameters. Those of a default verb are accepted, but the verb parses them."""
+        own = super().get_params(ctx)
+        return [each for each in own if each not in self.params] if self.path in DEFAULT_VERBS else own
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Insert the group's default verb, if it has one and the arguments name no other."""
@@ -113,13 +118,12 @@ class CommandGroup(click.Group):
             if args[at] in ctx.help_option_names:
                 return [args[at]]
             at += 2 if args[at] in takes_value else 1
-        verb = DEFAULT_VERBS[self.path]
-        takes_arguments = any(isinstance(each, click.Argument) for each in self.commands[verb].params)
+        takes_arguments = any(isinstance(each, click.Argument) for each in self.params)
         if at < len(args) and args[at] != "--" and (not takes_arguments or self.get_command(ctx, args[at])):
             return [args[at], *args[:at], *args[at + 1 :]]
-        if not args and any(each.required for each in self.commands[verb].params):
+        if not args and any(each.required for each in self.params):
             return args
-        return [verb, *args]
+        return [DEFAULT_VERBS[self.path], *args]
 
 
 class _OldOption(click.Option):
@@ -143,10 +147,10 @@ class _OldOption(click.Option):
         """Add the value to the parsed options, before click processes the new option."""
         assert isinstance(opts, dict)
         if self.name in opts:
-            value, (old, new, convert) = opts[self.name], self._alias
+            value, (old, new) = opts[self.name], self._alias
             if self._new.name in opts:
                 raise click.UsageError(f"{old} is the old name of {new}; give only {new}", ctx)
-            opts[self._new.name] = convert(value) if convert else value
+            opts[self._new.name] = OldValue(value) if isinstance(value, str) else value
         return None, args
 
 
@@ -187,12 +191,8 @@ def _apply_aliases(command: click.Command, path: str) -> None:
     command.path = path
     for name, subcommand in command.commands.items():
         _apply_aliases(subcommand, f"{path} {name}")
-    if path in DEFAULT_VERBS:  # The group accepts the options of its default verb, and passes them on.
-        command.params = [
-            click.Option(each.opts, is_flag=each.is_flag or None, hidden=True, expose_value=False)
-            for each in command.commands[DEFAULT_VERBS[path]].params
-            if isinstance(each, click.Option)
-        ]
+    if path in DEFAULT_VERBS:
+        command.params = command.commands[DEFAULT_VERBS[path]].params
 
 
 @cache

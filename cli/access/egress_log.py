@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping
 from typing import Any
 
@@ -9,16 +10,15 @@ import click
 
 from cli.approvals.change_request_output import local_time_text
 from cli.common.node_calls import call_node
-from cli.common.options import DurationParam, json_option, node_option
+from cli.common.options import json_option, node_option
+from cli.common.time_options import period_option, to_unix_time
 from cli.ui.output import age_text, note, one_line, print_json, print_table
 from thaiyyal.client import ApiError, Client
 
 
 @click.command()
 @click.argument("workflow", required=False)
-@click.option(
-    "--since", default="30d", show_default=True, type=DurationParam(days_max=366), help="How far back."
-)
+@period_option("--since", "since", to_unix_time, default="30d", show_default=True)
 @click.option("--by-step", is_flag=True, help="Permit connections to each step, not to its workflow.")
 @node_option
 @json_option
@@ -31,7 +31,12 @@ def reach(workflow: str | None, since: float, by_step: bool, addresses: list[str
       thaiyyal-node access egress-log refund --since 7d >> shop.cedar
       thaiyyal-node access rules plan shop.cedar
     """
-    found = call_node(addresses, lambda client: client.access.reach(workflow, since_s=since, by_step=by_step))
+    since_s = round(time.time() - since)
+    if not 1 <= since_s <= 366 * 86400:
+        raise click.BadParameter("it must be from one second to 366 days ago", param_hint="--since")
+    found = call_node(
+        addresses, lambda client: client.access.egress_log(workflow, since_s=since_s, by_step=by_step)
+    )
     if as_json:
         print_json(dict(found))
         return
@@ -52,7 +57,7 @@ def reach(workflow: str | None, since: float, by_step: bool, addresses: list[str
 async def fetch_step_plan(client: Client, text: str, days: float) -> Mapping[str, Any] | None:
     """Return how the rules would affect steps, or None if the cluster is too old to evaluate that."""
     try:
-        return await client.access.plan_reach(text, days=days)
+        return await client.access.plan_egress(text, days=days)
     except ApiError as error:
         if error.status in (404, 409):
             return None

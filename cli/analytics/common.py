@@ -14,6 +14,7 @@ from rich.text import Text
 from cli.analytics.formatting import period_text
 from cli.common.node_calls import call_node
 from cli.common.options import Command, option_group
+from cli.common.time_options import period_option
 from cli.ui.output import (
     abbreviate_list,
     age_text,
@@ -34,9 +35,8 @@ _CLI_WORDING: Final = {
     "`GET /v1/analytics/goals`": "`thaiyyal-node analytics slos list`",
     "`GET /v1/analytics/queries`": "`thaiyyal-node analytics queries list`",
     "`GET /v1/analytics/dashboards`": "`thaiyyal-node analytics dashboards list`",
-    **{
-        f"query parameter {name}:": f"--{name}:" for name in ("last", "since", "until", "versions", "periods")
-    },
+    **{f"query parameter {name}:": f"--{name}:" for name in ("last", "since", "versions", "periods")},
+    "query parameter until:": "--before:",
     "give its value in `params`": "give its value with --param NAME=VALUE",
 }
 """Maps API wording in error messages to the equivalent commands and options."""
@@ -47,11 +47,11 @@ all_tenants_option = click.option(
 
 
 def period_options(command: Command) -> Command:
-    """Add the options `--last`, `--since`, `--until` and `--version` to a command."""
+    """Add the options `--last`, `--since`, `--before` and `--version` to a command."""
     options = (
         click.option("--last", metavar="DURATION", help="What ended within so long: 90m, 30d. Else 7d."),
-        click.option("--since", metavar="TIME", help="Or from then on: 2026-11-01, 2026-11-01T08:00+01:00."),
-        click.option("--until", metavar="TIME", help="And before then. Times are UTC unless they say."),
+        period_option("--since", "since"),
+        period_option("--before", "until"),
         click.option("--version", type=click.IntRange(1, 2**31 - 1), metavar="N", help="Only this version."),
     )
     return option_group(*options)(command)

@@ -19,6 +19,7 @@ from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
+from cli.common.time_options import period_option
 from cli.ui.output import age_text, note, one_line, print_json, print_table, size_text
 from thaiyyal.client import RetrySettings
 
@@ -32,7 +33,7 @@ _FORMATS: Final = {
     ".jsonocel": "ocel",
     ".ocel": "ocel",
 }
-_EXPORT_RETRY: Final = RetrySettings(answer_timeout_s=200.0)
+_EXPORT_RETRY: Final = RetrySettings(response_timeout_s=200.0)
 _GZIP: Final = b"\x1f\x8b"
 
 
@@ -50,8 +51,8 @@ _GZIP: Final = b"\x1f\x8b"
     help="Of parquet and csv; else executions.",
 )
 @click.option("--last", metavar="DURATION", help="What ended within so long: 90m, 30d. Else 7d.")
-@click.option("--since", metavar="TIME", help="Or from then on: 2026-11-01, 2026-11-01T08:00+01:00.")
-@click.option("--until", metavar="TIME", help="And before then.")
+@period_option("--since", "since")
+@period_option("--before", "until")
 @click.option("--tag", "tags", metavar="NAME", multiple=True, help="Of ocel: this tag's values are objects.")
 @click.option("--starts", is_flag=True, help="Of xes: an event for the start of each attempt, too.")
 @click.option(

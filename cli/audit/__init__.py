@@ -4,5 +4,4 @@ segments.py          `audit status`, `seal` and `prove`
 streams.py           `audit streams`
 verification.py      `audit verify`, which works offline
 ca_certificates.py   the `--ca` option
-time_options.py      the `--since` and `--until` options
 """

@@ -8,10 +8,10 @@ from typing import Any
 
 import click
 
-from cli.audit.time_options import datetime_from_ms
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
+from cli.common.time_options import datetime_from_ms
 from cli.doctor.audit_checks import disk_text, ranges_text, span_text
 from cli.ui.output import note, print_json
 
@@ -77,7 +77,7 @@ def seal_command(addresses: list[str], as_json: bool) -> None:
 
     The segment is then timestamped and archived.
     """
-    segment = call_node(addresses, lambda client: client.audit.seal())
+    segment = call_node(addresses, lambda client: client.audit.finalize())
     if as_json:
         print_json(segment)
     else:

@@ -8,13 +8,13 @@ from typing import Any, Final
 
 import click
 
-from cli.audit.time_options import since_option
 from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.files import read_text
 from cli.common.node_calls import call_node
 from cli.common.options import confirm, json_option, node_option
+from cli.common.time_options import since_option
 from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result
 from thaiyyal.api.audit.streams import Stream
 from thaiyyal.client import Client

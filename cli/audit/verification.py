@@ -23,9 +23,9 @@ from rich.progress import (
 )
 
 from cli.audit.ca_certificates import read_authorities
-from cli.audit.time_options import datetime_from_ms
 from cli.common import exits
 from cli.common.options import json_option
+from cli.common.time_options import datetime_from_ms
 from cli.ui.output import json_text, live_console, one_line, print_json
 
 if TYPE_CHECKING:

@@ -51,6 +51,15 @@ def read_workflow_file(path: str) -> WorkflowSource:
     return read_object(path, "a workflow is a JSON object")
 
 
+def json_named_after_file(path: str, source: WorkflowSource) -> str:
+    """Return the workflow's JSON. If it has no `workflow_id`, add the file's name, under which it is then listed."""
+    has_id = any(key.lower() == "workflow_id" for key in source.value)
+    if has_id or not source.value or Path(path).suffix.lower() not in _FORMS:
+        return source.json
+    name = Path(path).stem.encode(errors="replace").decode()
+    return f'{source.json.rstrip().removesuffix("}")},"workflow_id":{json.dumps(name)}}}'
+
+
 def read_object(path: str, expected: str) -> WorkflowSource:
     """Read a JSON or YAML object. Anything else ends the command with the location of the problem."""
     source = _read(path, read_text(path), _FORMS.get(Path(path).suffix.lower()))

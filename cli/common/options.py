@@ -13,6 +13,7 @@ from click.shell_completion import CompletionItem
 
 from cli.common import exits
 from cli.common.files import file_value, parse_argument, print_source_warnings, read_object
+from cli.project.layout import find_project
 from cli.ui.hints import NODE_OPTION_KEY
 from node.request_times import duration_s
 from thaiyyal._transport.connection import DEFAULT_ADDRESS, normalize_address
@@ -49,7 +50,7 @@ def node_option(command: Command) -> Command:
         show_default=True,
         show_envvar=True,
         callback=_addresses,
-        help="The node to talk to; of several, the first that answers.",
+        help="Node to connect to. Several are tried in order. In a project, the default is the node of `dev`.",
     )(command)
 
 
@@ -79,7 +80,12 @@ def json_option(command: Command) -> Command:
     return click.option("--json", "as_json", is_flag=True, help="Print JSON, for programs.")(command)
 
 
-def _addresses(context: click.Context, parameter: click.Parameter, value: str) -> list[str]:
+def _addresses(context: click.Context, parameter: click.Parameter, value: str) -> Sequence[str]:
+    is_default = context.get_parameter_source("addresses") is click.core.ParameterSource.DEFAULT
+    if is_default and (project := find_project()):
+        from cli.project.dev_lock import dev_addresses
+
+        return dev_addresses(project)
     try:
         addresses = [normalize_address(part) for part in value.split(",") if part.strip()]
     except ValueError as error:

@@ -14,6 +14,7 @@ from cli.analytics.common import warn_of_gaps
 from cli.command_registry import CommandGroup
 from cli.common.node_calls import call_node
 from cli.common.options import Command, json_option, node_option, option_group
+from cli.common.time_options import period_option, to_day
 from cli.ui.output import abbreviate_list, note, one_line, print_json, print_table
 from thaiyyal.api import cost
 from thaiyyal.client import ApiError, Client
@@ -45,8 +46,8 @@ def scope_options(command: Command) -> Command:
     options = (
         click.option("--last", metavar="DAYS", help="So many days (UTC) with today: 7d.  [default: 30d]"),
         click.option("--month", metavar="MONTH", help="Or a month: 2026-12."),
-        click.option("--since", metavar="DATE", help="Or the first day: 2026-12-01."),
-        click.option("--until", metavar="DATE", help="The last day.  [default: today]"),
+        period_option("--since", "since", to_day, metavar="DAY", help="First day (UTC), instead of --last."),
+        period_option("--before", "until", to_day, metavar="DAY"),
         click.option(
             "--tenant", metavar="NAME", envvar=TENANT_VARIABLE, show_envvar=True, help="Only this one."
         ),
@@ -62,7 +63,7 @@ def call_cost_api(addresses: list[str], request: Callable[[Client], Coroutine[An
     except ApiError as error:
         if error.code == "invalid_query":
             detail = re.sub(r"^query parameter (\w+):", r"--\1", error.detail)
-            error.detail = one_line(re.sub(r"`(\w+)`", r"--\1", detail))
+            error.detail = one_line(re.sub(r"`(\w+)`", r"--\1", detail).replace("--until", "--before"))
             error.problems, error.what_to_do = [], ""
         raise
 

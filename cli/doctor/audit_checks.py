@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any, Final
 
-from cli.audit.time_options import datetime_from_ms
+from cli.common.time_options import datetime_from_ms
 from cli.doctor.findings import HealthFinding
 from cli.ui.output import abbreviate_list
 

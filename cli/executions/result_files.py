@@ -1,4 +1,4 @@
-"""Saves the files in an execution's result, for `get --save`."""
+"""Saves the files in an execution's result, for `executions show --output`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def save_files(result: Any, target: str) -> None:
     files = list(_files_in(result, ""))
     path = Path(target)
     if not files:
-        raise exits.Stop("the result has no files; without --save it is shown", exits.NOT_OK)
+        raise exits.Stop("the result has no files; without --output it is shown", exits.NOT_OK)
     if not path.is_dir() and not target.endswith("/"):
         if len(files) > 1:
             raise exits.Stop(

@@ -91,7 +91,7 @@ def missing_requirement_lines(
     lines = [f"- {each['why']}; {_advice(template, each)}" for each in missing if each["kind"] != "package"]
     if packages := ", ".join(each["name"] for each in missing if each["kind"] == "package"):
         advice = (
-            f"an admin of the cluster gives --add-packages, or runs: {add_packages_hint(addresses, template)}"
+            f"an admin of the cluster gives --add-integrations, or runs: {add_packages_hint(addresses, template)}"
         )
         lines.insert(0, f"- packages: {packages}; {advice}")
     return [*map(one_line, lines)]

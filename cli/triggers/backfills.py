@@ -8,10 +8,12 @@ from typing import Any, Final
 
 import click
 
+from cli.aliases import OldValue
 from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.options import confirm, json_option, node_option, yes_option
+from cli.common.time_options import last_moment_before, period_option, to_absolute
 from cli.triggers.arguments import call_with_advice, name_argument
 from cli.triggers.schedule_output import clock_text
 from cli.ui.output import age_text, note, print_json, print_table, report_result, status_text
@@ -24,12 +26,8 @@ _times_max: Final = 10
 
 @click.command()
 @name_argument
-@click.option(
-    "--from", "start", metavar="DAY", required=True, help="The first day, or a time: 2027-01-01T06:00."
-)
-@click.option(
-    "--to", "end", metavar="DAY", required=True, help="Up to this day, without it; or up to a time, with it."
-)
+@period_option("--since", "start", to_absolute, required=True)
+@period_option("--before", "end", to_absolute, required=True)
 @click.option("--max", "most", type=click.IntRange(1, 1000), default=1, show_default=True, help="At once.")
 @click.option("--again", is_flag=True, help="Also those that have a completed run.")
 @click.option("--dry-run", is_flag=True, help="Say which would start, and do nothing.")
@@ -53,6 +51,10 @@ def backfill_command(
     The command lists the times and asks for confirmation. The runs have a lower priority than all other work, and
     continue after the command exits.
     """
+    if not isinstance(end, OldValue):
+        end = last_moment_before(
+            end, call_with_advice(addresses, lambda client: client.schedules.get(name)).zone
+        )
 
     def request_backfill(*, dry_run: bool) -> Backfill:
         return call_with_advice(
@@ -123,7 +125,7 @@ def list_command(name: str, addresses: list[str], as_json: bool) -> None:
         return
     if not found:
         note(
-            f"no backfills; start one with: thaiyyal-node schedules backfills create {name} --from DAY --to DAY"
+            f"no backfills; start one with: thaiyyal-node schedules backfills create {name} --since DAY --before DAY"
         )
         return
     print_table(

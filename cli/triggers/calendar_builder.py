@@ -64,7 +64,7 @@ def make_calendar(
     known: Mapping[str, Any] | None = None,
     zone: str | None = None,
 ) -> CalendarDraft:
-    """Build a calendar from the options --open, --country, --ics, --closed, --until and --zone.
+    """Build a calendar from the options --open, --country, --ics, --closed, --last-day and --zone.
 
     Times in files are converted to `zone`. `known` is the existing calendar that is being extended; it keeps its end
     date unless `until` is given. Raises `click.ClickException` with the offending option or file and a fix.
@@ -94,7 +94,7 @@ def make_calendar(
         if any(f"{each.start:%F}" > known["until"] for each in closures):
             notes.append(
                 f"closed days are known until {known['until']}, as before, and some of these come later: "
-                "--until DATE says until when they are all there"
+                "--last-day DATE says until when they are all there"
             )
     elif closures:
         ends = [source.coverage for source in sources if source.coverage is not None]
@@ -106,7 +106,7 @@ def make_calendar(
             ]
         end, why = min([*ends, _Coverage(last, "the end of the year after next")])
         body["until"] = end.isoformat()
-        notes.append(f"closed days are known until {end}, {why}; --until DATE says another day")
+        notes.append(f"closed days are known until {end}, {why}; --last-day DATE says another day")
     return CalendarDraft(body, notes)
 
 
@@ -212,9 +212,9 @@ def _parse_zone(zone: str) -> tzinfo:
 def _last_day(until: str | None, today: date) -> date:
     if until is None:
         return date(today.year + 2, 12, 31)
-    last = _date(until.strip(), "--until")
+    last = _date(until.strip(), "--last-day")
     if last < today:
-        raise click.BadParameter(f"{until} is over", param_hint="--until")
+        raise click.BadParameter(f"{until} is over", param_hint="--last-day")
     return last
 
 
@@ -316,7 +316,7 @@ def _entries(closures: Iterable[ClosedPeriod]) -> list[dict[str, str]]:
     if len(whole) + len(parts) > CLOSED_MAX:
         raise exits.Stop(
             f"{len(whole) + len(parts):,} closed days and times are too many: a calendar has at most {CLOSED_MAX:,}. "
-            "Give a nearer --until, or files with nothing but closing days",
+            "Give a nearer --last-day, or files with nothing but closing days",
             exits.NOT_OK,
         )
     entries = [{"on": day.isoformat(), "why": _join_reasons(reasons)} for day, reasons in whole.items()]

@@ -414,6 +414,11 @@ def print_execution(execution: Execution, *, steps: bool = False, count: StepCou
         )
         if execution.error.place:
             console.print(f"at        {execution.error.place}: {execution.error.item}".rstrip(": "))
+        if re.search("are blocked|AllowHTTP", execution.error.message):  # The import is slow.
+            from node.language.steps.url_rules import node_option_hint
+
+            if hint := node_option_hint(execution.error.message):
+                note(hint)
         if execution.error.code == "unknown_step_type" and '"language": 2' not in execution.error.message:
             note(
                 "a type of your own is known where its module is loaded: --load MODULE, at the start of each node"

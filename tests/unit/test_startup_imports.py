@@ -32,7 +32,7 @@ node.features.load()
 """
 COMMANDS = """
 import cli.command_registry, cli.main, thaiyyal
-assert all(cli.command_registry.load_command(name) for name in ("status", "run", "list"))
+assert all(cli.command_registry.load_command(name) for name in ("status", "run", "executions list"))
 thaiyyal.SyncClient().close()
 """
 

@@ -19,12 +19,12 @@ import click
 
 from cli.audit.segments import prove_command, seal_command, status_command
 from cli.audit.streams import stream_command
-from cli.audit.time_options import datetime_from_ms, since_option, until_option
 from cli.audit.verification import verify_command, verify_export_file
 from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.node_calls import call_node
 from cli.common.options import cursor_option, json_option, node_option
+from cli.common.time_options import before_option, datetime_from_ms, since_option
 from cli.ui.hints import repeat_command_with
 from cli.ui.output import note, print_json, print_table
 from cli.ui.wait_notices import explained_waits
@@ -46,7 +46,7 @@ command = CommandGroup()
 @click.option("--tenant", metavar="NAME", help="Only those of this tenant.")
 @click.option("--refused", is_flag=True, help="Only what was denied or refused.")
 @since_option
-@until_option
+@before_option
 @click.option("--limit", type=click.IntRange(1, 500), default=50, show_default=True)
 @cursor_option
 @node_option
@@ -109,7 +109,7 @@ async def _search(
     "--tenant", metavar="NAME", help="As this tenant may see it: of others' records the hashes only."
 )
 @since_option
-@until_option
+@before_option
 @click.option("--force", is_flag=True, help="Replace FILE when it is there already.")
 @node_option
 def export_command(
@@ -123,7 +123,7 @@ def export_command(
     from node.features.audit.log.verification.export_verifier import ChainBroken
 
     if execution is not None and any(value is not None for value in wanted.values()):
-        raise click.UsageError("--execution goes without --tenant, --since and --until")
+        raise click.UsageError("--execution goes without --tenant, --since and --before")
     if str(file) == "-":
         asyncio.run(_export(addresses, execution, wanted, sys.stdout.fileno()))
         return

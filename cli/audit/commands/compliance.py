@@ -12,18 +12,17 @@ import re
 import shlex
 import sys
 from collections.abc import Iterator, Mapping
-from datetime import datetime
 from pathlib import Path
 from typing import Any, Final
 
 import click
 
 from cli.audit.ca_certificates import ca_option, read_authorities
-from cli.audit.time_options import datetime_from_ms
 from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
+from cli.common.time_options import datetime_from_ms, period_option, to_day
 from cli.ui.output import note, one_line, print_json, print_table
 
 PARENT = "audit"
@@ -39,12 +38,8 @@ command = CommandGroup()
 
 @command.command("report")
 @click.argument("standard", type=_STANDARD)
-@click.option(
-    "--from", "first", required=True, type=_DAY, metavar="DAY", help="The first day, in UTC: 2026-01-01."
-)
-@click.option(
-    "--to", "last", required=True, type=_DAY, metavar="DAY", help="The last day; it is in the period."
-)
+@period_option("--since", "since", to_day, required=True, metavar="DAY", help="First day (UTC).")
+@period_option("--before", "until", to_day, required=True, metavar="DAY")
 @click.option(
     "--output",
     "-o",
@@ -65,8 +60,8 @@ command = CommandGroup()
 @json_option
 def report_command(
     standard: str,
-    first: datetime,
-    last: datetime,
+    since: str,
+    until: str,
     out: Path | None,
     tenant: str | None,
     organization: str | None,
@@ -79,13 +74,16 @@ def report_command(
 
     \b
       thaiyyal-node audit compliance report soc2 \\
-          --from 2026-01-01 --to 2026-03-31 --out q1/
+          --since 2026-01-01 --before 2026-04-01 --output q1/
 
     Reports of a past period with the same author and organization are identical, except for the signature, because
     the first report saves the cluster's state.
     """
+    first, last = _DAY(since), _DAY(until)
     if last < first:
-        raise click.UsageError(f"--to {last:%F} is before --from {first:%F}")
+        raise click.UsageError(
+            f"the period is empty: its first day is {first:%F}, and its last day is {last:%F}"
+        )
     period = (standard, first.date(), last.date())
     options: dict[str, Any] = {"tenant": tenant, "organization": organization, "on_progress": _print_progress}
     if out is None:
@@ -151,7 +149,7 @@ def _print(report: Mapping[str, Any], out: Path | None) -> None:
     for text in report["notes"][1:]:
         note(text)
     if out is None:
-        note("--out FOLDER writes all of it, signed")
+        note("--output FOLDER writes all of it, signed")
         return
     note(
         f"open {out / 'index.html'}; check it with: thaiyyal-node audit compliance verify {shlex.quote(str(out))} --ca CA.CRT"
@@ -167,7 +165,7 @@ def _exception_rows(check: Mapping[str, Any]) -> Iterator[tuple[object, ...]]:
     for group in shown:
         yield check["id"], group["count"], next(iter(group["records"]), ""), group["who"], group["what"]
     if more := check["exceptions_count"] - sum(group["count"] for group in shown):
-        yield check["id"], more, "", "", "others, which --out and --json list"
+        yield check["id"], more, "", "", "others, which --output and --json list"
 
 
 def _scope_text(tenant: str | None) -> str:

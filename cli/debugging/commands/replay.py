@@ -16,10 +16,10 @@ from typing import Any, get_args
 
 import click
 
-from cli.audit.time_options import since_option, until_option
 from cli.common.approval_options import change_request_options
 from cli.common.options import DurationParam, complete_file_path, json_option, node_option, parse_pairs
 from cli.common.read_options import why_option
+from cli.common.time_options import before_option, since_option
 from cli.debugging.bundle_files import identity_option
 from cli.debugging.replay.batch import replay_all
 from cli.debugging.replay.options import DEFAULT_LAST, ReplayOptions
@@ -70,9 +70,9 @@ PARENT = "debug"
 )
 @click.option("--tag", metavar="NAME=VALUE", help="Only with this tag.")
 @since_option
-@until_option
+@before_option
 @click.option("--unfinished", is_flag=True, help="Include unfinished executions, up to their current state.")
-@click.option("--trials", is_flag=True, help="Also trials.")
+@click.option("--test-runs", "trials", is_flag=True, help="Also trials.")
 @click.option(
     "--jobs", metavar="N", type=click.IntRange(1, 1024), help="Processes at most.  [default: one a core]"
 )

@@ -123,7 +123,7 @@ class _Run:
                 return f"nothing was replayed: {left_out}"
             of = f" of {self._workflow}" if self._workflow else ""
             return (
-                f"nothing was replayed: no execution{of} matches (see --workflow, --unfinished and --trials)"
+                f"nothing was replayed: no execution{of} matches (see --workflow, --unfinished and --test-runs)"
             )
         if not self.tally.replayed:
             return "nothing was replayed"

@@ -47,7 +47,10 @@ class ReplayOptions:
     def check(self) -> None:
         """Raise `click.UsageError` for incompatible options."""
         names = ("last", "status", "tag", "since", "until", "unfinished", "trials")
-        filters = [f"--{name}" for name in names if getattr(self, name) not in (None, False)]
+        options = {"until": "before", "trials": "test-runs"}
+        filters = [
+            f"--{options.get(name, name)}" for name in names if getattr(self, name) not in (None, False)
+        ]
         if self.workflow is not None and (self.definition is None or "@" in self.workflow):
             filters.append("--workflow")  # otherwise it names the workflow that --with replaces
         if self.targets and filters:

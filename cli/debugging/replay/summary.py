@@ -111,7 +111,7 @@ def _all_differences(verdict: ReplayVerdict) -> Iterator[str]:
 
 def left_out_lines(tally: ReplayTally) -> Iterator[str]:
     """Yield a line for each kind of execution that the listing skipped, with the option that includes it."""
-    kinds = ("unfinished", "unfinished execution", "--unfinished"), ("test_runs", "test run", "--trials")
+    kinds = ("unfinished", "unfinished execution", "--unfinished"), ("test_runs", "test run", "--test-runs")
     for name, noun, option in kinds:
         if count := tally.left_out[name]:
             verb, them = (" was", "it") if count == 1 else ("s were", "them")

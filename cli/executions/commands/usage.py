@@ -9,6 +9,7 @@ import click
 
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
+from cli.common.time_options import period_option, to_day
 from cli.ui.output import print_json, print_table, size_text
 
 PARENT = "cost"
@@ -16,8 +17,8 @@ PARENT = "cost"
 
 @click.command()
 @click.option("--by", type=click.Choice(["workflow", "tenant", "day"]), default="workflow", show_default=True)
-@click.option("--since", metavar="DATE", help="First day, such as 2026-05-31.  [default: 30 days]")
-@click.option("--until", metavar="DATE", help="Last day.  [default: today]")
+@period_option("--since", "since", to_day, metavar="DAY", help="First day (UTC).  [default: 30 days ago]")
+@period_option("--before", "until", to_day, metavar="DAY")
 @click.option("--workflow", metavar="ID", help="Only this one.")
 @click.option("--tenant", metavar="NAME", help="Only this one.")
 @click.option("--limit", type=click.IntRange(1, 1000), default=100, show_default=True, help="Lines.")

@@ -51,7 +51,7 @@ _shown_max: Final = 10
     multiple=True,
     help="2027-12-24, '2027-12-24 Christmas Eve', 2027-12-24/2027-12-31, 2027-12-20T18:00/2027-12-27T06:00.",
 )
-@click.option("--until", metavar="DAY", help="The last day for which closed days are known.")
+@click.option("--last-day", "until", metavar="DAY", help="The last day for which closed days are known.")
 @click.option("--zone", metavar="NAME", help="On whose clocks times in files count: Europe/Berlin.")
 @click.option("--add", is_flag=True, help="Keep what the calendar has, and close these days as well.")
 @change_request_options

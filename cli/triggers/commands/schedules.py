@@ -31,6 +31,7 @@ from cli.common.options import (
     node_option,
     parse_pairs,
 )
+from cli.common.time_options import last_moment_before, period_option, to_absolute
 from cli.executions.progress import finish, follow
 from cli.triggers.arguments import call_with_advice, name_argument
 from cli.triggers.backfills import backfill_command, backfills
@@ -317,8 +318,8 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
 
 @command.command("next")
 @name_argument
-@click.option("--from", "start", metavar="DAY", help="From this day or time on, instead of now.")
-@click.option("--until", metavar="DAY", help="Up to the end of this day, or up to a time; else the next ten.")
+@period_option("--since", "start", to_absolute, help="Start at this date or time.  [default: now]")
+@period_option("--before", "until", to_absolute)
 @click.option("--limit", type=click.IntRange(1, 500), help="At most so many.")
 @node_option
 @json_option
@@ -335,7 +336,8 @@ def next_command(
         found = await client.schedules.get(name)
         if found.trigger is not None:
             return found, ()
-        return found, await client.schedules.next(name, start=start, until=until, limit=limit)
+        last = until and last_moment_before(until, found.zone)
+        return found, await client.schedules.next(name, start=start, until=last, limit=limit)
 
     schedule, scheduled_times = call_with_advice(addresses, request)
     if schedule.trigger is not None:
@@ -357,7 +359,7 @@ def next_command(
         note(f"not in that time; {next_text(schedule.next)}")
     if until is not None and len(scheduled_times) == (limit or 500):
         after = datetime.fromisoformat(scheduled_times[-1].time) + timedelta(seconds=1)
-        note(f"there may be more: {repeat_command_with('--from', after.isoformat())}")
+        note(f"there may be more: {repeat_command_with('--since', after.isoformat())}")
 
 
 @command.command("log")
@@ -430,7 +432,7 @@ def resume_command(name: str, addresses: list[str], as_json: bool) -> None:
 @json_option
 def new_address_command(name: str, addresses: list[str], as_json: bool) -> None:
     """Generate a new URL for a webhook. The old URL stops working."""
-    schedule = call_with_advice(addresses, lambda client: client.schedules.new_address(name))
+    schedule = call_with_advice(addresses, lambda client: client.schedules.rotate_url(name))
     if as_json:
         print_json(schedule.raw)
     else:

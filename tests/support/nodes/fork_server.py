@@ -175,7 +175,7 @@ def _import_all() -> None:
 
     query_executor.CATCH_UP_S = ANALYTICS_WAIT_S
     wait_notices.DELAY_S = 3600.0  # tests/conftest.py gives the reason.
-    for command in ("start", "status", "run", "list"):
+    for command in ("start", "status", "run", "executions", "executions list"):
         load_command(command)
     for name in _PRELOADED:
         importlib.import_module(name)

@@ -57,11 +57,18 @@ def test_a_file_that_is_added_is_a_command(copy: Path, packed: bool) -> None:
     assert "They are for people." in run(place, "release-notes", "--help").stdout
 
 
+def test_a_file_with_a_parent_is_a_command_of_that_group(copy: Path) -> None:
+    (copy / "cli/kv/commands/notes.py").write_text(NOTES.replace("SECTION = <section>", 'PARENT = "cluster"'))
+    assert "Notes on executions." in run(copy, "cluster", "--help").stdout
+    assert run(copy, "cluster", "notes").stdout == "noted\n"
+    assert run(copy, "notes").returncode == 2
+
+
 def test_a_deleted_command_leaves_no_trace(copy: Path) -> None:
-    (copy / "cli/audit/commands/audit.py").unlink()
+    (copy / "cli/kv/commands/kv.py").unlink()
     shown = run(copy, "--help")
-    assert (shown.returncode, "audit" in shown.stdout, "Keep copies:" in shown.stdout) == (0, False, True)
-    assert run(copy, "audit").returncode == 2
+    assert (shown.returncode, "  kv " in shown.stdout, "  secrets " in shown.stdout) == (0, False, True)
+    assert run(copy, "kv").returncode == 2
 
 
 @pytest.mark.parametrize(
@@ -84,8 +91,9 @@ def test_an_incomplete_command_module_is_named_in_the_error(
 def test_help_and_completion_load_no_command() -> None:
     shown = run(ROOT, "--help")
     assert ("dead-letters" in shown.stdout, shown.stderr) == (True, "\n")
-    words = {"COMP_WORDS": "thaiyyal-node re", "COMP_CWORD": "1", "_THAIYYAL_NODE_COMPLETE": "bash_complete"}
+    words = {"COMP_WORDS": "thaiyyal-node d", "COMP_CWORD": "1", "_THAIYYAL_NODE_COMPLETE": "bash_complete"}
     completed = run(ROOT, **words)
-    assert ("plain,redrive" in completed.stdout, "plain,retry" in completed.stdout) == (False, True)
+    assert ("plain,decisions" in completed.stdout, "plain,dead-letters" in completed.stdout) == (False, True)
     assert completed.stderr == "\n"
+    assert run(ROOT, "cluster", "--help").stderr == "cli.cluster.commands.cluster\n"
     assert run(ROOT, "kv", "--help").stderr == "cli.kv.commands.kv\n"

@@ -5,18 +5,17 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from datetime import datetime
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-import click
 import pytest
 
 from cli.approvals.change_request_output import local_time_text, print_pending_approval
-from cli.command_registry import command_names, load_command
 from tests.scenario.language_v2.test_decisions import waits
+from tests.support.command_tree import leaves
 from tests.support.rigs.approvals_rig import ApprovalsNode, approvals_node, token
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command, Result
@@ -187,26 +186,27 @@ def test_times_are_formatted_relative_to_today() -> None:
 
 
 WITHOUT_APPROVAL_OPTIONS = """
-analytics sql, analytics tables, analytics workflows, analytics status, analytics time, analytics paths,
-analytics compare, analytics anomalies, analytics goal, analytics goal list, analytics goal show, analytics query list,
-analytics query show, analytics dashboard list, analytics dashboard show, analytics export, analytics logs list,
-analytics sync, cost, cost prices show, cost budgets, cost sizes, cost export,
-regions, optimize, optimize list, optimize show, optimize what-if,
-connections list, connections show, connections test, connections types, packages list, packages show,
-data check, data find, data reads, data class list, data hold list,
-data erasures list, data erasures show, data erasures receipt,
-access reach, workflows diff, workflows labels, workflows plan, workflows export,
-audit status, audit prove, compliance checks, compliance report, audit stream list, audit stream show,
-access rules show, access rules plan, access why, access grants, access list, access whoami, access header, audit list,
-audit export, autoscale, backup, breakers, calendars list, calendars show, cert list, console, dead-letters list,
-breakpoints list, breakpoints show,
-dead-letters groups, dead-letters show, dead-letters export, decisions, decisions show, decisions withdraw,
-decisions urgent, decisions wait, doctor, drafts list, drafts show, drafts discard,
-encryption status, get, history, kv get, kv list, list, logs, members,
-queues list, schedules backfills list, schedules list, schedules show, schedules next, schedules log, secret list,
-access identity export, access identity show, access documents list, access documents show, graphql,
-access keys list, sbom, status, token list, top, usage, validate, watch, why, workflows list, workflows show,
-catalogues list, catalogues show, templates search, templates show, templates check, templates publish, dap
+access documents list, access documents show, access egress-log, access grants, access header, access identity export,
+access identity show, access keys list, access quotas list, access rules plan, access rules show, access tokens list,
+access whoami, access why, analytics anomalies, analytics compare, analytics dashboards list,
+analytics dashboards show, analytics export, analytics logs list, analytics paths, analytics queries list,
+analytics queries show, analytics slos list, analytics slos show, analytics sql, analytics status, analytics sync,
+analytics tables, analytics time, analytics workflows, approvals break-glass, approvals list, approvals show,
+approvals wait, approvals withdraw, audit compliance checks, audit compliance report, audit export, audit list,
+audit prove, audit status, audit streams list, audit streams show, cluster autoscale, cluster backup,
+cluster breakers list, cluster certificates list, cluster encryption status, cluster members, cluster queues list,
+cluster regions list, cluster sbom, cluster tokens list, cluster top, connections list, connections show,
+connections test, connections types, console, cost budgets list, cost export, cost prices show, cost report,
+cost sizes, cost usage, dead-letters export, dead-letters groups, dead-letters list, dead-letters show,
+debug breakpoints list, debug breakpoints show, debug dap, doctor, executions history, executions list,
+executions show, executions watch, graphql, integrations list, integrations show, kv list, kv show, logs, plan,
+privacy classes list, privacy erasures list, privacy erasures receipt, privacy erasures show, privacy find,
+privacy legal-holds list, privacy reads, privacy scan, schedules backfills list, schedules calendars list,
+schedules calendars show, schedules list, schedules log, schedules next, schedules show, secrets list, status,
+templates catalogues list, templates catalogues show, templates check, templates list, templates publish,
+templates show, validate, why, workflows diff, workflows drafts delete, workflows drafts list, workflows drafts show,
+workflows export, workflows labels, workflows list, workflows optimizations list, workflows optimizations show,
+workflows optimizations what-if, workflows show
 """
 """Commands that do not need `--wait` and `--urgent`.
 
@@ -215,15 +215,10 @@ its response cannot be built from the result of a call that the cluster executes
 """
 
 
-def every_command(words: str, command: click.Command | None) -> Iterator[tuple[str, set[str]]]:
-    assert command is not None
-    yield words, {option for parameter in command.params for option in parameter.opts}
-    for name, inner in getattr(command, "commands", {}).items():
-        yield from every_command(f"{words} {name}", inner)
-
-
 def test_every_command_that_changes_something_can_wait_and_be_urgent() -> None:
-    options = dict(each for name in command_names() for each in every_command(name, load_command(name)))
+    options = {
+        path: {name for each in command.params for name in each.opts} for path, command in leaves().items()
+    }
     lacking = {name for name, has in options.items() if "--node" in has and not {"--wait", "--urgent"} <= has}
     assert lacking == {name.strip() for name in WITHOUT_APPROVAL_OPTIONS.split(",")}, (
         "give it `change_request_options`"

@@ -7,13 +7,18 @@ import pytest
 from click.testing import CliRunner
 
 from cli.main import commands
-from tests.unit.docs.overview import DOCUMENT, renewed
+from tests.unit.docs.overview import DOCUMENT, OLD_NAMES, renewed, with_current_aliases
 
 
 def test_the_help_is_current_and_complete() -> None:
     text = DOCUMENT.read_text()
     assert renewed(text) == text, "run: python -m tests.unit.docs.overview"
     assert "..." not in renewed("```\nUsage: thaiyyal-node [OPTIONS] COMMAND\n```\n").replace("[ARGS]...", "")
+
+
+def test_the_page_of_old_names_lists_every_alias() -> None:
+    text = OLD_NAMES.read_text()
+    assert with_current_aliases(text) == text, "run: python -m tests.unit.docs.overview"
 
 
 @pytest.mark.parametrize("name", list(commands.list_commands(click.Context(commands))))

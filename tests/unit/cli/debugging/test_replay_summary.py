@@ -134,7 +134,7 @@ def test_a_mock_result_applies_to_every_iteration_unless_it_names_one() -> None:
     ],
 )
 def test_invalid_options_are_rejected(arguments: list[str], said: Transcribed) -> None:
-    command = load_command("replay")
+    command = load_command("debug replay")
     assert command is not None
     with socket.socket() as nobody:
         nobody.bind(("127.0.0.1", 0))
