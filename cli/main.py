@@ -14,6 +14,7 @@ import click
 from cli.aliases import COMMAND_ALIASES
 from cli.command_registry import CommandGroup, commands_by_section, load_command
 from cli.common import exits
+from cli.project.layout import find_project
 from cli.ui.encoding_fallback import install_encoding_fallback
 from cli.ui.hints import ARGUMENTS_KEY, program_name, with_node, with_program_name
 from node.interpreter import single_file
@@ -22,7 +23,7 @@ from node.startup import import_aiohttp_without_ca_bundle, permanent_objects
 EPILOG: Final = f"""{exits.TEXT}
 
 \b
-Shell completion, for bash (zsh and fish likewise):
+Shell completion, for bash (zsh and fish are similar):
   eval "$(_THAIYYAL_NODE_COMPLETE=bash_source thaiyyal-node)"
 """
 
@@ -195,15 +196,22 @@ def _run(arguments: Sequence[str] | None) -> int:
 def _report_client_error(error: Exception) -> int:
     """Print a client error and return its exit status. Any other exception is a bug, and keeps its traceback."""
     from thaiyyal._transport.endpoints import CaUnreadable, ConsistencyUnknown
-    from thaiyyal.client import AnswerLost, ApiError, NotDone, Unreachable, Untrusted, WaitsForAgreement
+    from thaiyyal.client import (
+        ApiError,
+        ApprovalRequired,
+        ChangeRequestNotExecuted,
+        ResponseLost,
+        Unreachable,
+        Untrusted,
+    )
 
     if isinstance(error, UnicodeEncodeError) and "surrogates" in error.reason:
-        click.echo("Error: an argument or a variable holds bytes that are not UTF-8 text", err=True)
+        click.echo("Error: an argument or an environment variable is not valid UTF-8", err=True)
         return exits.USAGE
     if isinstance(error, ValueError) and str(error).startswith("Out of range float"):  # From `json.dumps`.
         click.echo(
-            "Error: a number in what was given is beyond 1.8e308, the biggest that JSON can have here; in a workflow "
-            "`thaiyyal-node validate FILE` names its place",
+            "Error: a number in the input exceeds the maximum of 1.8e308; for a workflow, "
+            "`thaiyyal-node validate FILE` shows its line",
             err=True,
         )
         return exits.NOT_OK
@@ -215,27 +223,28 @@ def _report_client_error(error: Exception) -> int:
     if isinstance(error, Untrusted):
         click.echo(f"Error: {error}", err=True)
         click.echo(
-            "Name its CA by THAIYYAL_CA=FILE: `security/ca.crt` in the data directory of any node, or "
+            "Set THAIYYAL_CA=FILE to the cluster's CA: `security/ca.crt` in any node's data directory, or "
             "`curl -k https://HOST:PORT/v1/ca.crt` (compare the fingerprint: docs/security/authentication.md).",
             err=True,
         )
         return exits.UNREACHABLE
     if isinstance(error, Unreachable):
         click.echo(f"Error: {error}", err=True)
+        start = "dev" if find_project() else "start"
         click.echo(
             with_program_name(
-                "Start a node with `thaiyyal-node start`, or name another with --node HOST:PORT."
+                f"Start a node with `thaiyyal-node {start}`, or choose another with --node HOST:PORT."
             ),
             err=True,
         )
         return exits.UNREACHABLE
-    if isinstance(error, WaitsForAgreement):
+    if isinstance(error, ApprovalRequired):
         from cli.approvals.change_request_output import next_steps_text, print_pending_approval
 
         print_pending_approval(error)
         click.echo(with_node(next_steps_text(error)), err=True)
         return exits.WAITS
-    if isinstance(error, NotDone | AnswerLost):
+    if isinstance(error, ChangeRequestNotExecuted | ResponseLost):
         from cli.ui.output import one_line
 
         click.echo(f"Error: {one_line(str(error))}", err=True)
@@ -247,7 +256,7 @@ def _report_client_error(error: Exception) -> int:
             if line != error.detail and str(problem.get("message")) not in error.detail:
                 click.echo(f"  {line}", err=True)
         if error.code == "no_such_route":
-            click.echo("The node may be of an earlier release than this command: upgrade it first.", err=True)
+            click.echo("The node may be older than this program. Upgrade the node first.", err=True)
         elif error.what_to_do:
             click.echo(with_node(error.what_to_do), err=True)
         return exits.REFUSED

@@ -30,7 +30,7 @@ def change_request_options_with(wait_help: str) -> Callable[[Command], Command]:
             metavar="REASON",
             expose_value=False,
             callback=_store_urgent,
-            help="Where others have to agree, and the rule says @urgent: go ahead before they do.",
+            help="Proceed before the change request is approved, if the rule allows it (@urgent).",
         )
         wait = click.option("--wait", is_flag=True, expose_value=False, callback=_store_wait, help=wait_help)
         return wait(urgent(command))
@@ -40,11 +40,11 @@ def change_request_options_with(wait_help: str) -> Callable[[Command], Command]:
 
 def change_request_options(command: Command) -> Command:
     """Add `--wait` and `--urgent` to a command that changes something. `call_node` applies them."""
-    return change_request_options_with("Where others have to agree: wait for that, and go on.")(command)
+    return change_request_options_with("If this needs approval, wait for it and then continue.")(command)
 
 
 run_options: Final = change_request_options_with(
-    "Where others have to agree: wait for that, and go on; with --no-wait only until it is started."
+    "If this needs approval, wait for it. With --no-wait, wait only until the execution starts."
 )
 
 
@@ -67,9 +67,9 @@ def _store_wait(context: click.Context, parameter: click.Parameter, wait: bool) 
 
 def _store_urgent(context: click.Context, parameter: click.Parameter, reason: str | None) -> None:
     if reason is not None and (not reason.strip() or reason.startswith("--")):
-        raise click.BadParameter("say what cannot wait, such as --urgent INC-812; all admins see it")
+        raise click.BadParameter("give a reason, such as --urgent INC-812; all admins can see it")
     if reason is not None and len(reason) > _reason_chars_max:
-        raise click.BadParameter(f"a reason has at most {_reason_chars_max} characters")
+        raise click.BadParameter(f"the reason can have at most {_reason_chars_max} characters")
     _store(context, urgent=reason)
 
 

@@ -20,15 +20,15 @@ INTERRUPTED: Final = 130
 
 TEXT: Final = """\b
 Exit status:
-  0    it worked
-  1    an invalid workflow, an execution that did not complete, a failed check
-  2    bad arguments or settings
-  3    no node answers
+  0    success
+  1    invalid workflow, unsuccessful execution or failed check
+  2    invalid arguments or settings
+  3    no node is reachable
   4    the node refused the request
-  5    the node cannot start now, or ended by an error: starting it again may
-       help; or a copy cannot be used
-  6    the node's data cannot be used: somebody has to look
-  7    not yet: others have to agree first (`thaiyyal-node approvals list`)
+  5    the node could not start or stopped with an error (a restart may
+       help), or a backup is unusable
+  6    the node's data is unusable, and an operator must repair it
+  7    waiting for approval (`thaiyyal-node approvals list`)
   130  interrupted by Ctrl-C"""
 
 

@@ -65,7 +65,7 @@ def read_object(path: str, expected: str) -> WorkflowSource:
     source = _read(path, read_text(path), _FORMS.get(Path(path).suffix.lower()))
     if not isinstance(source.value, dict):
         kind = {list: "an array", type(None): "nothing"}.get(type(source.value), "a single value")
-        raise InvalidDocumentFile(path, f"{expected}, this is {kind}", TextPosition(1, 1))
+        raise InvalidDocumentFile(path, f"{expected}, but this is {kind}", TextPosition(1, 1))
     return source
 
 
@@ -104,7 +104,7 @@ def json_value(text: str, option: str) -> Any:
     if text.startswith("@"):
         given = _value_in(text[1:])
         if given.value is given.text:
-            click.echo(f"{text[1:]} is no JSON: its text is sent", err=True)
+            click.echo(f"{text[1:]} is not valid JSON, so it is sent as text", err=True)
         return given.value
     try:
         return _json(text)
@@ -139,7 +139,7 @@ def _read(path: str, text: str, form: SourceFormat | None) -> WorkflowSource:
 def read_bytes(path: str, most: int) -> bytes:
     """Read a file, or standard input for `-`. End the command if it is unreadable or exceeds `most` bytes."""
     if not path:
-        raise exits.Stop("@ names no file; a text that begins with an at-sign has two of them", exits.USAGE)
+        raise exits.Stop("@ must be followed by a file name; for a literal @, write @@", exits.USAGE)
     try:
         if path == "-":
             take_standard_input()
@@ -169,7 +169,7 @@ def text_of(path: str, content: bytes) -> str:
         if text is None:
             raise InvalidDocumentFile(path, error.message, None) from None
     click.echo(
-        f"{path}: warning: it is not UTF-8, so it was read as Windows-1252: have a look at its accents",
+        f"{path}: warning: the file is not UTF-8, so it was read as Windows-1252; check its accented letters",
         err=True,
     )
     return text
@@ -179,7 +179,9 @@ def take_standard_input() -> None:
     """Claim standard input, and end the command if it is already claimed. A second reader would get no data."""
     meta = click.get_current_context().meta
     if _STDIN_TAKEN_KEY in meta:
-        raise exits.Stop("standard input can be one thing only: give the others as files", exits.USAGE)
+        raise exits.Stop(
+            "only one argument can be read from standard input; give the others as files", exits.USAGE
+        )
     meta[_STDIN_TAKEN_KEY] = True
 
 
@@ -204,4 +206,4 @@ def _finite(digits: str) -> float:
 
 
 def _reject_number(text: str) -> NoReturn:
-    raise ValueError(f"{text[:40]} is no number that JSON can have here")
+    raise ValueError(f"{text[:40]} is not a valid JSON number, or is out of range")

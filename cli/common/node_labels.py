@@ -28,7 +28,7 @@ on_option = click.option(
     metavar="NAME=VALUE,…",
     multiple=True,
     callback=_read,
-    help="Run all its steps on nodes that were started with these --labels, such as code=42.",
+    help="Run all steps on nodes that have these --labels, such as code=42.",
 )
 
 
@@ -44,7 +44,9 @@ def with_node_labels(json_text: str, on: Mapping[str, str]) -> str:
     policy = _members(dict(workflow).get("policy", "null"), "`policy`")
     labels = _members(dict(policy).get("labels", "null"), "`policy.labels`")
     if not all(value.startswith('"') for name, value in labels if name not in on):
-        raise exits.Stop("--on: the values of `policy.labels` must be texts; correct the file", exits.NOT_OK)
+        raise exits.Stop(
+            "--on: the values of `policy.labels` must be strings; correct the file", exits.NOT_OK
+        )
     labelled = _object(labels, {name: json.dumps(value) for name, value in on.items()})
     level = {"language": "1"} if dict(workflow).get("language", "null") == "null" else {}
     return _object(workflow, {**level, "policy": _object(policy, {"labels": labelled})})

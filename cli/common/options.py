@@ -77,7 +77,7 @@ def proxies_of(option: str | None) -> Any:
 
 def json_option(command: Command) -> Command:
     """Add `--json`, which selects machine-readable output."""
-    return click.option("--json", "as_json", is_flag=True, help="Print JSON, for programs.")(command)
+    return click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")(command)
 
 
 def _addresses(context: click.Context, parameter: click.Parameter, value: str) -> Sequence[str]:
@@ -91,7 +91,9 @@ def _addresses(context: click.Context, parameter: click.Parameter, value: str) -
     except ValueError as error:
         raise click.BadParameter(str(error), context, parameter) from None
     if not addresses:
-        raise click.BadParameter("it is empty; give HOST:PORT, such as 127.0.0.1:7410", context, parameter)
+        raise click.BadParameter(
+            "the value is empty; give HOST:PORT, such as 127.0.0.1:7410", context, parameter
+        )
     if context.get_parameter_source("addresses") is click.core.ParameterSource.COMMANDLINE:
         context.meta[NODE_OPTION_KEY] = addresses
     return addresses
@@ -249,12 +251,14 @@ class DurationParam(click.ParamType):  # type: ignore[type-arg]  # not generic i
         except ValueError as error:
             self.fail(str(error), param, ctx)
         if self._days_max is not None and not 1 <= seconds <= self._days_max * 86400:
-            self.fail(f"{value!r} is not from 1s to {self._days_max}d", param, ctx)
+            self.fail(f"{value!r} must be between 1s and {self._days_max}d", param, ctx)
         return seconds
 
 
-cursor_option = click.option("--cursor", help="Continue a list; the page before printed it.")
-yes_option = click.option("--yes", "-y", is_flag=True, help="Do not ask.")
+cursor_option = click.option(
+    "--cursor", help="Show the next page, using the cursor that the previous page printed."
+)
+yes_option = click.option("--yes", "-y", is_flag=True, help="Do not prompt for confirmation.")
 
 
 def confirm(question: str, yes: bool) -> None:
@@ -262,6 +266,6 @@ def confirm(question: str, yes: bool) -> None:
     if yes:
         return
     if not os.isatty(0):
-        raise click.UsageError(f"{question} Nobody is there to be asked: add --yes.")
+        raise click.UsageError(f"{question} There is no terminal to prompt on; add --yes to confirm.")
     if not click.confirm(question, err=True):
-        raise exits.Stop("nothing was done", exits.NOT_OK)
+        raise exits.Stop("cancelled; nothing was changed", exits.NOT_OK)

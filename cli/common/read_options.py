@@ -30,7 +30,7 @@ def strong_option(command: Command) -> Command:
         is_flag=True,
         expose_value=False,
         callback=lambda context, _, is_given: context.meta.update({_STRONG: is_given}),
-        help="Ask the leader, not the nearest replica of a cluster in several regions.",
+        help="In a multi-region cluster, read from the leader instead of the nearest replica.",
     )(command)
 
 
@@ -46,7 +46,7 @@ def why_option(command: Command) -> Command:
         metavar="TEXT",
         expose_value=False,
         callback=_store_reason,
-        help="Why you look at marked data; it is recorded, and some classes open only with it.",
+        help="Your reason for reading personal data. It is audited, and some data classes require it.",
     )(command)
 
 
@@ -74,5 +74,5 @@ async def open_client(addresses: list[str], **options: Any) -> AsyncIterator[Cli
     if context is not None and client.needs_reason and meta.get(_WHY, "") is None and _HINTED not in meta:
         meta[_HINTED] = True
         context.call_on_close(
-            lambda: note('values with "reason needed" are shown with --why TEXT, which is recorded')
+            lambda: note('values with "reason needed" are shown if you add --why TEXT, which is audited')
         )

@@ -141,7 +141,7 @@ def one_line(text: str) -> str:
 
 def abbreviate_list(names: Iterable[str]) -> str:
     """Format distinct names as `A, B, C and 9 more`."""
-    unique = list(dict.fromkeys(name or "(without a name)" for name in names))
+    unique = list(dict.fromkeys(name or "(unnamed)" for name in names))
     return ", ".join(unique[:3]) + (f" and {len(unique) - 3} more" if len(unique) > 3 else "")
 
 
@@ -421,7 +421,7 @@ def print_execution(execution: Execution, *, steps: bool = False, count: StepCou
                 note(hint)
         if execution.error.code == "unknown_step_type" and '"language": 2' not in execution.error.message:
             note(
-                "a type of your own is known where its module is loaded: --load MODULE, at the start of each node"
+                "to use your own step type, put it in a project's steps/ folder, or start each node with --load MODULE"
             )
     if execution.usage is not None:
         console.print(f"used      {usage_text(execution.usage)}")
@@ -437,7 +437,7 @@ def print_execution(execution: Execution, *, steps: bool = False, count: StepCou
     if any(step.in_doubt for step in execution.steps or ()):
         note(f"a write is in doubt, and may have taken effect: thaiyyal-node why {execution.id}")
     if steps_at_breakpoints(execution):
-        note(f"look at what is held: thaiyyal-node debug inspect {execution.id}")
+        note(f"inspect the paused step: thaiyyal-node debug inspect {execution.id}")
     if execution.status == "completed":
         console.print(Text.assemble(("result    ", "green"), _result_text(execution.final_output)))
 
@@ -680,7 +680,7 @@ def event_detail_text(event: Event) -> str:
         failed = f", {detail['failed']:,} failed" if detail.get("failed") else ""
         return f"{detail['done']:,} of {detail['items']:,} items{failed}"
     if event.type == "decision_counted":
-        missing = f", {detail['missing']} more must" if detail["missing"] else ""
+        missing = f", {detail['missing']} more needed" if detail["missing"] else ""
         decision = (
             f"chose {detail['choice']}"
             if "choice" in detail
@@ -703,7 +703,7 @@ def _continued_note(detail: Mapping[str, Any]) -> str:
         return f"breakpoint {detail['breakpoint']} {detail['ended']}{by}"
     if detail.get("skipped"):
         return f"skipped{by}"
-    return f"let go{by}" + (", with an edited input" if detail.get("edited") else "")
+    return f"resumed{by}" + (", with an edited input" if detail.get("edited") else "")
 
 
 def _waiting_note(event: Event) -> str:

@@ -67,7 +67,7 @@ class WaitNotices:
         self.show(key, breakpoint_pause_text(reason))
         self.show(
             (*key, "hint"),
-            f"to look, and to continue, skip or fork: thaiyyal-node debug inspect {execution_id}",
+            f"to inspect, continue, skip or fork it: thaiyyal-node debug inspect {execution_id}",
         )
 
 
