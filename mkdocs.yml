@@ -12,6 +12,7 @@ hooks: [docs/hooks.py]
 nav: # An entry without a title uses the first heading of its page.
   - Home: index.md
   - Get started:
+      - get-started/project.md
       - get-started/tutorial.md
       - get-started/install.md
       - get-started/first-cluster.md

@@ -1,10 +1,10 @@
-"""`make run`: a node on this machine, a real workflow on it, its result, and what to try next.
+"""Implements `make run`, which starts a node, runs an example workflow, and suggests what to try next.
 
-    python -m examples.quickstart           stays up until Ctrl-C
-    python -m examples.quickstart --once    ends after the result, exit status 0
+    python -m examples.quickstart           runs until Ctrl-C
+    python -m examples.quickstart --once    exits after printing the result
 
-The node keeps its data in ./.run/data and listens on 127.0.0.1:7410, or on a free port when that one is taken. Beside
-it run the services that the examples call, so that all of them can be tried.
+The node stores its data and master key in ./.run, and listens on 127.0.0.1:7410, or on a free port if that is in use.
+HTTP requests, secrets and integrations work without further setup. The mock services that the examples call run too.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from cli.project.master_key import create_master_key
 from examples.services import PORT as SERVICES_PORT
 from examples.services import Services
 from thaiyyal.client import ClientError, Execution, RetrySettings, SyncClient
@@ -34,11 +35,11 @@ STOP_TIMEOUT_S = 30.0
 
 
 def main() -> int:
-    """The exit status: 0 when the workflow completed."""
+    """Run the example, and return the exit status, which is 0 if the workflow completed."""
     parser = argparse.ArgumentParser(prog="python -m examples.quickstart", description=__doc__.split("\n")[0])
-    parser.add_argument("--once", action="store_true", help="end after the result")
+    parser.add_argument("--once", action="store_true", help="exit after printing the result")
     parser.add_argument(
-        "--port", type=int, default=7410, help="where the API listens (default 7410; 0: a free one)"
+        "--port", type=int, default=7410, help="port of the API (default 7410; 0 picks a free port)"
     )
     parser.add_argument("--data-dir", type=Path, default=DATA_DIR)
     options = parser.parse_args()
@@ -49,7 +50,7 @@ def main() -> int:
         port = free_port()
     elif not is_free(port):
         free = free_port()
-        print(f"Port {port} is taken (by another node?); this one listens on {free}.")
+        print(f"Port {port} is in use, perhaps by another node, so this node listens on {free}.")
         port = free
     try:
         with (
@@ -69,17 +70,17 @@ def main() -> int:
         print(f"The example did not run: {error}", file=sys.stderr)
         return 1
     except KeyboardInterrupt:
-        print("\nThe node has stopped. Its data is kept: the next `make run` finds every execution again.")
+        print("\nThe node has stopped. Its data is saved, and the next `make run` resumes from it.")
     return 0
 
 
 class NodeEnded(Exception):
-    """The node did not start, or ended by itself."""
+    """The node did not start, or exited unexpectedly."""
 
 
 @contextlib.contextmanager
 def running_services(folder: Path) -> Iterator[Path]:
-    """Payments, mail and the others; a file that tells the node where they are."""
+    """Run the mock services, such as payments and mail, and yield a file with their URLs for the node."""
     folder.mkdir(parents=True, exist_ok=True)
     clients = folder / "clients.json"
     with Services(SERVICES_PORT if is_free(SERVICES_PORT) else 0) as services:
@@ -95,20 +96,17 @@ def running_services(folder: Path) -> Iterator[Path]:
 
 @contextlib.contextmanager
 def running_node(port: int, data_dir: Path, clients: Path) -> Iterator[subprocess.Popen[bytes]]:
-    """A node process that is ready; stopped in good order at the end."""
+    """Start a node, yield its process once it is ready, and stop it gracefully at the end."""
     data_dir.mkdir(parents=True, exist_ok=True)
     log_path = data_dir.parent / "node.log"
     command = [sys.executable, "-m", "cli.main", "start"]
     command += ["--api", f"127.0.0.1:{port}", "--data-dir", str(data_dir), "--load", "examples.thumbnails"]
-    command += [
-        "--load",
-        "examples.digest",
-        "--http-clients",
-        str(clients),
-        "--allow-http",
-        "--allow-localhost",
-    ]
-    command += ["--cluster", "127.0.0.1:0"]  # it is alone, and leaves the usual port to others
+    command += ["--load", "examples.digest", "--http-clients", str(clients)]
+    command += ["--allow-http", "--allow-localhost", "--allow-private"]
+    if not any(name.startswith("THAIYYAL_MASTER_KEY") for name in os.environ):
+        create_master_key(key := data_dir.parent / "master.key")
+        command += ["--master-key-file", str(key)]
+    command += ["--cluster", "127.0.0.1:0"]  # Leave the default cluster port free for other nodes.
     print(f"$ thaiyyal-node {' '.join(command[3:])}")
     with log_path.open("wb") as log:
         # A session of its own: Ctrl-C comes to this program, which then stops the node and waits for it.
@@ -129,11 +127,13 @@ def running_node(port: int, data_dir: Path, clients: Path) -> Iterator[subproces
 def wait_ready(node: subprocess.Popen[bytes], port: int, log_path: Path) -> None:
     """Return when the node accepts starts. Raises NodeEnded with its last line."""
     deadline = time.monotonic() + START_TIMEOUT_S
-    with SyncClient(f"127.0.0.1:{port}", retry=RetrySettings(attempts_max=1, answer_timeout_s=2.0)) as client:
+    with SyncClient(
+        f"127.0.0.1:{port}", retry=RetrySettings(attempts_max=1, response_timeout_s=2.0)
+    ) as client:
         while time.monotonic() < deadline:
             if node.poll() is not None:
                 lines = log_path.read_text(errors="replace").strip().splitlines()
-                raise NodeEnded(lines[-1] if lines else f"The node ended with status {node.returncode}.")
+                raise NodeEnded(lines[-1] if lines else f"The node exited with status {node.returncode}.")
             with contextlib.suppress(ClientError):
                 if client.status().get("ready"):
                     return
@@ -157,7 +157,7 @@ def run_example(address: str) -> Execution:
 
 
 def print_what_next(port: int) -> None:
-    """Commands to copy."""
+    """Print commands that the user can copy."""
     command = os.path.relpath(Path(sys.executable).with_name("thaiyyal-node"))
     node = "" if port == 7410 else f" --node 127.0.0.1:{port}"
     print(f"""
@@ -166,12 +166,15 @@ The API listens on http://127.0.0.1:{port} until Ctrl-C. In another terminal, tr
   {command} console{node}      # prints a link to the web console
   {command} run examples/order.json{node} --input discount_from=1000
   {command} run examples/payment.json{node} -i @examples/inputs/payment.json      # and ten more: examples/README.md
-  {command} list{node}
-  {command} run examples/order.json --no-wait{node}      # prints an ID; then: {command} watch ID{node}
+  {command} executions list{node}
+  {command} run examples/order.json --no-wait{node}      # prints an ID
+  {command} executions watch ID{node}
+  {command} integrations list{node}
   {command} validate examples/order.json
   {command} access header{node} | curl -H @- http://127.0.0.1:{port}/v1/status
 
-Kill the node with kill -9 while an order is under way, and run `make run` again: the order goes on.
+Kill the node with kill -9 while an order is running, and run `make run` again: the order continues.
+To start your own project, run: {command} init shop
 """)
 
 

@@ -1,7 +1,13 @@
 """Projects: folders that hold a `thaiyyal.toml`, workflows, Python steps, schedules and tests. Start with layout.py.
 
-    layout.py   finds the project, and names its files
-    template/   the files that `init` creates
+    layout.py       finds the project, and names its files
+    template/       the files that `init` creates
+    master_key.py   creates the project's master key
+    dev_lock.py     tells other commands where the project's development node listens
+    files.py        reads a project; config.py reads its thaiyyal.toml
+    plan.py         compares a project with a cluster, for `plan` and `apply` (cli/workflows/)
+    packages.py     plans integrations and steps; steps_package.py and describe_steps.py package the steps
+    sync.py         applies the valid files for `dev`
 
 `dev`, which runs a project on this machine, is in cli/server/.
 """

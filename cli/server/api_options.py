@@ -16,52 +16,66 @@ _FILE: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
 
 api_options: Final = option_group(
     click.option(
-        "--api-open", is_flag=True, help="No login on the API: all users of this machine may do everything."
+        "--api-open",
+        is_flag=True,
+        help="Turn off authentication. Every user of this machine gets full access to the API.",
     ),
     click.option(
-        "--api-tls", is_flag=True, help="TLS on the API also on loopback; elsewhere it is always on."
+        "--api-tls",
+        is_flag=True,
+        help="Use TLS for the API on loopback addresses too. Other addresses use it by default.",
     ),
     click.option(
-        "--api-tls-cert", metavar="FILE", type=_FILE, help="Its certificate; else one of the cluster's CA."
+        "--api-tls-cert",
+        metavar="FILE",
+        type=_FILE,
+        help="TLS certificate of the API. By default, the cluster's CA issues one.",
     ),
-    click.option("--api-tls-key", metavar="FILE", type=_FILE, help="The key of --api-tls-cert."),
+    click.option("--api-tls-key", metavar="FILE", type=_FILE, help="Private key for --api-tls-cert."),
     click.option(
-        "--api-insecure", is_flag=True, help="Plain HTTP where others can listen: behind a proxy with TLS."
+        "--api-insecure",
+        is_flag=True,
+        help="Serve plain HTTP on a non-loopback address. Use this only behind a proxy that terminates TLS.",
     ),
     click.option(
-        "--api-hsts", is_flag=True, help="Tell browsers to use only HTTPS for this host and its subdomains."
+        "--api-hsts",
+        is_flag=True,
+        help="Send an HSTS header, so that browsers use only HTTPS for this host and its subdomains.",
     ),
     click.option(
-        "--api-client-ca", metavar="FILE", type=_FILE, help="Let in who has a certificate of this CA."
+        "--api-client-ca",
+        metavar="FILE",
+        type=_FILE,
+        help="Accept client certificates that this CA has signed.",
     ),
-    click.option(
-        "--oidc-issuer", metavar="URL", help="Let in who has a token of this OpenID Connect issuer."
-    ),
-    click.option("--oidc-audience", metavar="TEXT", help="What its tokens must be for."),
+    click.option("--oidc-issuer", metavar="URL", help="Accept tokens from this OpenID Connect issuer."),
+    click.option("--oidc-audience", metavar="TEXT", help="Audience that the issuer's tokens must have."),
     click.option(
         "--oidc-claim",
         metavar="NAME",
         default="groups",
         show_default=True,
-        help="Claim that gives roles, such as realm_access.roles or https://example.com/roles.",
+        help="Token claim that determines roles, such as realm_access.roles or https://example.com/roles.",
     ),
     click.option(
         "--oidc-grant",
         "oidc_grants",
         metavar="VALUE=ROLE[@TENANT]",
         multiple=True,
-        help="The role of who has this value in the claim; without a tenant in all.",
+        help="Grant a role to users who have this value in the claim. Without @TENANT, the role applies to all "
+        "tenants.",
     ),
     click.option(
         "--oidc-client-id",
         metavar="ID",
-        help="This cluster's client at the issuer: people log in by `thaiyyal-node access login` and in the console.",
+        help="This cluster's client ID at the issuer. It enables single sign-on in the console and with "
+        "`thaiyyal-node access login`.",
     ),
     click.option(
         "--oidc-client-secret-file",
         metavar="FILE",
         type=_FILE,
-        help="Its secret, where the issuer has no public clients.",
+        help="File with the client secret, if the issuer does not support public clients.",
     ),
 )
 

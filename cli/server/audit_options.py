@@ -43,7 +43,7 @@ def _size(context: click.Context, parameter: click.Parameter, value: str) -> int
         power = " kmgt".index((found[2] or " ").lower())
         size = int(float(found[1]) * (1024 if found[3] else 1000) ** power)
     if not _DISK_BYTES_MIN <= size < 2**62:
-        text = f"{value!r} is no size of 1MB or more; write it with its unit: 500MB, 20GB, 1.5TiB"
+        text = f"{value!r} is not a size of at least 1MB; include a unit, such as 500MB, 20GB or 1.5TiB"
         raise click.BadParameter(text, context, parameter)
     return size
 
@@ -53,14 +53,14 @@ audit_options: Final = option_group(
         "--audit-archive",
         metavar="DIR|URL",
         callback=_archive,
-        help="Where the audit log is kept for years: a directory that all voters share, or s3://BUCKET/PREFIX. Give "
-        "all voters the same (docs/security/audit-log.md).",
+        help="Long-term storage for the audit log: a directory that all voters share, or s3://BUCKET/PREFIX. Use "
+        "the same value on all voters (docs/security/audit-log.md).",
     ),
     click.option(
         "--audit-tsa",
         metavar="URL",
         callback=_authority,
-        help="A time stamp authority (RFC 3161), which is asked for a stamp of each segment of the audit log.",
+        help="RFC 3161 timestamp authority that timestamps each segment of the audit log.",
     ),
     click.option(
         "--audit-disk",
@@ -68,6 +68,7 @@ audit_options: Final = option_group(
         default="20GB",
         show_default=True,
         callback=_size,
-        help="Room for segments of the audit log on a voter. What the archive has goes first, then the oldest.",
+        help="Disk space for the audit log on each voter. When it is full, archived segments are deleted first, "
+        "and then the oldest.",
     ),
 )

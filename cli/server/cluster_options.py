@@ -63,7 +63,7 @@ def _joins(values: tuple[str, ...]) -> tuple[str, ...]:
     for part in parts:
         host, port = parse_address(part, default_port=CLUSTER_PORT)
         if port == 0:
-            raise ValueError(f"{part!r}: port 0 is nobody's; give the cluster port of a member")
+            raise ValueError(f"{part!r}: port 0 is not valid here; use the cluster port of a member")
         found.append(format_address(host, port))
     return tuple(dict.fromkeys(found))
 
@@ -72,7 +72,7 @@ def _queues(text: str) -> tuple[str, ...]:
     names = [name.strip() for name in text.split(",")]
     for name in names:
         if not name or not name.isprintable() or len(name) > name_chars_max:
-            raise ValueError(f"{name[:80]!r} is no name of a queue: 1 to {name_chars_max} characters")
+            raise ValueError(f"{name[:80]!r} is not a valid queue name; use 1 to {name_chars_max} characters")
     return tuple(dict.fromkeys(names))
 
 
@@ -94,21 +94,23 @@ def read_labels(values: tuple[str, ...]) -> dict[str, str]:
 def _certificate_life(text: str) -> float:
     seconds = duration_s(text)
     if not 10 <= seconds <= 3650 * 86400:
-        raise ValueError(f"{text!r} is not from 10s to 3650d")
+        raise ValueError(f"{text!r} is not between 10s and 3650d")
     return seconds
 
 
 def _replace_after(text: str) -> float:
     seconds = duration_s(text)
     if seconds < 5:
-        raise ValueError(f"{text!r} is too short: a restart takes some seconds; at least 5s")
+        raise ValueError(f"{text!r} is too short, because a restart takes a few seconds; use at least 5s")
     return seconds
 
 
 def _home_after(text: str) -> float:
     seconds = duration_s(text)
     if seconds < 5:
-        raise ValueError(f"{text!r} is too short: the leader would follow every restart; at least 5s")
+        raise ValueError(
+            f"{text!r} is too short, because every restart would move the leader; use at least 5s"
+        )
     return seconds
 
 
@@ -117,20 +119,22 @@ cluster_options: Final = option_group(
         "--cluster",
         metavar="HOST:PORT",
         callback=_option_callback(parse_address),
-        help="Where other nodes reach this one, TCP and UDP.  [default: 127.0.0.1:7411; with --advertise, or "
-        "--join of another host, [::]:7411, which is every address of this one, IPv4 and IPv6]",
+        help="Address on which this node listens for other nodes, over TCP and UDP. [::] means all IPv4 and IPv6 "
+        "interfaces.  [default: 127.0.0.1:7411, or port 7411 on all interfaces if you use --advertise or "
+        "join another host]",
     ),
     click.option(
         "--advertise",
         metavar="HOST",
-        help="The name or address that other nodes dial; needed when --cluster is [::] or 0.0.0.0.",
+        help="Host name or IP address that other nodes use to reach this one. Needed if --cluster is [::] or "
+        "0.0.0.0.",
     ),
     click.option(
         "--join",
         metavar="HOST:PORT",
         multiple=True,
         callback=_option_callback(_joins),
-        help="The cluster port of a member; may be given several times.",
+        help="Join the cluster of the node with this cluster address. Can be repeated.",
     ),
     click.option(
         "--token",
@@ -138,38 +142,43 @@ cluster_options: Final = option_group(
         envvar="THAIYYAL_TOKEN",
         show_envvar=True,
         hide_input=True,
-        help="From `cluster tokens create`; for the first start with --join.",
+        help="Join token from `cluster tokens create`. Needed only for the first start with --join.",
     ),
     click.option(
         "--token-file",
         metavar="FILE",
         type=click.Path(dir_okay=False, path_type=Path),
-        help="The same from a file, out of sight of `ps`; it may be gone at later starts.",
+        help="File with the join token, which hides the token from `ps`. You can delete the file after the first "
+        "start.",
     ),
     click.option(
         "--role",
         type=click.Choice(["voter", "worker", "witness"]),
         default="voter",
         show_default=True,
-        help="A voter may hold the log; a worker only runs tasks; a witness only votes.",
+        help="A voter can store the Raft log and become the leader. A worker only runs tasks, and a witness only "
+        "votes.",
     ),
     click.option(
-        "--queues", metavar="A,B", callback=_option_callback(_queues), help="Run tasks of these queues only."
+        "--queues",
+        metavar="A,B",
+        callback=_option_callback(_queues),
+        help="Run only the tasks in these queues.",
     ),
     click.option(
         "--labels",
         metavar="NAME=VALUE,…",
         multiple=True,
         callback=_option_callback(read_labels),
-        help="What steps may require of or prefer in a node, such as zone=b.",
+        help="Labels of this node, such as zone=b. Steps can require or prefer nodes by label.",
     ),
     click.option(
         "--voters",
         type=click.Choice(["1", "3", "5", "7"]),
         default="3",
         show_default=True,
-        help="So many nodes hold the log: 3 survive 1 loss, 5 two, 7 three; over three regions at least 5. "
-        "Give all voters the same.",
+        help="Number of nodes that store the Raft log. 3 voters survive the loss of one, 5 of two, and 7 of "
+        "three. A cluster in three regions uses at least 5. Use the same value on all voters.",
     ),
     click.option(
         "--replace-after",
@@ -177,7 +186,7 @@ cluster_options: Final = option_group(
         default="5m",
         show_default=True,
         callback=_option_callback(_replace_after),
-        help="A voter dead for so long is replaced when another node can vote.",
+        help="Replace a voter that has been down for this long, if another node can take its place.",
     ),
     click.option(
         "--home-after",
@@ -185,7 +194,7 @@ cluster_options: Final = option_group(
         default="10m",
         show_default=True,
         callback=_option_callback(_home_after),
-        help="When all has been well for so long, the leader returns to its home region.",
+        help="Move the leader back to the home region once the cluster has been healthy for this long.",
     ),
     click.option(
         "--certificate-life",
@@ -193,7 +202,8 @@ cluster_options: Final = option_group(
         default="30d",
         show_default=True,
         callback=_option_callback(_certificate_life),
-        help="Of the nodes' certificates, which renew themselves at two thirds. Give all voters the same.",
+        help="Lifetime of node certificates, which are renewed automatically after two thirds of it. Use the "
+        "same value on all voters.",
     ),
     *(
         click.option(
@@ -205,13 +215,17 @@ cluster_options: Final = option_group(
         for name, text in (
             (
                 "cert",
-                "Between nodes: this node's certificate, of a PKI of your own (see `cluster certificates request`).",
+                "This node's certificate, if you use your own PKI (see `cluster certificates request`).",
             ),
-            ("key", "Its key."),
-            ("ca", "The CA that signs the nodes of this cluster, and nobody else."),
+            ("key", "Private key for --tls-cert."),
+            ("ca", "Certificate of your CA, which must sign only the nodes of this cluster."),
         )
     ),
-    click.option("--insecure", is_flag=True, help="No TLS between nodes; on loopback only, for experiments."),
+    click.option(
+        "--insecure",
+        is_flag=True,
+        help="Turn off TLS between nodes. Allowed only on loopback addresses, for experiments.",
+    ),
 )
 
 
@@ -240,13 +254,15 @@ def membership(
     host, port, advertise = _resolve_addresses(cluster, advertise, join or _known_peers(data_dir))
     if role == "worker" and not join and not has_identity(data_dir):
         raise click.UsageError(
-            "the first start with --role worker needs --join HOST:PORT: a worker holds no log and cannot be alone"
+            "the first start with --role worker needs --join HOST:PORT, because a worker cannot run alone"
         )
     if insecure:
         _check_insecure(host, advertise, join)
     own = [path for path in (tls_cert, tls_key, tls_ca) if path is not None]
     if len(own) not in (0, 3) or (own and insecure):
-        raise click.UsageError("--tls-cert, --tls-key and --tls-ca go together, and not with --insecure")
+        raise click.UsageError(
+            "--tls-cert, --tls-key and --tls-ca must be used together, and cannot be used with --insecure"
+        )
     _check_gossip(role, queues or (), labels | site.labels(), advertise or host, port)
     return MembershipOptions(
         host=host,
@@ -288,9 +304,8 @@ def _resolve_addresses(
         return host, port, None
     if not remote_peers:
         raise click.UsageError(
-            f"--cluster {format_address(host, port)} listens on every address of this host, "
-            "and other nodes cannot dial that: "
-            "say with --advertise HOST which name or address they can"
+            f"--cluster {format_address(host, port)} listens on all interfaces, which is not an address that other "
+            "nodes can connect to. Add --advertise HOST with this machine's host name or IP address"
         )
     return host, port, own_address_towards(remote_peers[0])
 
@@ -298,16 +313,18 @@ def _resolve_addresses(
 def _check_advertise(advertise: str) -> None:
     hint = "--advertise"
     if not advertise.strip() or is_wildcard(advertise.strip("[]")):
-        raise click.BadParameter(f"{advertise!r} is nothing that another node can dial", param_hint=hint)
+        raise click.BadParameter(
+            f"{advertise!r} is not an address that other nodes can connect to", param_hint=hint
+        )
     if "/" in advertise or (advertise.count(":") == 1 and "[" not in advertise):
         raise click.BadParameter(
-            f"{advertise!r} is not a host alone; the port is that of --cluster", param_hint=hint
+            f"{advertise!r} must be only a host name or IP address; --cluster sets the port", param_hint=hint
         )
     try:
         socket.getaddrinfo(advertise.strip("[]"), None)
     except OSError as error:
         text = (
-            f"{advertise!r} cannot be resolved here ({error.strerror or error}); give a numeric address, "
+            f"{advertise!r} cannot be resolved on this machine ({error.strerror or error}); use an IP address, "
             "or a name that every node can resolve"
         )
         raise _network_error(error, text, hint) from None
@@ -332,7 +349,7 @@ def own_address_towards(address: str) -> str:
             probe.connect(where)
             return str(probe.getsockname()[0])
     except OSError as error:
-        text = f"{address}: {error.strerror or error}; check the name, or say with --advertise HOST what others dial"
+        text = f"{address}: {error.strerror or error}; check the name, or set this node's address with --advertise HOST"
         raise _network_error(error, text, "--join") from None
 
 
@@ -344,8 +361,8 @@ def _check_insecure(host: str, advertise: str | None, join: tuple[str, ...]) -> 
     ):
         if not is_loopback(value):
             raise click.UsageError(
-                f"--insecure is for loopback only, and {option} is {value}: without TLS whoever reaches that "
-                "port is a member"
+                f"--insecure is allowed only on loopback addresses, but {option} is {value}. Without TLS, anyone who "
+                "can reach that port could act as a cluster member"
             )
 
 
@@ -367,7 +384,7 @@ def _check_gossip(role: str, queues: tuple[str, ...], labels: dict[str, str], ho
     try:
         encode_meta(meta)
     except MetaTooLarge as error:
-        also = ", with --region and --home" if site_of(labels).region else ""
+        also = ", together with --region and --home" if site_of(labels).region else ""
         raise click.UsageError(f"--queues and --labels{also}: {error}") from None
 
 
@@ -391,19 +408,19 @@ def _token(data_dir: Path, join: tuple[str, ...], token: str | None, file: Path 
 
     explicit = click.get_current_context().get_parameter_source("token")
     if token is not None and file is not None and explicit is click.core.ParameterSource.COMMANDLINE:
-        raise click.UsageError("give either --token or --token-file")
+        raise click.UsageError("use either --token or --token-file, not both")
     if file is not None:
         token = _read_token(file, needed=not has_identity(data_dir))
     if not join:
         if file is not None or explicit is click.core.ParameterSource.COMMANDLINE:
-            raise click.UsageError("a token goes with --join HOST:PORT, the cluster port of a member")
+            raise click.UsageError("a join token needs --join HOST:PORT, the cluster address of a member")
         return None
     if token is None or not token.strip():
         if has_identity(data_dir):
             return None
         raise click.UsageError(
-            "the first start with --join needs a token: `thaiyyal-node cluster tokens create` on a member prints one, give it "
-            "with --token, --token-file or THAIYYAL_TOKEN"
+            "the first start with --join needs a join token. Run `thaiyyal-node cluster tokens create` on a member, "
+            "and pass the token with --token, --token-file or THAIYYAL_TOKEN"
         )
     try:
         return parse(token).text

@@ -18,10 +18,15 @@ from typing import Any, Final
 
 import click
 
+from cli.aliases import OPTION_ALIASES
 from cli.common import exits
 
 file_bytes_max: Final = 1024 * 1024
-_TABLE: Final = re.compile(r"\s*\[+\s*([\w-]+)")
+_TABLE: Final = re.compile(r"\s*\[+\s*([\w.-]+)")
+OLD_KEYS: Final = {
+    alias.old[2:].replace("-", "_"): alias.new[2:].replace("-", "_") for alias in OPTION_ALIASES["start"]
+}
+"""Maps the old key of each renamed setting to its current key."""
 
 
 class ConfigInvalid(click.ClickException):
@@ -43,21 +48,32 @@ class ConfigFile:
         return f"{self.path}:{self.lines[key]}"
 
 
-def read_config_file(path: Path, options: Mapping[str, click.Option]) -> ConfigFile:
-    """Parse the file against `options`, which maps keys to options. Raises `ConfigInvalid` at the first error."""
+def read_config_file(path: Path, options: Mapping[str, click.Option], *, table: str = "") -> ConfigFile:
+    """Parse the file, or one table of it, against `options`, which maps keys to options.
+
+    Raises `ConfigInvalid` at the first error.
+    """
     text = _text(path)
     try:
         document = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise ConfigInvalid(f"{path}: not TOML: {error}.{_hint(str(error))}") from None
+        raise ConfigInvalid(f"{path}: invalid TOML: {error}.{_hint(str(error))}") from None
     except RecursionError:
         raise ConfigInvalid(f"{path}: nested too deeply") from None
-    lines = {key: _line_of(text, key) for key in document}
-    values = {}
-    for key, value in document.items():
+    if table:
+        document = document.get(table, {})
+        if not isinstance(document, dict):
+            raise ConfigInvalid(f"{path}:{_line_of(text, table)}: `{table}` must be a table: [{table}]")
+    values: dict[str, Any] = {}
+    lines = {}
+    for written, value in document.items():
+        key = OLD_KEYS.get(written, written)
+        lines[key] = _line_of(text, written, table)
         try:
             if key not in options:
-                raise ValueError(f"no setting `{key}`; {_suggestion(key, options)}")
+                raise ValueError(f"unknown setting `{key}`; {_suggestion(key, options)}")
+            if key in values:
+                raise ValueError(f"`{key}` is also set under its old name; set only `{key}`")
             _check_not_misplaced(key, value, options)
             values[key] = _to_option_value(options[key], value, path.parent)
         except ValueError as error:
@@ -71,23 +87,23 @@ def _text(path: Path) -> str:
             content = file.read(file_bytes_max + 1)
     except OSError as error:
         raise ConfigInvalid(
-            f"{path} cannot be read: {error.strerror or error}; --config /dev/null starts without a file"
+            f"cannot read {path}: {error.strerror or error}. To start without a file, use --config /dev/null"
         ) from None
     if len(content) > file_bytes_max:
         raise ConfigInvalid(f"{path} is larger than {file_bytes_max} bytes")
     try:
         return content.decode("utf-8-sig")
     except UnicodeDecodeError as error:
-        raise ConfigInvalid(f"{path}: not UTF-8 text at byte {error.start}") from None
+        raise ConfigInvalid(f"{path}: invalid UTF-8 at byte {error.start}") from None
 
 
 def _hint(problem: str) -> str:
     if "Expected '='" in problem:
-        return " A setting is written `name = value`."
+        return " Write each setting as `name = value`."
     if "overwrite" in problem:
-        return " It is set there a second time."
+        return " This setting appears twice."
     if "Invalid value" in problem:
-        return ' Text stands in quotes: data_dir = "/var/lib/thaiyyal".'
+        return ' Put strings in quotes: data_dir = "/var/lib/thaiyyal".'
     return ""
 
 
@@ -95,11 +111,11 @@ def _suggestion(key: str, options: Mapping[str, click.Option]) -> str:
     from node.coordinator.settings import FLOW_LIMITS
 
     if key in FLOW_LIMITS:
-        return f"it is a limit: limit = {{ {key} = … }}"
+        return f"it is a limit, so write: limit = {{ {key} = … }}"
     near = difflib.get_close_matches(key.replace("-", "_"), options, n=1)
     if near:
         return f"did you mean `{near[0]}`?"
-    return "`thaiyyal-node cluster config example` shows all there are"
+    return "`thaiyyal-node cluster config example` lists all settings"
 
 
 def _check_not_misplaced(key: str, value: Any, options: Mapping[str, click.Option]) -> None:
@@ -109,7 +125,7 @@ def _check_not_misplaced(key: str, value: Any, options: Mapping[str, click.Optio
     for name in value:
         if name in options:
             raise ValueError(
-                f"`{name}` stands below [{key}] and so belongs to it; put it above the first [table]"
+                f"`{name}` is below [{key}], so TOML makes it part of that table; move it above [{key}]"
             )
 
 
@@ -121,7 +137,7 @@ def _to_option_value(option: click.Option, value: Any, directory: Path) -> Any:
         return [f"{name}={_text_of(each)}" for name, each in value.items()]
     if isinstance(value, list) and takes_list:
         if not all(isinstance(each, str | int | float) for each in value):
-            raise ValueError(f"`{key_of(option)}` takes a list of texts")
+            raise ValueError(f"`{key_of(option)}` must be a list of strings")
         texts = [_text_of(each) for each in value]
         return texts if option.multiple else ",".join(texts)
     if option.is_flag:
@@ -142,25 +158,29 @@ def _describe_allowed(option: click.Option) -> str:
     if isinstance(option.type, click.Choice):
         return " or ".join(json.dumps(choice) for choice in option.type.choices)
     if "=" in (option.metavar or ""):
-        return "a table, { NAME = VALUE }"
-    return f"a list of texts, {option.metavar}" if option.multiple else f"a text, {option.metavar or 'TEXT'}"
+        return "a table such as { NAME = VALUE }"
+    return (
+        f"a list of strings ({option.metavar})"
+        if option.multiple
+        else f"a string ({option.metavar or 'TEXT'})"
+    )
 
 
 def _text_of(value: Any) -> str:
     return value if isinstance(value, str) else json.dumps(value, default=str)
 
 
-def _line_of(text: str, key: str) -> int:
+def _line_of(text: str, key: str, parent: str = "") -> int:
     """Return the line on which a setting or its table starts, or 1 if the syntax is not recognized."""
     name = re.compile(rf"\s*[\"']?{re.escape(key)}[\"']?\s*[=.]")
-    top = True
+    current = ""
     for number, line in enumerate(text.splitlines(), 1):
         table = _TABLE.match(line)
         if table is not None:
-            top = False
-            if table[1] == key:
+            current = table[1]
+            if f"{current}.".startswith(f"{parent}.{key}.".lstrip(".")):
                 return number
-        elif top and name.match(line):
+        elif current == parent and name.match(line):
             return number
     return 1
 

@@ -11,10 +11,11 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import shlex
 import signal
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import cycle
 from pathlib import Path
 from typing import Any, Final
@@ -32,10 +33,11 @@ from cli.common import exits
 from cli.common.node_calls import FAIL_FAST
 from cli.server.cluster_options import has_identity
 from cli.server.processes import START_NODE, log_line, log_tail, node_environment, parent_death_hook
+from cli.server.settings import hide_password
 from cli.ui.hints import with_node
 from cli.ui.output import err_console, note, out_console, plain_table
 from cli.ui.wait_notices import waiting_for
-from node.addresses import port_is_free
+from node.addresses import format_address, is_wildcard, port_is_free
 from node.site_file import load_site
 from node.sites import NO_SITE, Site
 from thaiyyal.api.cluster import Cluster, Member
@@ -65,6 +67,7 @@ class DevNode:
     directory: Path
     ports: DevNodePorts
     colour: str
+    api_host: str = "127.0.0.1"
     site: Site = NO_SITE
     process: asyncio.subprocess.Process | None = None
     printed: int = 0  # Log bytes already shown by --verbose.
@@ -78,7 +81,9 @@ class DevNode:
 
     @property
     def api(self) -> str:
-        return f"127.0.0.1:{self.ports.api}"
+        """The address at which this machine reaches the API."""
+        loopback = "::1" if ":" in self.api_host else "127.0.0.1"
+        return format_address(loopback if is_wildcard(self.api_host) else self.api_host, self.ports.api)
 
     @property
     def cluster(self) -> str:
@@ -89,27 +94,37 @@ class DevNode:
         return self.process is not None and self.process.returncode is None
 
 
-def create_dev_nodes(directory: Path, nodes: int, api_port: int) -> list[DevNode]:
-    """Return the nodes n1, n2, …, reusing the ports of the previous run and saving newly chosen ones."""
+def create_dev_nodes(
+    directory: Path, nodes: int, api_port: int, api_host: str = "127.0.0.1", *, movable: bool = False
+) -> list[DevNode]:
+    """Return the nodes n1, n2, …, reusing the ports of the previous run and saving newly chosen ones.
+
+    With `movable`, free ports are chosen again. Only a port that other nodes know is reused, if it is free.
+    """
     ports_file = directory / "dev.json"
     try:
         written: dict[str, Any] = json.loads(ports_file.read_text()) if ports_file.exists() else {}
         known = {name: DevNodePorts(**ports) for name, ports in written.items()}
     except (ValueError, TypeError, AttributeError):
         raise OSError(
-            f"{ports_file.name} there is not what `dev` writes: remove it, or choose another directory"
+            f"{ports_file.name} was not written by `dev`, or is damaged. Delete it, or choose another directory"
         ) from None
     count = max(nodes, len(known))
     taken = {port for ports in known.values() for port in (ports.api, ports.cluster)}
     children = []
     for number in range(count):
         name = f"n{number + 1}"
-        if name in known:
-            ports = known[name]
-        else:
+        ports = known.get(name)
+        if ports is None:
             ports = _free_ports(taken, api_port)
-            taken |= {ports.api, ports.cluster}
-        children.append(DevNode(name, directory / name, ports, _COLOURS[number % len(_COLOURS)]))
+        elif movable:
+            old_cluster = ports.cluster
+            taken -= {ports.api, old_cluster}
+            ports = _free_ports(taken, api_port)
+            if len(known) > 1 and old_cluster != ports.api and _cluster_port_is_free(old_cluster):
+                ports = replace(ports, cluster=old_cluster)
+        taken |= {ports.api, ports.cluster}
+        children.append(DevNode(name, directory / name, ports, _COLOURS[number % len(_COLOURS)], api_host))
     new = ports_file.with_suffix(".new")
     new.write_text(
         json.dumps(
@@ -146,9 +161,13 @@ def _free_ports(taken: set[int], base: int) -> DevNodePorts:
         ports = DevNodePorts(api, api + 1)
         if taken & {ports.api, ports.cluster}:
             continue
-        if port_is_free(ports.api) and port_is_free(ports.cluster) and port_is_free(ports.cluster, udp=True):
+        if port_is_free(ports.api) and _cluster_port_is_free(ports.cluster):
             return ports
-    raise OSError(f"no free ports on 127.0.0.1 from {base} on")
+    raise OSError(f"no free ports on 127.0.0.1 at or above {base}")
+
+
+def _cluster_port_is_free(port: int) -> bool:
+    return port_is_free(port) and port_is_free(port, udp=True)
 
 
 class _NodeEnded(Exception):
@@ -207,24 +226,26 @@ class DevCluster:
             await asyncio.wait({starting, stopping}, return_when=asyncio.FIRST_COMPLETED)
             if not starting.done():
                 return exits.OK
-            try:
-                starting.result()
-            except _NodeEnded as error:
-                err_console().print(Text(f"Error: {error}", style="red"))
-                return exits.CANNOT_START
+            starting.result()
             if self._stop.is_set():
                 return exits.OK
             last = asyncio.create_task(self._wait_all_ended(), name="children")
-            reporting = asyncio.create_task(self._report_fault_tolerance(), name="survival")
-            await asyncio.wait({last, stopping}, return_when=asyncio.FIRST_COMPLETED)
+            serving = asyncio.create_task(self._serve(), name="serve")
+            await asyncio.wait({last, serving, stopping}, return_when=asyncio.FIRST_COMPLETED)
             ended = last.done()
-            for background in (last, reporting):
+            for background in (last, serving):
                 background.cancel()
-            await asyncio.wait({last, reporting})
+            await asyncio.wait({last, serving})
+            if not serving.cancelled():
+                serving.result()
             if ended and not self._stop.is_set():
-                note("no node is left")
+                log = self._children[0].log
+                note(f"No node is running any more. The end of {log}:\n{log_tail(log)}")
                 return exits.CANNOT_START
             return exits.OK
+        except _NodeEnded as error:
+            err_console().print(Text(f"Error: {error}", style="red"))
+            return exits.CANNOT_START
         finally:
             for task in (starting, stopping):
                 task.cancel()
@@ -234,22 +255,26 @@ class DevCluster:
 
     async def _start_all(self) -> None:
         founder, *others = self._children
-        note(f"starting {len(self._children)} nodes; logs in {founder.log.parent}/*.log")
+        logs = _short_path(founder.log)
+        note(
+            f"Starting {len(self._children)} nodes (logs: {logs.with_name('*.log')})"
+            if others
+            else f"Starting a node (log: {logs})"
+        )
         known = [child for child in self._children if has_identity(child.directory)]
         for child in known:  # Start all existing members, because one alone may lack a quorum.
             await self._launch(child, token=None)
         if founder not in known:
             await self._launch(founder, token=None)
         with waiting_for(f"{founder.name} to become ready"):
-            await self._wait_until(self._first_node_ready, "the first node is ready")
+            await self._wait_until(self._first_node_ready, "the first node to become ready")
         joining = [child for child in others if child not in known]
         if joining:
             token = await self._token(len(joining))
             for child in joining:
                 await self._launch(child, token=token)
         with waiting_for("all nodes to join the cluster"):
-            await self._wait_until(self._all_up, "all nodes are up")
-        await self._print_next_steps()
+            await self._wait_until(self._all_up, "all nodes to join the cluster")
 
     async def _launch(self, child: DevNode, *, token: str | None) -> None:
         child.directory.mkdir(exist_ok=True)
@@ -265,7 +290,8 @@ class DevCluster:
 
     def _command(self, child: DevNode) -> list[str]:
         command = [*START_NODE, "--data-dir", str(child.directory)]
-        command += ["--api", child.api, "--cluster", child.cluster, *self._options]
+        command += ["--api", format_address(child.api_host, child.ports.api), "--cluster", child.cluster]
+        command += self._options
         command += ["--role", "witness"] if child.site.is_witness else self._for_steps
         command += ["--region", child.site.region] if child.site.region else []
         others = [other.cluster for other in self._children if other is not child and other.started]
@@ -283,15 +309,14 @@ class DevCluster:
         if self._stop.is_set():
             return
         child.exit_reported = True
-        how = f"was killed by {signal.Signals(-status).name}" if status < 0 else f"ended with status {status}"
-        left = sum(other.is_running for other in self._children)
-        err_console().print(
-            Text(
-                f"{child.name} {how}; {left} of {len(self._children)} nodes go on. Start it again with:",
-                "yellow",
-            )
+        how = (
+            f"was killed by {signal.Signals(-status).name}" if status < 0 else f"exited with status {status}"
         )
-        note("  " + _command_text(self._command(child)))
+        left = sum(other.is_running for other in self._children)
+        rest = f"; {left} of {len(self._children)} nodes are still running. To start it again, run:"
+        err_console().print(Text(f"{child.name} {how}{rest if left else ''}", "yellow"))
+        if left:
+            note("  " + _command_text(self._command(child)))
 
     async def _token(self, uses: int) -> str:
         async with Client(self._children[0].api) as client:
@@ -307,7 +332,7 @@ class DevCluster:
                     dead = [child for child in self._children if child.exit_reported]
                     if dead:
                         raise _NodeEnded(
-                            f"{dead[0].name} did not start; the end of its log:\n{log_tail(dead[0].log)}"
+                            f"{dead[0].name} did not start. The end of its log:\n{log_tail(dead[0].log)}"
                         )
                     await asyncio.sleep(0.1)
         except TimeoutError:
@@ -315,7 +340,7 @@ class DevCluster:
                 f"--- {child.name}\n{log_tail(child.log)}" for child in self._children if child.is_running
             )
             raise _NodeEnded(
-                f"not after {start_timeout_s:g} s: {what}; the ends of the logs:\n{ends}"
+                f"timed out after {start_timeout_s:g} s waiting for {what}. The ends of the logs:\n{ends}"
             ) from None
 
     async def _first_node_ready(self) -> bool:
@@ -358,7 +383,7 @@ class DevCluster:
         self._survived = view.losses_survived
         voters = min(view.voters_wanted, len(self._children) - len(self._workers))
         if view.losses_survived <= 0 and voters >= 3:  # Expected: the nodes have only just joined.
-            out.print("In a few seconds the cluster survives the loss of a node; a line here says when.")
+            out.print("In a few seconds, the cluster will be able to survive the loss of a node.")
         else:
             self._print_survival(view)
         option = "" if first == "127.0.0.1:7410" else f" --node {first}"
@@ -371,9 +396,9 @@ class DevCluster:
         victim = self._children[-1]
         pid = victim.process.pid if victim.process is not None else 0
         out.print(
-            f"  kill -9 {pid}    # {victim.name}; the others go on: thaiyyal-node cluster members{option}",
+            f"  kill -9 {pid}    # {victim.name}; then see the others continue: thaiyyal-node cluster members{option}",
         )
-        out.print("\nCtrl-C ends all nodes.")
+        out.print("\nPress Ctrl-C to stop all nodes.")
 
     def _print_survival(self, view: Cluster) -> None:
         first = self._children[0].api
@@ -381,6 +406,11 @@ class DevCluster:
         out_console().print(Text(line, style="green" if view.losses_survived > 0 else "yellow"))
 
     # ---- running and stopping
+
+    async def _serve(self) -> None:
+        """Run from the moment at which all nodes are up, until cancelled."""
+        await self._print_next_steps()
+        await self._report_fault_tolerance()
 
     async def _report_fault_tolerance(self) -> None:
         """Print a line whenever the number of tolerated node losses changes. New voters take a few seconds."""
@@ -404,7 +434,7 @@ class DevCluster:
         """Stop the nodes that joined, and then the first node. Kill any that take too long."""
         self._stop.set()
         if any(child.is_running for child in self._children):
-            note("stopping the nodes")
+            note("Stopping the nodes" if len(self._children) > 1 else "Stopping the node")
         for group in (self._children[1:], self._children[:1]):
             running = [child for child in group if child.is_running]
             for child in running:
@@ -414,7 +444,7 @@ class DevCluster:
                 await asyncio.wait(waits, timeout=stop_timeout_s)
             for child in running:
                 if child.is_running:
-                    note(f"{child.name} did not stop within {stop_timeout_s:g} s and is killed")
+                    note(f"{child.name} did not stop within {stop_timeout_s:g} s, so it is being killed")
                     _send_signal(child, signal.SIGKILL)
         rest = [child.watch_task for child in self._children if child.watch_task is not None]
         if rest:
@@ -436,11 +466,15 @@ class DevCluster:
                     err_console().print(text)
 
 
+def _short_path(path: Path) -> Path:
+    return path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path
+
+
 def _workflow_to_try() -> list[str]:
     """Return the commands that run an example workflow, and that write it first if it is missing."""
     example = "examples/order.json"
     written = Path(example).is_file()
-    return [*([] if written else ["examples write order"]), f"run {example}"]
+    return [*([] if written else ["workflows examples write order"]), f"run {example}"]
 
 
 def _send_signal(child: DevNode, number: int) -> None:
@@ -450,7 +484,5 @@ def _send_signal(child: DevNode, number: int) -> None:
 
 
 def _command_text(command: Sequence[str]) -> str:
-    import shlex
-
     typed = " ".join(["thaiyyal-node", "start", *map(shlex.quote, command[len(START_NODE) :])])
-    return typed.replace(" --log-format json", "")  # Only meant for the log files.
+    return hide_password(typed).replace(" --log-format json", "")  # Only meant for the log files.

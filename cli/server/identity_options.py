@@ -16,29 +16,29 @@ identity_options: Final = option_group(
     click.option(
         "--identity-issuer",
         metavar="URL",
-        help="Where others find the keys of steps' tokens, such as https://flows.example.org; one for the cluster "
-        "(docs/security/workload-identity.md).",
+        help="URL at which other services find the keys that verify steps' identity tokens, such as "
+        "https://flows.example.org. Use the same value on all nodes (docs/security/workload-identity.md).",
     ),
     click.option(
         "--identity-life",
         type=DurationParam(),
         default="5m",
         show_default=True,
-        help="How long a token or certificate of a step is good; 5m at most.",
+        help="Lifetime of a step's identity token or certificate, at most 5m.",
     ),
     click.option(
         "--identity-notice",
         type=DurationParam(days_max=365),
         default="1d",
         show_default=True,
-        help="A new key for them is published so long before it signs.",
+        help="Time between publishing a new signing key and using it.",
     ),
     click.option(
         "--identity-key-life",
         type=DurationParam(),
         default="30d",
         show_default=True,
-        help="Then it signs so long; 0: until `access identity rotate`.",
+        help="Time for which a signing key is used. With 0, it is used until you run `access identity rotate`.",
     ),
 )
 _KEY_LIFE_S_MAX: Final = 3650 * 86_400
@@ -50,7 +50,7 @@ def workload_identity_settings(others: dict[str, Any]) -> NameSettings:
 
     if others["identity_key_life"] > _KEY_LIFE_S_MAX:
         raise click.UsageError(
-            "--identity-key-life is 3650d at most; 0 keeps a key until it is replaced by command"
+            "--identity-key-life can be at most 3650d; with 0, a key is used until you rotate it"
         )
     try:
         return NameSettings(

@@ -13,7 +13,7 @@ from cli.common.options import option_group
 from cli.server.settings import precedence
 from node.sites import Site
 
-_WORKER_OPTIONS: Final = (
+WORKER_OPTIONS: Final = (
     *("slots", "slots_min", "slots_max", "resources", "queues", "labels"),
     *("modules", "runner_user", "secret_stores"),
 )
@@ -21,7 +21,7 @@ _WORKER_OPTIONS: Final = (
 
 Step limits are still accepted, so that one configuration file can serve all nodes.
 """
-_SOURCE_SUFFIXES: Final = ("", " (in the environment)", " (in the file of settings)")
+_SOURCE_SUFFIXES: Final = ("", " (in the environment)", " (in the configuration file)")
 
 
 def read_region(context: click.Context, parameter: click.Parameter, name: str | None) -> str:
@@ -41,14 +41,15 @@ site_options: Final = option_group(
         "--region",
         metavar="NAME",
         callback=read_region,
-        help="Where this node stands, such as eu-west; it keeps that. With three regions any one may be lost "
-        "(docs/operations/regions.md).",
+        help="This node's region, such as eu-west. The node remembers it. A cluster in three regions survives the "
+        "loss of any one (docs/operations/regions.md).",
     ),
     click.option(
         "--home",
         metavar="REGION",
         callback=read_region,
-        help="The leader stands there when it can. Give all voters the same.  [default: the region with most work]",
+        help="Preferred region of the leader. Use the same value on all voters.  "
+        "[default: the region with the most work]",
     ),
 )
 
@@ -73,10 +74,10 @@ def site_settings(data_dir: Path, options: dict[str, Any]) -> Site:
     except SiteDamaged as error:
         raise exits.Stop(error.message, exits.DATA_UNUSABLE) from None
     except OSError as error:
-        text = f"the data directory cannot be used: {error.filename}: {error.strerror or error}"
+        text = f"cannot use the data directory: {error.filename}: {error.strerror or error}"
         raise exits.Stop(text, exits.USAGE) from None
     if site.home and not site.region:
-        raise click.UsageError("--home goes with --region NAME, the region in which this node stands")
+        raise click.UsageError("--home needs --region NAME, the region of this node")
     if site.is_witness:
         _check_witness(site, explicit, joins=known is not None or bool(options["join"]))
         options["role"] = "voter"
@@ -97,11 +98,13 @@ def _explicit_options() -> dict[str, str]:
 
 def _check_witness(site: Site, explicit: Mapping[str, str], *, joins: bool) -> None:
     if not site.region:
-        raise click.UsageError("--role witness needs --region NAME: it is the vote of a third region")
+        raise click.UsageError(
+            "--role witness needs --region NAME, because a witness votes for a third region"
+        )
     if not joins:
         raise click.UsageError(
-            "the first start with --role witness needs --join HOST:PORT: a witness does not lead, so it founds no "
-            "cluster"
+            "the first start with --role witness needs --join HOST:PORT, because a witness never leads and "
+            "cannot create a cluster"
         )
-    if needless := [explicit[name] for name in _WORKER_OPTIONS if name in explicit]:
-        raise click.UsageError(f"a witness runs no steps: leave out {', '.join(needless)}")
+    if needless := [explicit[name] for name in WORKER_OPTIONS if name in explicit]:
+        raise click.UsageError(f"a witness runs no steps, so remove {', '.join(needless)}")

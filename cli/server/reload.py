@@ -10,7 +10,7 @@ from typing import Final
 
 import click
 
-from cli.server.settings import ConfiguredCommand, arguments_of, settings_of, variable_of
+from cli.server.settings import ConfiguredCommand, arguments_of, settings_of, variables_of
 
 log = logging.getLogger(__name__)
 
@@ -35,7 +35,7 @@ class SettingsReloader:
         except (click.ClickException, OSError) as error:  # OSError: the current directory is gone
             reason = error.format_message() if isinstance(error, click.ClickException) else str(error)
             log.error(
-                "the settings cannot be read again; those from before go on",
+                "cannot reload the settings; the previous settings remain in effect",
                 extra={"event": "node.reload_refused", "reason": reason},
             )
             return
@@ -45,7 +45,7 @@ class SettingsReloader:
         for key in RELOADABLE_SETTINGS:
             self._before[key] = now[key]
         log.info(
-            "the settings were read again",
+            "reloaded the settings",
             extra={
                 "event": "node.reloaded",
                 "changed": [key for key in changed if key in RELOADABLE_SETTINGS],
@@ -62,7 +62,7 @@ def log_setting_sources(context: click.Context) -> None:
         each.key: each.origin for each in settings_of(context) if each.origin not in ("default", *flags)
     }
     if elsewhere:
-        log.info("settings were read", extra={"event": "node.configured", "origins": elsewhere})
+        log.info("loaded the settings", extra={"event": "node.configured", "origins": elsewhere})
     warn_of_unknown_variables(context.command, os.environ)
 
 
@@ -71,7 +71,7 @@ def warn_of_unknown_variables(command: ConfiguredCommand, environment: Mapping[s
 
     Other `THAIYYAL_` variables may be meant for other programs, and cause no warning.
     """
-    known = [variable_of(key) for key in command.settings()]
+    known = [name for key in command.settings() for name in variables_of(key)]
     names = [name.removeprefix("THAIYYAL_") for name in known]
     for name in sorted(environment):
         if not name.startswith("THAIYYAL_") or name in known:
@@ -79,6 +79,6 @@ def warn_of_unknown_variables(command: ConfiguredCommand, environment: Mapping[s
         near = difflib.get_close_matches(name.removeprefix("THAIYYAL_"), names, n=1, cutoff=0.85)
         if near:
             log.warning(
-                "a variable in the environment is no setting",
+                "unknown environment variable; it may be a misspelled setting",
                 extra={"event": "node.variable_unknown", "variable": name, "meant": f"THAIYYAL_{near[0]}"},
             )

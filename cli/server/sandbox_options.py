@@ -38,7 +38,7 @@ def _writable(context: click.Context, parameter: click.Parameter, values: tuple[
     for offer in offers:
         if not os.path.isdir(fixed_part(offer)):
             raise click.BadParameter(
-                f"there is no folder {fixed_part(offer)}: make it first", context, parameter
+                f"the folder {fixed_part(offer)} does not exist; create it first", context, parameter
             )
     return offers
 
@@ -47,25 +47,30 @@ def sandbox_options(command: _F) -> _F:
     """Add the sandbox options to a command."""
     options = [
         click.option(
-            "--wall-read",
+            "--sandbox-read",
+            "wall_read",
             metavar="PATH",
             multiple=True,
             callback=_readable,
-            help="A file or folder that steps behind walls may read, beside the system, Python and the modules "
-            "(docs/security/sandbox.md).",
+            help="File or folder that sandboxed steps may read, in addition to system files, Python and the loaded "
+            "modules (docs/security/sandbox.md).",
         ),
         click.option(
-            "--wall-write",
+            "--sandbox-write",
+            "wall_write",
             metavar="FOLDER",
             multiple=True,
             callback=_writable,
-            help="Access rules may let steps write to this folder and below it; {tenant} stands for the step's tenant.",
+            help="Folder that policies may allow sandboxed steps to write to, including its subfolders. "
+            "{tenant} is replaced with the step's tenant.",
         ),
         click.option(
-            "--walled-runners-max",
+            "--sandbox-runners-max",
+            "walled_runners_max",
             metavar="N",
             type=click.IntRange(1, 4096),
-            help="Runners behind walls at once, each for one set of rights.  [default: 4 for each slot, 16 at least]",
+            help="Maximum number of sandboxed runners. Each serves one set of permissions.  "
+            "[default: 4 per slot, and at least 16]",
         ),
     ]
     return option_group(*options)(command)

@@ -16,7 +16,8 @@ from typing import Any, ClassVar, Final
 import click
 from click.core import ParameterSource
 
-from cli.server.config_file import ConfigFile, ConfigInvalid, key_of, read_config_file
+from cli.aliases import OPTION_ALIASES
+from cli.server.config_file import OLD_KEYS, ConfigFile, ConfigInvalid, key_of, read_config_file
 
 CONFIG_VARIABLE: Final = "THAIYYAL_CONFIG"
 NO_FILE: Final = os.devnull
@@ -69,7 +70,7 @@ config_option: Final = click.option(
     envvar=CONFIG_VARIABLE,
     is_eager=True,
     callback=_read_file,
-    help="Settings as TOML; every option here can stand in it, or in the environment "
+    help="TOML file with settings. Every option below can also be set in this file or in an environment variable "
     "(docs/reference/configuration.md).  "
     f"[default: the first of ~/.config/thaiyyal-node/config.toml and {SYSTEM_FILE} that exists]",
 )
@@ -84,14 +85,14 @@ class ConfiguredCommand(click.Command):
     def __init__(self, *arguments: Any, **others: Any) -> None:
         super().__init__(*arguments, **others)
         for key, option in self.settings().items():
-            option.envvar = option.envvar or variable_of(key)
+            option.envvar = variables_of(key)
 
     def settings(self) -> dict[str, click.Option]:
         """Return the options by setting key, in the order that `--help` shows them."""
         return {
             key_of(option): option
             for option in self.params
-            if isinstance(option, click.Option) and option.name != "config"
+            if isinstance(option, click.Option) and option.name != "config" and not option.hidden
         }
 
     def in_sections(self, context: click.Context) -> dict[str, list[click.Parameter]]:
@@ -113,6 +114,8 @@ class ConfiguredCommand(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments. If a value from a file or variable is invalid, name its source in the error."""
+        for alias in OPTION_ALIASES["start"]:  # `cluster config show` and reloads need the old names too.
+            args = [re.sub(rf"^{alias.old}(?==|$)", alias.new, word) for word in args]
         ctx.meta[_ARGUMENTS] = list(args)
         try:
             return super().parse_args(ctx, args)
@@ -130,6 +133,16 @@ def variable_of(key: str) -> str:
     `home` is the exception, because by convention `THAIYYAL_HOME` would be an installation directory.
     """
     return "THAIYYAL_HOME_REGION" if key == "home" else f"THAIYYAL_{key.upper()}"
+
+
+def variables_of(key: str) -> list[str]:
+    """Return a setting's environment variable, followed by its old names."""
+    return [variable_of(each) for each in (key, *(old for old, new in OLD_KEYS.items() if new == key))]
+
+
+def hide_password(text: str) -> str:
+    """Replace the credentials in any URL with an ellipsis."""
+    return _PASSWORD.sub("…", text)
 
 
 def arguments_of(context: click.Context) -> list[str]:
@@ -155,7 +168,7 @@ def command_line_options(context: click.Context) -> tuple[tuple[str, tuple[str, 
             continue
         values = () if option.is_flag else (value if equals else next(words, ""),)
         hidden = (str(option.name).upper(),) if option.hide_input else None
-        found.append((name, hidden or tuple(_PASSWORD.sub("…", value) for value in values)))
+        found.append((name, hidden or tuple(map(hide_password, values))))
     return tuple(found)
 
 
@@ -183,7 +196,7 @@ def _display_value(option: click.Option, value: Any) -> Any:
     # click has its own sentinels for unset values.
     if value == "" or not isinstance(value, str | int | float | Path):
         return None
-    return "(hidden)" if option.hide_input else _PASSWORD.sub("…", str(value))
+    return "(hidden)" if option.hide_input else hide_password(str(value))
 
 
 def _origin(context: click.Context, option: click.Option) -> str:
@@ -191,7 +204,7 @@ def _origin(context: click.Context, option: click.Option) -> str:
     if source is ParameterSource.COMMANDLINE:
         return option.opts[0]
     if source is ParameterSource.ENVIRONMENT:
-        return str(option.envvar)
+        return next(filter(os.environ.get, variables_of(key_of(option))), variable_of(key_of(option)))
     file = file_of(context)
     if source is ParameterSource.DEFAULT_MAP and file is not None:
         return file.location(key_of(option))

@@ -51,7 +51,7 @@ def _public_urls(
 
 def _http_url(context: click.Context, parameter: click.Parameter, value: str) -> str:
     if value and not value.startswith(("http://", "https://")):
-        raise click.BadParameter(f"{value!r} is no http:// or https:// address", context, parameter)
+        raise click.BadParameter(f"{value!r} is not an http:// or https:// URL", context, parameter)
     return value
 
 
@@ -61,7 +61,7 @@ def _drain_time(context: click.Context, parameter: click.Parameter, value: str) 
     except ValueError as error:
         raise click.BadParameter(str(error), context, parameter) from None
     if seconds > DRAIN_S_MAX:
-        raise click.BadParameter(f"{value!r} is more than a day", context, parameter)
+        raise click.BadParameter(f"{value!r} is longer than the maximum of one day", context, parameter)
     return seconds
 
 
@@ -83,12 +83,14 @@ def _resolve_slots(slots: int | None, least: int | None, most: int | None) -> tu
     if fixed < bounds:
         return slots, 0
     if fixed == bounds:
-        raise click.UsageError("--slots is a fixed number: give it, or --slots-min and --slots-max")
+        raise click.UsageError(
+            "use either --slots for a fixed number of runners, or --slots-min and --slots-max"
+        )
     if most is None:
-        raise click.UsageError("--slots-min goes with --slots-max: how far may the runners grow?")
+        raise click.UsageError("--slots-min needs --slots-max, the maximum number of runners")
     least = least or 1
     if least > most:
-        raise click.UsageError(f"--slots-min {least} is more than --slots-max {most}")
+        raise click.UsageError(f"--slots-min {least} is greater than --slots-max {most}")
     return least, most
 
 
@@ -116,7 +118,7 @@ def read_resources(values: tuple[str, ...]) -> dict[str, int]:
         except resources.SizeInvalid as error:
             raise ValueError(f"{pair!r}: {name} {error}") from None
     if len(stated.keys() - parsers.keys()) > resources.names_max:
-        raise ValueError(f"a node has at most {resources.names_max} countable things")
+        raise ValueError(f"a node can have at most {resources.names_max} custom resources")
     return stated
 
 
@@ -183,8 +185,8 @@ def _runner_user(context: click.Context, option: click.Parameter, name: str | No
     for variable, folder in folders.items():
         if closed := first_inaccessible_folder(user, Path(folder)):
             raise click.BadParameter(
-                f"{name} cannot enter {closed}, and runners import from {folder}: let {variable} name a folder that "
-                f"{name} can read, or run `{program_name()} install /opt/thaiyyal` and start the node from there"
+                f"runners import from {folder}, but {name} cannot access {closed}. Set {variable} to a folder that "
+                f"{name} can read, or run `{program_name()} self install /opt/thaiyyal` and start the node from there"
             )
     return user
 
@@ -200,8 +202,9 @@ def _master_keys(file: Path | None, command: str | None, *, needed: bool) -> Any
     os.environ.pop(VARIABLE, None)  # Child processes must not inherit it.
     if keys is None and needed:
         raise exits.Stop(
-            "--encrypt-payloads needs a master key: make one with `thaiyyal-node cluster encryption create-key > master.key`, "
-            "keep a copy in a safe place, and give it to every node with --master-key-file master.key",
+            "--encrypt-payloads needs a master key. Create one with "
+            "`thaiyyal-node cluster encryption create-key > master.key`, store a copy in a safe place, and start "
+            "every node with --master-key-file master.key",
             exits.USAGE,
         )
     return keys
@@ -227,14 +230,16 @@ class StartOptionsCommand(ConfiguredCommand):
     """The command class of `start`, which defines the help sections for its many options."""
 
     sections: ClassVar[Mapping[str, str]] = {
-        "config": "The node",
-        "api_open": "Who may use the API",
-        "cluster": "The cluster",
-        "certificate_life": "Between nodes",
+        "config": "Node",
+        "api_open": "API authentication and TLS",
+        "identity_issuer": "Workload identity",
+        "audit_archive": "Audit log",
+        "cluster": "Cluster",
+        "certificate_life": "TLS between nodes",
         "region": "Regions",
         "slots": "Steps",
-        "encrypt_payloads": "What is kept from whom",
-        "otlp": "Traces and log",
+        "encrypt_payloads": "Encryption and isolation",
+        "otlp": "Tracing and logging",
     }
 
 
@@ -245,7 +250,7 @@ class StartOptionsCommand(ConfiguredCommand):
     type=click.Path(file_okay=False, path_type=Path),
     default=Path("thaiyyal-data"),
     show_default=True,
-    help="Everything the node keeps. One node at a time.",
+    help="Directory for all of the node's data. Each node needs its own.",
 )
 @click.option(
     "--api",
@@ -253,7 +258,7 @@ class StartOptionsCommand(ConfiguredCommand):
     default="127.0.0.1:7410",
     show_default=True,
     callback=_host_and_port,
-    help="Where the HTTP API listens; port 0 takes a free one.",
+    help="Address of the HTTP API and the web console. Port 0 picks a free port.",
 )
 @click.option(
     "--public-url",
@@ -261,8 +266,9 @@ class StartOptionsCommand(ConfiguredCommand):
     metavar="URL",
     multiple=True,
     callback=_public_urls,
-    help="How browsers call the cluster through a proxy, such as https://flows.example.org; its pages may then change "
-    "things (docs/operations/reverse-proxy.md).",
+    help="URL at which browsers reach the cluster through a reverse proxy, such as "
+    "https://flows.example.org. Pages from this origin may make changes "
+    "(docs/operations/reverse-proxy.md).",
 )
 @click.option(
     "--drain-time",
@@ -270,8 +276,8 @@ class StartOptionsCommand(ConfiguredCommand):
     default="5s",
     show_default=True,
     callback=_drain_time,
-    help="When the node is stopped, tasks that run get so long. What has not ended then is reported as lost."
-    " The whole stop takes at most 15 s more.",
+    help="Time that running tasks get to finish when the node stops. Unfinished tasks are then reported as "
+    "lost. The shutdown takes at most 15 s longer than this.",
 )
 @api_options
 @identity_options
@@ -284,45 +290,49 @@ class StartOptionsCommand(ConfiguredCommand):
     default="auto",
     show_default=True,
     callback=_slots,
-    help="Runner processes; auto is one per CPU that the node may use.",
+    help="Number of runners, the processes that run steps. `auto` starts one for each available CPU.",
 )
 @click.option(
     "--slots-min",
     metavar="N",
     type=click.IntRange(1, 1024),
-    help="With --slots-max: so many runners at least.  [default: 1]",
+    help="Minimum number of runners, with --slots-max.  [default: 1]",
 )
 @click.option(
     "--slots-max",
     metavar="N",
     type=click.IntRange(1, 1024),
-    help="Instead of --slots: runners follow the load, up to so many.",
+    help="Scale the number of runners with the load, up to this maximum. Use it instead of --slots.",
 )
 @click.option(
     "--resources",
     metavar="NAME=AMOUNT,…",
     multiple=True,
     callback=_resources,
-    help="What steps with `resources` may reserve here: things to count, such as gpu=1; cpu=8 and memory=24GiB in "
-    "place of what the node finds (docs/operations/resource-limits.md).",
+    help="Resources that steps can reserve on this node, such as gpu=1. Values such as cpu=8 and "
+    "memory=24GiB override the detected amounts (docs/operations/resource-limits.md).",
 )
 @click.option(
-    "--load", "modules", metavar="MODULE", multiple=True, help="A Python module with step types of your own."
+    "--load",
+    "modules",
+    metavar="MODULE",
+    multiple=True,
+    help="Python module that defines custom step types. Can be repeated.",
 )
 @click.option(
     "--allow-http/--no-allow-http",
     default=False,
-    help="Let http steps make requests, https too. Without it they all fail.",
+    help="Allow `http` steps to send HTTP and HTTPS requests. Without this option, they all fail.",
 )
 @click.option(
     "--allow-localhost/--no-allow-localhost",
     default=False,
-    help="http steps and those behind walls may reach loopback addresses.",
+    help="Allow `http` steps and sandboxed steps to connect to localhost and other loopback addresses.",
 )
 @click.option(
     "--allow-private/--no-allow-private",
     default=False,
-    help="http steps and those behind walls may reach private addresses (10.0.0.0/8 …).",
+    help="Allow `http` steps and sandboxed steps to connect to private addresses, such as 10.0.0.0/8.",
 )
 @click.option(
     "--setting",
@@ -330,8 +340,8 @@ class StartOptionsCommand(ConfiguredCommand):
     metavar="NAME=VALUE",
     multiple=True,
     callback=_language_settings,
-    help="A limit of the language, such as max_execution_time=10m or max_variables=5000 "
-    "(docs/reference/cli.md lists them).",
+    help="Change a limit of the workflow language, such as max_execution_time=10m or max_variables=5000 "
+    "(listed in docs/reference/cli.md).",
 )
 @click.option(
     "--limit",
@@ -339,51 +349,55 @@ class StartOptionsCommand(ConfiguredCommand):
     metavar="NAME=VALUE",
     multiple=True,
     callback=_flow_limits,
-    help="How much is let in, and how long things are kept, such as history_keep_s=7776000 "
+    help="Change a capacity limit or a retention period, such as history_keep_s=7776000 "
     "(docs/reference/limits/README.md).",
 )
 @click.option(
     "--http-clients",
     metavar="FILE",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Named clients of http steps: base URLs, headers, secrets from the environment "
-    "(docs/reference/language/http-requests.md).",
+    help="File that defines connections for `http` steps: base URLs, headers, and secrets from environment "
+    "variables (docs/reference/language/http-requests.md).",
 )
 @click.option(
     "--secret-stores",
     metavar="FILE",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Where linked secrets may live: Vault, folders, programs (docs/security/secrets.md).",
+    help="File that defines external stores for linked secrets: Vault, folders or programs "
+    "(docs/security/secrets.md).",
 )
 @click.option(
     "--http-proxy",
     metavar="URL",
-    help="A proxy for the requests of http steps, such as http://proxy.example.com:3128; `environment` takes "
-    "HTTP_PROXY and HTTPS_PROXY. Hosts in NO_PROXY are asked directly.",
+    help="Proxy for the requests of `http` steps, such as http://proxy.example.com:3128. The value "
+    "`environment` uses HTTP_PROXY and HTTPS_PROXY. Hosts in NO_PROXY bypass the proxy.",
 )
 @click.option(
     "--encrypt-payloads",
     is_flag=True,
-    help="Seal inputs, results, signals and error texts: the log, the stores and backups hold nothing that can be read "
+    help="Encrypt inputs, results, signals and error messages in the Raft log, the stores and backups "
     "(docs/security/encryption-at-rest.md). Needs a master key.",
 )
 @click.option(
     "--master-key-file",
     metavar="FILE",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="Master keys for secrets and --encrypt-payloads, the same on every node; `thaiyyal-node cluster encryption create-key` "
-    "makes one. Or the variable THAIYYAL_MASTER_KEY.",
+    help="File with the master keys that encrypt secrets and payloads. Use the same keys on every node. "
+    "`thaiyyal-node cluster encryption create-key` creates one. You can also put the keys in "
+    "THAIYYAL_MASTER_KEY.",
 )
 @click.option(
     "--master-key-command",
     metavar="COMMAND",
-    help="The same from what a command prints, such as that of a key service; run once, without a shell.",
+    help="Command that prints the master keys, for example from a key management service. It runs once, "
+    "without a shell.",
 )
 @click.option(
     "--runner-user",
     metavar="NAME",
     callback=_runner_user,
-    help="Steps run as this user, who cannot read the node's keys and data; for a node that is started as root.",
+    help="Run steps as this operating system user, who cannot read the node's keys and data. The node must "
+    "be started as root.",
 )
 @sandbox_options
 @click.option(
@@ -399,21 +413,22 @@ class StartOptionsCommand(ConfiguredCommand):
     type=click.FloatRange(0, 1),
     default=0.1,
     show_default=True,
-    help="With --otlp: the share of starts that are traced. Who sends a traceparent decides alone.",
+    help="Fraction of executions to trace, with --otlp. If a start request has a traceparent header, that "
+    "header decides instead.",
 )
 @click.option(
     "--log-format",
     type=click.Choice(["plain", "json"]),
     default="plain",
     show_default=True,
-    help="The log, on standard error: lines for people, or one JSON object each.",
+    help="Format of the log on standard error: readable text, or one JSON object per line.",
 )
 @click.option(
     "--log-level",
     type=click.Choice(["debug", "info", "warning", "error"]),
     default="info",
     show_default=True,
-    help="What is less than this is left out.",
+    help="Lowest severity to log.",
 )
 def start_settings(**options: Any) -> None:
     """Parse and validate the options of `start`, without starting a node."""

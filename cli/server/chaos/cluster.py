@@ -159,7 +159,7 @@ async def poll_until(probe: Callable[[], Awaitable[T | None]], what: str, timeou
                 except ClientError as failure:
                     error = failure
                 await asyncio.sleep(0.2)
-    raise ChaosFailed(f"the throw-away cluster has not come up: waiting for {what} ({error})")
+    raise ChaosFailed(f"the temporary cluster did not start: timed out waiting for {what} ({error})")
 
 
 def _pid(child: DevNode) -> int | None:

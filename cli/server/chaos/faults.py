@@ -43,10 +43,10 @@ def run_chaos(*, as_json: bool) -> None:
     """Run the self-test and print its report. Exit with status 1 if anything was lost, duplicated or misordered."""
     directory = Path(tempfile.mkdtemp(prefix="thaiyyal-chaos-"))
     try:
-        note("starting a throw-away cluster of 4 nodes on this machine; nothing else is touched")
+        note("starting a temporary cluster of 4 nodes on this machine; your own nodes are not affected")
         document = asyncio.run(run_faults(directory))
     except (ChaosFailed, OSError) as error:
-        raise exits.Stop(f"the self-test cannot be made here: {error}", exits.CANNOT_START) from None
+        raise exits.Stop(f"cannot run the self-test on this machine: {error}", exits.CANNOT_START) from None
     if as_json:
         print_json(document)
     else:
@@ -67,7 +67,7 @@ async def run_faults(directory: Path, faults: Sequence[str] = ()) -> dict[str, A
             running.cancel()
             await asyncio.wait({running})
         if not running.cancelled():
-            raise ChaosFailed(f"the clients have ended: {running.exception()!r}")
+            raise ChaosFailed(f"the test clients stopped unexpectedly: {running.exception()!r}")
         await load.settle()
         effects = cluster.ledger.read_text().split() if cluster.ledger.exists() else []
     outcome = check_executions(load.requested, effects)
@@ -147,19 +147,19 @@ def _print(document: dict[str, Any]) -> None:
         )
         for outage in document["outages"]
     ]
-    console.print(plain_table(("WHAT WAS DONE", "WORK WENT ON AFTER", "LONGEST WAIT OF A CLIENT"), rows))
+    console.print(plain_table(("FAULT", "RECOVERY TIME", "LONGEST CLIENT WAIT"), rows))
     found = document["executions"]
     console.print(
         f"{found['accepted']} executions accepted: {found['completed']} completed, {found['in_doubt']} in doubt "
         f"(a write whose node was lost), {found['lost']} lost"
     )
-    console.print(f"effects: {found['doubled']} doubled, {found['missing']} missing")
+    console.print(f"effects: {found['doubled']} duplicated, {found['missing']} missing")
     operations = document["operations"]
-    order = operations["disorder"] or "all in one order that fits their times"
-    console.print(f"{operations['answered']} reads and changes of one value: {order}")
+    order = operations["disorder"] or "linearizable"
+    console.print(f"{operations['answered']} reads and writes of one key: {order}")
     verdict = (
         ("nothing was lost or done twice", "green")
         if document["well"]
-        else ("this must not be: please report it", "red")
+        else ("the self-test failed; please report this as a bug", "red")
     )
     console.print(Text(*verdict))

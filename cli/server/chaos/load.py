@@ -19,7 +19,7 @@ RESULT_TIMEOUT_S: Final = 30.0
 KEY: Final = "chaos/counter"
 # Fail over to another node quickly, as a client behind a load balancer would.
 FAILOVER_RETRY: Final = RetrySettings(
-    attempts_max=20, delay_first_s=0.05, delay_max_s=0.5, total_max_s=60.0, answer_timeout_s=2.0
+    attempts_max=20, delay_first_s=0.05, delay_max_s=0.5, total_max_s=60.0, response_timeout_s=2.0
 )
 
 
@@ -154,7 +154,7 @@ def linearizability_violation(operations: Sequence[RegisterOperation]) -> str:
     writes = Counter(operation.revision for operation in operations if operation.is_write)
     twice = [revision for revision, count in writes.items() if count > 1]
     if twice:
-        return f"two changes have revision {twice[0]}"
+        return f"two writes have revision {twice[0]}"
     ended = sorted(operations, key=lambda operation: operation.ended)
     newest, position = 0, 0
     for operation in sorted(operations, key=lambda operation: operation.began):
@@ -162,8 +162,8 @@ def linearizability_violation(operations: Sequence[RegisterOperation]) -> str:
             newest = max(newest, ended[position].revision)
             position += 1
         if operation.revision < newest or (operation.is_write and operation.revision == newest):
-            what = "a change got" if operation.is_write else "a read saw"
-            return f"{what} revision {operation.revision} after revision {newest} was answered"
+            what = "a write got" if operation.is_write else "a read saw"
+            return f"{what} revision {operation.revision} after revision {newest} was returned"
     return ""
 
 

@@ -1,22 +1,43 @@
-"""Run a development cluster on this machine, until Ctrl-C.
+"""Run your project on this machine, and reload it when you save a file.
 
-Each node is a separate process, so you can stop one with `kill -9` and see how the cluster responds.
+In a project (see `thaiyyal-node init`), this starts one node and registers the project's workflows, Python steps and
+schedules. HTTP requests, secrets and integrations need no further setup. The data is stored in .thaiyyal/ between runs.
+
+Outside a project, this starts a temporary cluster of three nodes. Each node is a separate process, so you can stop one
+with `kill -9` and see how the cluster responds.
+
+You can also pass the options of `thaiyyal-node start`, such as --slots, --load or --no-allow-private, or set them in
+the [dev] table of thaiyyal.toml. Press Ctrl-C to stop.
+
+\b
+Example:
+  thaiyyal-node dev
+  thaiyyal-node dev --nodes 3 --encrypt-payloads
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
 import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from typing import Any
 
 import click
 
 from cli.common import exits
+from cli.project.dev_lock import dev_lock
+from cli.project.layout import find_project
+from cli.project.master_key import create_state_folder
 from cli.server.dev_cluster import DevCluster, assign_regions, create_dev_nodes, nodes_max
+from cli.server.dev_options import forwarded_options, node_values, start_arguments
 from cli.server.init_process import fork_if_pid_1
 from cli.server.region_options import read_region
 from cli.ui.output import note
+from node.addresses import parse_address
 from node.language.policies.regions import regions_max
 from node.site_file import SiteDamaged
 
@@ -27,92 +48,115 @@ ORDER = 20
 def _regions(context: click.Context, parameter: click.Parameter, text: str | None) -> list[str]:
     names = [name.strip() for name in text.split(",")] if text else []
     if "" in names:
-        raise click.BadParameter(f"{text!r} has an empty name; write them as eu-west,us-east")
+        raise click.BadParameter(f"{text!r} contains an empty name; use the form eu-west,us-east")
     return [read_region(context, parameter, name) for name in names]
 
 
-@click.command()
+@click.command(params=[*forwarded_options()])
 @click.option(
-    "--nodes", type=click.IntRange(1, nodes_max), default=3, show_default=True, help="How many in all."
+    "--nodes",
+    type=click.IntRange(1, nodes_max),
+    help="Number of nodes.  [default: 1 in a project, otherwise 3]",
 )
 @click.option(
     "--workers", type=click.IntRange(0, nodes_max - 1), default=0, show_default=True,
-    help="So many of them run tasks only and never vote.",
+    help="Number of those nodes that only run tasks and never vote.",
 )  # fmt: skip
 @click.option(
     "--regions", metavar="A,B", callback=_regions,
-    help="The nodes stand in these, in turn. Nothing is slower between them.",
+    help="Spread the nodes over these regions. No network latency is simulated.",
 )  # fmt: skip
-@click.option("--witness", metavar="REGION", callback=read_region, help="The last node is a witness, there.")
+@click.option(
+    "--witness", metavar="REGION", callback=read_region, help="Make the last node a witness in this region."
+)
 @click.option(
     "--data-dir", type=click.Path(file_okay=False, path_type=Path),
-    help="Keep the cluster here and go on with it next time.  [default: a temporary directory, removed at the end]",
+    help="Store the data here, and resume from it next time.  "
+    "[default: .thaiyyal/dev in a project, otherwise a temporary directory]",
 )  # fmt: skip
-@click.option("--keep", is_flag=True, help="Do not remove the temporary directory.")
+@click.option("--keep", is_flag=True, help="Do not delete the temporary directory on exit.")
 @click.option(
-    "--slots", type=click.IntRange(1, 1024), default=1, show_default=True, help="Runner processes per node."
+    "--api-port", type=click.IntRange(1024, 65000),
+    help="API port of the first node. Each further node adds 10, and ports in use are skipped.  [default: 7410]",
+)  # fmt: skip
+@click.option(
+    "--config", metavar="FILE", type=click.Path(exists=True, dir_okay=False, path_type=Path), hidden=True
 )
-@click.option("--api-port", type=click.IntRange(1024, 65000), default=7410, show_default=True,
-              help="Of the first node; the others take 10, 20 … more. What is in use is left out.")  # fmt: skip
-@click.option("--load", "modules", metavar="MODULE", multiple=True, help="As for `start`.")
-@click.option("--allow-http/--no-allow-http", default=False, help="As for `start`.")
-@click.option("--allow-localhost/--no-allow-localhost", default=False, help="As for `start`.")
-@click.option("--allow-private/--no-allow-private", default=False, help="As for `start`.")
-@click.option("--secret-stores", metavar="FILE", type=click.Path(exists=True, dir_okay=False, path_type=Path),
-              help="As for `start`.")  # fmt: skip
-@click.option("--insecure", is_flag=True, help="No TLS between the nodes.")
-@click.option("--verbose", "-v", is_flag=True, help="Show the nodes' logs, a name before each line.")
+@click.option("--verbose", "-v", is_flag=True, help="Show the nodes' logs.")
 def command(
-    nodes: int,
+    nodes: int | None,
     workers: int,
     regions: list[str],
     witness: str,
-    data_dir: Path | None,
     keep: bool,
-    slots: int,
-    api_port: int,
-    modules: tuple[str, ...],
-    allow_http: bool,
-    allow_localhost: bool,
-    allow_private: bool,
-    secret_stores: Path | None,
-    insecure: bool,
+    api_port: int | None,
+    config: Path | None,
     verbose: bool,
+    **forwarded: Any,
 ) -> None:
+    project = find_project()
+    nodes = nodes or (1 if project else 3)
+    _check_roles(nodes, workers, regions, witness)
+    values = node_values(click.get_current_context(), project, config)
+    host, port = parse_address(values.pop("api", "127.0.0.1:7410"))
+    fork_if_pid_1()
+    with ExitStack() as stack:
+        directory = stack.enter_context(
+            _data_directory(values.pop("data_dir", None), keep, quiet=bool(project))
+        )
+        if project is not None:
+            from cli.server.dev_project import ProjectCluster, ensure_master_key
+
+            create_state_folder(project)
+            lock_file = stack.enter_context(dev_lock(project))
+            if values.get("master_key_file") == str(project.master_key):
+                ensure_master_key(project, directory)
+        if values.keys() & {"master_key_file", "master_key_command"}:
+            os.environ.pop("THAIYYAL_MASTER_KEY", None)  # A node accepts only one source of keys.
+        directory.mkdir(parents=True, exist_ok=True)
+        children = create_dev_nodes(directory, nodes, api_port or port or 7410, host, movable=bool(project))
+        assign_regions(children, regions, witness)
+        options, for_steps = start_arguments(values)
+        if project is None:
+            cluster = DevCluster(children, workers, options, for_steps=for_steps, verbose=verbose)
+        else:
+            print(*(child.api for child in children), file=lock_file)
+            cluster = ProjectCluster(
+                project, children, workers, options, for_steps=for_steps, verbose=verbose
+            )
+        status = asyncio.run(cluster.run())
+    if status:
+        raise SystemExit(status)
+
+
+def _check_roles(nodes: int, workers: int, regions: list[str], witness: str) -> None:
     if witness and (not regions or workers >= nodes - 1):
         raise click.UsageError(
-            "--witness needs --regions for the others, of which one has to lead, such as: "
+            "--witness needs --regions for the other nodes, and at least one of them must be a voter. For example: "
             "--nodes 5 --regions eu,us --witness ap"
         )
     if len({*regions, witness} - {""}) > regions_max:
-        raise click.UsageError(f"a cluster has {regions_max} regions at most")
+        raise click.UsageError(f"a cluster can have at most {regions_max} regions")
     if workers >= nodes:
-        raise click.UsageError("one node at least has to vote: give fewer --workers than --nodes")
-    for_steps = ["--slots", str(slots), *(part for module in modules for part in ("--load", module))]
-    for_steps += ["--secret-stores", str(secret_stores.absolute())] if secret_stores else []
-    options = ["--log-format", "json"]
-    options += ["--allow-http"] * allow_http + ["--allow-localhost"] * allow_localhost
-    options += ["--allow-private"] * allow_private + ["--insecure"] * insecure
-    temporary = data_dir is None
-    directory = data_dir or Path(tempfile.mkdtemp(prefix="thaiyyal-dev-"))
+        raise click.UsageError("at least one node must be a voter, so --workers must be less than --nodes")
+
+
+@contextmanager
+def _data_directory(chosen: str | Path | None, keep: bool, *, quiet: bool) -> Iterator[Path]:
+    """Yield the chosen directory or a temporary one, and turn errors with its files into `exits.Stop`."""
+    directory = Path(chosen or tempfile.mkdtemp(prefix="thaiyyal-dev-"))
     try:
-        directory.mkdir(parents=True, exist_ok=True)
-        children = create_dev_nodes(directory, nodes, api_port)
-        assign_regions(children, regions, witness)
-        fork_if_pid_1()
-        status = asyncio.run(
-            DevCluster(children, workers, options, for_steps=for_steps, verbose=verbose).run()
-        )
+        yield directory
     except SiteDamaged as error:
         raise exits.Stop(error.message, exits.DATA_UNUSABLE) from None
+    except BrokenPipeError:
+        raise
     except OSError as error:
         raise exits.Stop(
             f"{error.filename or directory}: {error.strerror or error}", exits.CANNOT_START
         ) from None
     finally:
-        if temporary and not keep:
+        if chosen is None and not keep:
             shutil.rmtree(directory, ignore_errors=True)
-        else:
-            note(f"data and logs are in {directory}")
-    if status:
-        raise SystemExit(status)
+        elif not quiet:
+            note(f"The data and logs are in {directory}")

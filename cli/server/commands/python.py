@@ -1,7 +1,12 @@
-"""Run this program's Python, as in `python -m pip install pandas`.
+"""Run the Python interpreter that this program uses.
 
 All arguments are passed to Python. Packages that pip installs are available to the steps on nodes that this program
 starts. With the single-file executable, they survive updates, in the folder that `thaiyyal-node self version` shows.
+
+\b
+Example:
+  thaiyyal-node self python -m pip install pandas
+  thaiyyal-node self python -m unittest
 """
 
 from __future__ import annotations
@@ -42,9 +47,10 @@ def _check_pip(arguments: tuple[str, ...]) -> None:
     if find_spec("pip") is None:
         instead = shlex.join(["uv", "pip", *arguments, "--python", sys.executable])
         raise exits.Stop(
-            f"this environment has no pip, like those that uv makes. With uv: {instead}", exits.NOT_OK
+            f"this environment has no pip, which is usual if uv created it. With uv, run: {instead}",
+            exits.NOT_OK,
         )
     if single_file() and sys.prefix != sys.base_prefix and is_foreign(Path(sys.prefix)):
         raise exits.Stop(
-            f"{sys.prefix} belongs to another Python: let THAIYYAL_PACKAGES name a new folder", exits.USAGE
+            f"{sys.prefix} belongs to a different Python. Set THAIYYAL_PACKAGES to a new folder", exits.USAGE
         )

@@ -1,13 +1,19 @@
 """Start a node, on its own or as part of a cluster.
 
-Ctrl-C or SIGTERM stops it gracefully. Even kill -9 loses no data.
+The defaults are safe for a server: the node listens only on this machine, `http` steps need --allow-http, and secrets
+need --master-key-file. To develop workflows with all of that already set up, use `thaiyyal-node dev`.
+
+To form a cluster, start the first node with --advertise. Then run `thaiyyal-node cluster tokens create`, which prints
+the command that adds another node.
+
+Ctrl-C or SIGTERM stops the node gracefully. Even `kill -9` loses no data.
 
 \b
-Start a single node, or the first node of a cluster:
+Example:
   thaiyyal-node start
+  thaiyyal-node start --allow-http --master-key-file master.key
   thaiyyal-node start --advertise hostA
-Add a node (`thaiyyal-node cluster tokens create` prints this line):
-  thaiyyal-node start --join hostA:7411 --token …
+  thaiyyal-node start --join hostA:7411 --token-file join.token
 """
 
 from __future__ import annotations
@@ -60,13 +66,13 @@ def command(config: Path | None, log_format: Any, log_level: Any, **options: Any
     log_setting_sources(context)
     if single_file() and (warning := stale_packages_warning(Path(sys.prefix), shlex.quote(program_name()))):
         log.warning(
-            "packages for steps were installed for another Python",
+            "the pip packages for steps were installed for a different Python version",
             extra={"event": "steps.packages_left_behind", "detail": warning},
         )
     if settings.worker.load:
         log.info(
-            "Python steps of tenants without rules about connections reach every address that this machine does, "
-            "also those that http steps are refused",
+            "Python steps of tenants without an egress policy can connect to any address that this machine can reach, "
+            "including addresses that are blocked for http steps",
             extra={"event": "steps.without_walls", "modules": list(settings.worker.load)},
         )
     unused = [
@@ -74,7 +80,7 @@ def command(config: Path | None, log_format: Any, log_level: Any, **options: Any
     ]
     if unused and settings.worker.language.allow_http and settings.worker.proxies == NO_PROXIES:
         log.info(
-            "http steps connect directly; `--http-proxy environment` takes the proxy of the environment",
+            "http steps ignore the proxy variables; add `--http-proxy environment` to use them",
             extra={"event": "steps.proxy_unused", "variables": unused},
         )
     try:

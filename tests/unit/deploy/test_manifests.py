@@ -17,7 +17,7 @@ import jsonschema
 import pytest
 import yaml
 
-from cli.server.commands.config import reference
+from cli.server.config_examples import reference
 from cli.server.settings import variable_of
 from node.features.api import routes
 from tests.support.nodes.pods import image

@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 from typing import Final
 
-from cli.server.commands.config import reference
+from cli.server.config_examples import reference
 
 DOCUMENT: Final = Path(__file__).parents[3] / "docs/reference/configuration.md"
 _REGION: Final = re.compile(r"(<!-- settings -->\n).*(<!-- end of settings -->)", re.DOTALL)

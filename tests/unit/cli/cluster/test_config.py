@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import node.process.main
-from cli.server.commands.config import example
+from cli.server.config_examples import example
 from cli.server.config_file import read_config_file
 from cli.server.processes import node_environment
 from cli.server.reload import SettingsReloader, log_setting_sources, warn_of_unknown_variables
@@ -240,3 +240,23 @@ async def test_invalid_resources_are_rejected(
 ) -> None:
     refused = await command("start", "--resources", given)
     assert (refused.status, refused.err, started) == (2, words, [])
+
+
+@pytest.mark.parametrize("source", ["flag", "variable", "file"])
+@pytest.mark.parametrize("key", ["sandbox_runners_max", "walled_runners_max"])
+async def test_a_renamed_setting_works_under_both_names(
+    command: Command, started: list[NodeSettings], monkeypatch: pytest.MonkeyPatch, source: str, key: str
+) -> None:
+    Path("a.toml").write_text(f"{key} = 7" if source == "file" else "")
+    if source == "variable":
+        monkeypatch.setenv(f"THAIYYAL_{key.upper()}", "7")
+    options = ["--config", "a.toml", *([f"--{key.replace('_', '-')}=7"] if source == "flag" else [])]
+    assert (await command("start", *options)).status == 0
+    assert started[0].worker.walled_runners_max == 7
+    assert f"THAIYYAL_{key.upper()}" not in node_environment(None)
+    for group, shown_key in (
+        (["config"], "walled_runners_max"),
+        (["cluster", "config"], "sandbox_runners_max"),
+    ):
+        shown = json.loads((await command(*group, "show", "--json", "--changed", *options)).out)
+        assert {each["key"]: each["value"] for each in shown["settings"]}[shown_key] == "7"

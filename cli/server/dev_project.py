@@ -1,0 +1,155 @@
+"""Runs `dev` in a project: registers the project's files at the start, and again whenever one is saved."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shlex
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from cli.common import exits
+from cli.project.layout import Project, source_files
+from cli.project.master_key import create_master_key, has_node_data
+from cli.project.sync import ProblemLine, sync_project
+from cli.server.config_file import ConfigInvalid
+from cli.server.dev_cluster import DevCluster
+from cli.server.dev_options import project_values
+from cli.ui.hints import with_program_name
+from cli.ui.output import note, out_console, strip_control_chars
+from thaiyyal._transport.credentials import find_local_access
+from thaiyyal.client import Client, ClientError
+
+POLL_S: Final = 0.15
+"""The interval between scans of the files. Polling also works on network and container mounts, unlike inotify."""
+RETRY_S: Final = 2.0
+"""The interval between attempts to register files that failed, for example because a secret is missing."""
+
+_FileStates = dict[Path, tuple[int, ...]]
+
+
+def ensure_master_key(project: Project, data_dir: Path) -> None:
+    """Create the project's key if it is missing. Raises `exits.Stop` if existing data may depend on the lost key."""
+    if os.path.lexists(project.master_key):
+        return
+    key, data = (shlex.quote(os.path.relpath(path)) for path in (project.master_key, data_dir))
+    if has_node_data(data_dir):
+        raise exits.Stop(
+            f"the master key {key} is missing, and the secrets in {data} cannot be decrypted without it. Nothing was "
+            f"changed. Restore the key file, or start with no data and a new key: mv {data} {data}.old",
+            exits.DATA_UNUSABLE,
+        )
+    create_master_key(project.master_key)
+    note(f"Created a master key for this project's secrets: {key}")
+
+
+class ProjectWatcher:
+    """Keeps a node in sync with a project's files, and reports each change and each new error once."""
+
+    def __init__(self, project: Project, client: Client, report: Callable[[str], None]) -> None:
+        self._project = project
+        self._client = client
+        self._report = report
+        self._synced = self._scanned = self._scan()
+        self._settings = self._read_settings()
+        self._errors: list[str] = []
+        self._retry_at = 0.0
+
+    async def sync(self) -> None:
+        """Register the project, and report the result. An error is repeated only if its file was saved again."""
+        try:
+            lines = await sync_project(self._client, self._project)
+            errors: list[str] = [line for line in lines if isinstance(line, ProblemLine)]
+        except (ClientError, OSError) as error:
+            lines = errors = [f"Cannot register the project, and will try again: {error}"]
+        for line in lines:
+            if line not in self._errors:
+                self._report(line)
+        self._errors, self._retry_at = errors, time.monotonic() + RETRY_S
+
+    async def poll(self) -> None:
+        """Scan the files once, and sync if they have changed or if a retry is due."""
+        previous, self._scanned = self._scanned, self._scan()
+        if (
+            self._scanned != previous
+        ):  # An editor may be in the middle of a save, so wait for a quiet interval.
+            return
+        if self._scanned != self._synced:
+            self._note_changes()
+            await self.sync()
+        elif self._errors and time.monotonic() >= self._retry_at:
+            await self.sync()
+
+    def _note_changes(self) -> None:
+        before, self._synced = self._synced, self._scanned
+        saved = tuple(f"{self._name(path)}:" for path, now in self._synced.items() if now != before.get(path))
+        self._errors = [line for line in self._errors if not line.startswith(saved)]
+        for path in sorted(before.keys() - self._synced.keys()):
+            if not path.is_relative_to(self._project.steps):
+                self._report(
+                    f"{self._name(path)} was deleted. `thaiyyal-node apply --prune` removes it from the node."
+                )
+        if (settings := self._read_settings()) != self._settings:
+            self._settings = settings
+            is_invalid = isinstance(settings, str)
+            self._report(
+                settings if is_invalid else "thaiyyal.toml: restart `dev` to apply the changes in [dev]."
+            )
+
+    def _read_settings(self) -> Any:
+        """Return the `[dev]` table, or the error in it."""
+        try:
+            return project_values(self._project)
+        except ConfigInvalid as error:
+            return error.message.replace(str(self._project.config), self._name(self._project.config), 1)
+
+    def _name(self, path: Path) -> str:
+        return os.path.relpath(path)
+
+    def _scan(self) -> _FileStates:
+        project = self._project
+        folders = (project.workflows, project.steps, project.schedules, project.calendars)
+        states: _FileStates = {}
+        files = (project.config, project.root / "access.cedar")
+        for path in (*files, *(path for folder in folders for path in source_files(folder))):
+            with suppress(OSError):  # It does not exist.
+                status = path.stat()
+                states[path] = (status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
+        return states
+
+
+class ProjectCluster(DevCluster):
+    """The development cluster of a project, which usually has one node."""
+
+    def __init__(self, project: Project, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._project = project
+
+    async def _serve(self) -> None:
+        async with Client([child.api for child in self._children]) as client:
+            watcher = ProjectWatcher(self._project, client, _print_line)
+            await watcher.sync()
+            self._print_welcome()
+            while True:
+                await asyncio.sleep(POLL_S)
+                await watcher.poll()
+
+    def _print_welcome(self) -> None:
+        url = f"http://{self._children[0].api}"
+        access = find_local_access(url)
+        _print_line(f"Console: {access.url}/#/login?token={access.token}" if access else f"Console: {url}/")
+        workflows = [path for path in source_files(self._project.workflows) if path.suffix == ".json"]
+        if workflows:
+            _print_line(
+                f"Try, in another terminal: thaiyyal-node run {shlex.quote(os.path.relpath(workflows[0]))}"
+            )
+        if os.environ.get("THAIYYAL_NODE"):
+            note("THAIYYAL_NODE is set. Unset it, or your commands will go to that node instead of this one.")
+        _print_line("Watching workflows/ and steps/ for changes")
+
+
+def _print_line(line: str) -> None:
+    out_console().print(with_program_name(strip_control_chars(line)), soft_wrap=True)
