@@ -251,7 +251,10 @@ class VaultManager(VaultRows):
         check_secret_name(name)
         data = value.encode("utf-8", "surrogatepass")
         if len(value) < SECRET_CHARS_MIN:
-            text = f"a secret has {SECRET_CHARS_MIN} characters or more: a shorter one could not be kept out of results"
+            text = (
+                f"a secret must have at least {SECRET_CHARS_MIN} characters, because a shorter one cannot be "
+                "redacted from results"
+            )
             raise RequestInvalid(text, code="secret_too_short")
         if len(data) > SECRET_BYTES_MAX:
             text = f"the secret has {len(data)} bytes (limit {SECRET_BYTES_MAX})"
@@ -340,7 +343,7 @@ class VaultManager(VaultRows):
         try:
             return self._masters.unwrap(f"{kind}/{name}/{tenant}", value)
         except MasterKeyInvalid as error:
-            raise KeyMissing(f"the {kind} {name} of tenant {tenant} cannot be opened: {error}") from None
+            raise KeyMissing(f"the {kind} {name} of tenant {tenant} cannot be decrypted: {error}") from None
 
     def problem(self) -> str:
         """Explain why this node cannot decrypt its replica's rows, or return "" if it can."""
@@ -399,7 +402,9 @@ class VaultManager(VaultRows):
 def check_secret_name(name: str) -> None:
     """Raise `RequestInvalid` if the name is not a valid secret name."""
     if not SECRET_NAME.fullmatch(name):
-        text = "the name of a secret is 1 to 100 letters, digits and _, and does not begin with a digit"
+        text = (
+            "a secret name must be 1 to 100 letters, digits or underscores, and must not start with a digit"
+        )
         raise RequestInvalid(text, code="secret_name_invalid")
 
 
@@ -409,10 +414,10 @@ def _is_plain(tenant: str, value: bytes) -> bool:
 
 
 _AT_WITNESS: Final = (
-    "this node is a witness without the master key, so it neither takes nor shows what may be sealed: ask another node "
-    "(`thaiyyal-node cluster members` shows them)"
+    "this node is a witness without the master key, so it cannot accept or return data that may be "
+    "encrypted; use another node (`thaiyyal-node cluster members` lists them)"
 )
 _NO_MASTER: Final = (
-    "this node has no master key: make one with `thaiyyal-node cluster encryption create-key > FILE`, give the same to every "
-    "node, and start them with --master-key-file FILE"
+    "this node has no master key. Create one with `thaiyyal-node cluster encryption create-key > master.key`, "
+    "and start every node with --master-key-file master.key"
 )

@@ -43,9 +43,9 @@ class WorkerSettings:
     hidden: tuple[str, ...] = ()
     """Absolute paths of the node's own files and directories, which are never visible in a sandbox."""
     wall_read: tuple[str, ...] = ()
-    """Additional absolute paths that sandboxed steps may read (`--wall-read`)."""
+    """Additional absolute paths that sandboxed steps may read (`--sandbox-read`)."""
     wall_write: tuple[str, ...] = ()
-    """Absolute directories under which policies may allow sandboxed steps to write (`--wall-write`)."""
+    """Absolute directories under which policies may allow sandboxed steps to write (`--sandbox-write`)."""
     resources: Mapping[str, int] = field(default_factory=dict)
     """Resources that steps can reserve on this node: CPU, memory and countable items such as GPUs."""
 

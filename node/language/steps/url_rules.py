@@ -62,6 +62,33 @@ def refusal_without_secrets(error: UrlRefused, url: str) -> str:
     )
 
 
+_OPTIONS: Final = {
+    "localhost addresses": "--allow-localhost",
+    "private IP addresses": "--allow-private",
+    "link-local addresses": "--setting allow_link_local=true",
+    "cloud metadata endpoints": "--setting allow_cloud_metadata=true",
+}
+_BLOCKED: Final = re.compile(
+    rf"({'|'.join(_OPTIONS)}) are blocked(?! \(to allow)(?: \(set allow_\w+=true to permit\))?"
+)
+
+
+def with_node_option(message: str) -> str:
+    """Name the node option that allows a blocked address, in place of the original engine's setting."""
+    return _BLOCKED.sub(
+        lambda found: f"{found[1]} are blocked (to allow them, start the node with {_OPTIONS[found[1]]})",
+        message,
+    )
+
+
+def node_option_hint(message: str) -> str:
+    """Return the advice for a refusal in language version 1, whose messages must equal the original engine's."""
+    if "(AllowHTTP=false)" in message:
+        return "To allow HTTP requests, start the node with --allow-http."
+    found = _BLOCKED.search(message)
+    return f"To allow {found[1]}, start the node with {_OPTIONS[found[1]]}." if found else ""
+
+
 def allow_private_addresses(settings: Settings) -> Settings:
     """Return settings that permit private and loopback addresses, for a connection host that an admin allowed."""
     return replace(settings, allow_localhost=True, allow_private_ips=True)

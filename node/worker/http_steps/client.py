@@ -41,6 +41,7 @@ from node.language.steps.url_rules import (
     check_url,
     parse_address,
     refusal_without_secrets,
+    with_node_option,
 )
 from node.language.v2.steps.http import READ_METHODS
 from node.worker.connections.resolver import (
@@ -320,7 +321,9 @@ class _Exchange:
         return self.failure_text("context deadline exceeded (Client.Timeout exceeded while awaiting headers)")
 
     def refusal_text(self, error: UrlRefused) -> str:
-        problem = refusal_without_secrets(error, self.url) if self.request.strict else str(error)
+        problem = str(error)
+        if self.request.strict:
+            problem = with_node_option(refusal_without_secrets(error, self.url))
         if self.redirects:
             return self.failure_text(f"redirect URL validation failed: {problem}")
         return f"URL validation failed: {problem}"

@@ -31,7 +31,7 @@ def place(tmp_path_factory):
 @pytest.fixture(scope="module")
 def served(place):
     with access_broker_node(
-        place, STEPS, "--slots", "1", "--wall-read", str(place), "--wall-write", str(place)
+        place, STEPS, "--slots", "1", "--sandbox-read", str(place), "--sandbox-write", str(place)
     ) as running:
         put_rules(running, SANDBOX_POLICY)
         yield running

@@ -172,7 +172,7 @@ async def test_a_module_that_does_not_load_in_the_sandbox_reports_why(tmp_path, 
         lost = (await pool.outcome(pool.submit("whoami"))).lost
         assert not lost.started
         assert "rates.csv" in lost.reason
-        assert "--wall-read" in lost.reason
+        assert "--sandbox-read" in lost.reason
 
 
 async def test_a_failed_write_is_not_rerun_because_an_earlier_step_missed_a_secret():

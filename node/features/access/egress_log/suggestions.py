@@ -22,9 +22,9 @@ _REDACTED_PREFIX: Final = "[secret "
 _ADVICE_BY_PROBLEM: Final = {
     "localhost addresses are blocked": "start the nodes with --allow-localhost",
     "private IP addresses are blocked": "start the nodes with --allow-private",
-    "is no public address": "an admin allows it for the connection",
-    "(limit: node_": "let fewer attempts run on one node",
-    "(limit: ": "let one attempt do less",
+    "is no public address": "ask an admin to allow it for the connection",
+    "(limit: node_": "run fewer attempts on each node",
+    "(limit: ": "reduce the work that one attempt does",
 }
 
 
@@ -59,8 +59,8 @@ def format_permit(principal: str, action: StepAction, resources: Sequence[str]) 
 def why_no_policy(action: StepAction, resource: str) -> str:
     """Return why no policy can name this resource, or "" if one can."""
     if _REDACTED_PREFIX in resource:
-        return "a secret is part of it"
-    return "its port is not known" if action == "connect" and resource.endswith(NO_PORT) else ""
+        return "the name contains a secret"
+    return "the port is unknown" if action == "connect" and resource.endswith(NO_PORT) else ""
 
 
 def suggest_fix(who: StepPrincipal, action: StepAction, resource: str, verdict: AuthorizationDecision) -> str:
@@ -68,17 +68,18 @@ def suggest_fix(who: StepPrincipal, action: StepAction, resource: str, verdict: 
     if verdict.problem.startswith(NODE_REFUSAL_PREFIX):
         return suggest_node_fix(verdict.problem)
     if verdict.problem:
-        return "mend the rule that fails: thaiyyal-node access rules show"
+        return "fix the failing rule: thaiyyal-node access rules show"
     if rules := verdict.rules:
-        return f"change {format_policy_names(rules, repr)}, which beats every permit: thaiyyal-node access rules show"
+        return (
+            f"change {format_policy_names(rules, repr)}, which overrides every permit: thaiyyal-node access "
+            "rules show"
+        )
     rule = format_permit(principal_clause(who, action, by_step=False), action, [resource])
     lacking = why_no_policy(action, resource)
     if lacking:
         return f"add a rule like this one ({lacking}): {rule}"
-    offered = " (the nodes must offer the folder, by --wall-write)" if action == "write" else ""
-    instead = (
-        "" if who.workflow else " (or register the workflow, and run it by its id: this one was sent along)"
-    )
+    offered = " (the nodes must also allow the folder with --sandbox-write)" if action == "write" else ""
+    instead = "" if who.workflow else " (or register this inline workflow and run it by its ID)"
     return f"add to the access rules{offered}{instead}: {rule}"
 
 
@@ -86,9 +87,9 @@ def suggest_node_fix(problem: str) -> str:
     """Return advice for an access that the node denied regardless of policies."""
     advice = next(
         (advice for words, advice in _ADVICE_BY_PROBLEM.items() if words in problem),
-        "it is for whoever runs the node to allow",
+        "ask the node's operator to allow it",
     )
-    return f"no rule opens this: {advice}"
+    return f"access rules cannot allow this: {advice}"
 
 
 def redact_secrets(resource: str, secrets: Iterable[tuple[str, Any]]) -> str:

@@ -18,7 +18,7 @@ from node.authorization.hosts import HostInvalid, format_endpoint, normalize_end
 from node.authorization.step_validation import normalize_folder
 from node.caller import DEFAULT_TENANT
 from node.language.steps.base import Settings
-from node.language.steps.url_rules import UrlRefused, allow_private_addresses, check_host
+from node.language.steps.url_rules import UrlRefused, allow_private_addresses, check_host, with_node_option
 from node.worker.connections import resolver
 from node.worker.connections.authorizer import lookup_for_steps, lookup_s
 from node.worker.hosts.interfaces import DecryptedConnection, HostFailed
@@ -77,7 +77,7 @@ class ConnectionEgressPolicy:
                 addresses = await resolver.addresses_of(host, port, self._lookup)
             resolver.check_addresses(host, addresses, widest)
         except UrlRefused as error:
-            why = f"{error}; only whoever runs the node can open that"
+            why = f"{with_node_option(str(error))}; this cannot be allowed for a single connection"
             raise DestinationNotAllowed(connection, place, why, field=field) from None
         except OSError as error:
             why = "no answer in time" if isinstance(error, TimeoutError) else "no such host"

@@ -34,12 +34,14 @@ async def check_classification(
     for name in classes_in(classification):
         if CLASSES.of(state).named(tenant, name) is None:
             raise RequestInvalid(
-                f"there is no class {name!r}: take personal, payment or health, or make it by `thaiyyal-node privacy "
-                f"class put {name}`",
+                f"there is no class {name!r}: use personal, payment or health, or create it with "
+                f"`thaiyyal-node privacy classes set {name}`",
                 code="class_unknown",
             )
     if encryption is None:
-        text = "what has a `class` or a `subject` is sealed: run it on a node with a master key"
+        text = (
+            "data with a `class` or a `subject` is encrypted, so start the node with --master-key-file FILE"
+        )
         raise RequestInvalid(text, code="master_key_needed", status=409)
     await encryption.class_key(tenant)
 
@@ -47,7 +49,7 @@ async def check_classification(
 def classification_changed() -> RequestInvalid:
     """Return the error that makes a sender fetch the classification and encrypt its inputs again."""
     return RequestInvalid(
-        "the marks of the workflow have changed: try again", code=CLASSIFICATION_NEEDED, status=409
+        "the workflow's data classification has changed: try again", code=CLASSIFICATION_NEEDED, status=409
     )
 
 
@@ -64,7 +66,7 @@ def inbound_encryption_for(
     id = x.key_rows[0]
     row = key_rows_of(state).get(id)
     if row is None or not row.seed:
-        raise Conflict(f"execution {x.id} cannot go on: {why_keys_unusable(state, [id])}")
+        raise Conflict(f"execution {x.id} cannot continue: {why_keys_unusable(state, [id])}")
     classification = classification_of(state, x.tenant, x.workflow_id, plan) or WorkflowClassification()
     own = plan.marks.steps if plan.marks is not None else {}
     classes = row.classes
@@ -101,13 +103,16 @@ def with_sources(state: State, tenant: str, key: NewDataKey, sources: Iterable[b
     for id in sources:
         row = key_rows_of(state).get(id)
         if row is None or row.tenant != tenant or row.is_barred or not (row.seed or row.parts):
-            raise Conflict("this takes values of an execution whose data is erased, or is to be")
+            raise Conflict(
+                "the request uses values from an execution whose data is erased or awaiting erasure"
+            )
         subjects = merge_digests(subjects, row.subjects)
         if row.inner:
             batches[id] = row.follows
     last = batches.keys() - set(batches.values())  # A row is also erased with the row that it follows.
     if len(last) > 1:
         raise Conflict(
-            "this takes values of several executions whose items are about people: name one of them"
+            "the request uses values from several executions whose loop items contain personal data: use "
+            "values from only one"
         )
     return replace(key, subjects=subjects, follows=min(last, default=b""))

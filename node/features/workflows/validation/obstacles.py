@@ -37,7 +37,7 @@ _ORIGIN: Final = re.compile(r"\s*([A-Za-z][A-Za-z0-9+.-]*://[^/?#{]*?)(?::\{\{[^
 _ALLOW_OPTIONS: Final[Sequence[tuple[dict[str, Any], str]]] = (
     ({"allow_localhost": True}, "--allow-localhost"),
     ({"allow_private_ips": True}, "--allow-private"),
-    ({"allow_link_local": True}, "the limit `allow_link_local`"),
+    ({"allow_link_local": True}, "--setting allow_link_local=true"),
     ({"allowed_domains": ()}, "this host in the limit `allowed_domains`"),
 )
 _EXCEL_FIELDS: Final = {"parse": "input_type", "format": "output_type"}
@@ -93,9 +93,9 @@ class ObstacleChecker:
                 advice = (
                     f"Upgrade {self._describe_nodes(outdated)}."
                     if outdated
-                    else "The cluster takes it up in a moment."
+                    else "The cluster will enable it shortly."
                 )
-                text = f"{need.what}, which needs feature level {need.level} of the cluster"
+                text = f"{need.what}, which requires cluster feature level {need.level}"
                 self.obstacles.append(ValidationFinding(need.path, text, "feature_level", advice))
 
     # ---- eligible workers ----------------------------------------------------------------------------------
@@ -122,7 +122,7 @@ class ObstacleChecker:
         workers = self._workers[queue, labels] = [worker for worker in fitting if not worker.rests]
         requested, region = f"the queue {queue}{describe_placement(dict(labels))}", dict(labels).get(REGION)
         if queue in self._cluster.paused_queues:
-            advice = f"`thaiyyal-node cluster queues resume {shlex.quote(queue)}` lets it go on."
+            advice = f"`thaiyyal-node cluster queues resume {shlex.quote(queue)}` resumes it."
             self.obstacles.append(
                 ValidationFinding(
                     path and f"{path}.queue", f"the queue {queue} is paused", "queue_paused", advice
@@ -138,16 +138,18 @@ class ObstacleChecker:
         if region is not None and region not in self._regions:
             self.obstacles += self._unknown_region(location, region)
         elif fitting and not workers:
-            text = f"every worker that takes {requested} is paused or draining"
-            advice = "Let one go on, or start another."
+            text = f"every worker that serves {requested} is paused or draining"
+            advice = "Resume a worker, or start another one."
             if region is not None:
                 advice += f" If the region is drained: `thaiyyal-node cluster regions undrain {region}`."
             self.obstacles.append(ValidationFinding(location, text, "workers_paused", advice))
         elif not workers:
             options = f"--queues {shlex.quote(queue)}{format_start_options(dict(labels))}"
-            advice = f"Start one with `{options}`{'.' if is_plain else ', or ask for another.'}"
+            advice = (
+                f"Start one with `{options}`{'.' if is_plain else ', or use another queue or placement.'}"
+            )
             self.obstacles.append(
-                ValidationFinding(location, f"no live worker takes {requested}", "no_worker", advice)
+                ValidationFinding(location, f"no live worker serves {requested}", "no_worker", advice)
             )
         return workers
 
@@ -181,9 +183,9 @@ class ObstacleChecker:
         ]
 
         def check(capabilities: WorkerCapabilities) -> Iterator[ValidationFinding]:
-            why = capabilities.why_no_sandbox or "its release knows none"
-            text = f"a rule puts Python steps behind walls, and there are none on {{where}}: {why}"
-            advice = "Start a node that has some: `thaiyyal-node cluster members` tells which do."
+            why = capabilities.why_no_sandbox or "its release does not support sandboxing"
+            text = f"a policy requires a sandbox for Python steps, but none is available on {{where}}: {why}"
+            advice = "Start a node that has a sandbox: `thaiyyal-node cluster members` shows which nodes do."
             yield ValidationFinding(f"nodes[{python.index}].type", text, "no_walls", advice)
 
         if not sandboxed:
@@ -196,7 +198,7 @@ class ObstacleChecker:
             named = f"node{'s' if len(ids) > 1 else ''} {', '.join(ids[:_NODES_NAMED])}{more}"
         else:
             named = "a node" if len(ids) == 1 else f"{len(ids)} nodes"
-        return f"{named} (of {of} that may get it)" if of > len(ids) else named
+        return f"{named} (out of {of} that may run it)" if of > len(ids) else named
 
     def _check_workers(self, workers: Sequence[CandidateWorker], check: CapabilityCheck) -> None:
         """Run a check on the workers, once for each distinct set of capabilities."""
@@ -219,16 +221,20 @@ class ObstacleChecker:
             if not set(self._cluster.encrypted_by) <= set(capabilities.masters):
                 yield ValidationFinding(
                     "",
-                    "the tenant's sealed values cannot be opened on {where}",
+                    "the tenant's encrypted values cannot be decrypted on {where}",
                     "key_missing",
                     _MASTER_KEY_ADVICE,
                 )
 
         self._check_workers(all_workers, check)
         if older := sorted(worker.id for worker in all_workers if worker.means is None):
-            text = f"what steps can reach and use on {self._describe_nodes(older)} is not checked"
+            text = (
+                f"the network access and resources of steps on {self._describe_nodes(older)} are not checked"
+            )
             self.unchecked.append(
-                ValidationFinding("", text, "earlier_release", "Earlier releases do not tell it.")
+                ValidationFinding(
+                    "", text, "earlier_release", "Earlier releases do not report this information."
+                )
             )
 
     def _check_step(
@@ -246,7 +252,10 @@ class ObstacleChecker:
         elif step.type == "http":
             self._check_workers(workers, lambda capabilities: self._http_findings(step, capabilities))
         elif level == 2 and str(data.get(_EXCEL_FIELDS.get(step.type, ""))).upper() == "EXCEL":
-            advice = "Run `thaiyyal-node self python -m pip install 'thaiyyal-node[excel]'` there, and start the node again."
+            advice = (
+                "Run `thaiyyal-node self python -m pip install 'thaiyyal-node[excel]'` on that node, and "
+                "restart it."
+            )
             text = "Excel files need openpyxl, which is not installed on {where}"
             missing = ValidationFinding(f"{path}.{_EXCEL_FIELDS[step.type]}", text, "extra_missing", advice)
             self._check_workers(
@@ -266,17 +275,17 @@ class ObstacleChecker:
         if workers and all(pin in worker.lacks for worker in workers):
             why = f": {workers[0].lacks[pin]}" if self._names_nodes else ""
             text = f"the package {pin} is not ready on {self._describe_nodes([worker.id for worker in workers])}{why}"
-            advice = f"`thaiyyal-node integrations show {pin}` tells of each node."
+            advice = f"`thaiyyal-node integrations show {pin}` shows its status on each node."
             self.obstacles.append(ValidationFinding(path, text, "package_missing", advice))
 
     def _check_connection(self, name: str, expected_type: str, path: str) -> None:
         types = self._cluster.connections
         if types.get(name) == expected_type:
             return
-        text, new = f"there is no connection {name[:100]}", shlex.quote(name[:100])
+        text, new = f"the connection {name[:100]} does not exist", shlex.quote(name[:100])
         if name in types:
             text, new = f"the connection {name} is of type {types[name]}, not {expected_type}", "NAME"
-        advice = f"`thaiyyal-node connections set {new} --type {expected_type}` makes one."
+        advice = f"`thaiyyal-node connections set {new} --type {expected_type}` creates one."
         self.obstacles.append(ValidationFinding(path, text, "connection_missing", advice))
 
     def _check_module(self, name: str, path: str, workers: Sequence[CandidateWorker]) -> None:
@@ -293,9 +302,9 @@ class ObstacleChecker:
         if leader is not None and (is_whole or is_pure) and not is_labelled:
             nodes[leader.id] = leader
         explanation = (
-            "the leader and every node that gets a step of this workflow need it"
+            "the leader and every node that runs a step of this workflow need it"
             if is_whole and not is_labelled
-            else "it is needed there"
+            else "that node needs it"
         )
         advice = f"Start with `--load MODULE`: {explanation}."
         missing = ValidationFinding(
@@ -325,26 +334,29 @@ class ObstacleChecker:
                 capabilities.stores.get(store, ())
             ):
                 text = (
-                    f"the secret {name} is linked to the store {store}, which the tenant has not on {{where}}"
+                    f"the secret {name} is linked to the store {store}, which is not configured for the "
+                    "tenant on {where}"
                 )
-                advice = "Start with `--secret-stores FILE` that declares it."
+                advice = "Start with `--secret-stores FILE`, where the file declares that store."
                 yield replace(location, message=text, code="store_unknown", advice=advice)
         elif master is None:
-            advice = f"`thaiyyal-node secrets set {name}` keeps one."
+            advice = f"`thaiyyal-node secrets set {name}` stores one."
             yield replace(
-                location, message=f"there is no secret {name}", code="secret_missing", advice=advice
+                location, message=f"the secret {name} does not exist", code="secret_missing", advice=advice
             )
         elif capabilities is not None and master not in capabilities.masters:
-            text = f"the secret {name} cannot be opened on {{where}}"
+            text = f"the secret {name} cannot be decrypted on {{where}}"
             yield replace(location, message=text, code="key_missing", advice=_MASTER_KEY_ADVICE)
 
     def _http_findings(self, step: Step, capabilities: WorkerCapabilities) -> Iterator[ValidationFinding]:
         path, data, rules = f"nodes[{step.index}].data", step.data or {}, capabilities.address_rules()
         url, name, named = data.get("url"), data.get("client"), None
         if not rules.allow_http:
-            advice = "Start with `--allow-http`, or give the step the queue of a worker that has it."
+            advice = (
+                "Start with `--allow-http`, or assign the step to the queue of a worker that allows HTTP."
+            )
             yield ValidationFinding(
-                f"{path}.url", "requests are not allowed on {where}", "http_not_allowed", advice
+                f"{path}.url", "HTTP requests are not allowed on {where}", "http_not_allowed", advice
             )
         if type(url) is not str or has_template(name):
             return
@@ -354,15 +366,15 @@ class ObstacleChecker:
             client = capabilities.clients.get(name)
             if client is None:
                 known = (
-                    f", or name one of {', '.join(sorted(capabilities.clients)[:10])}"
+                    f", or use one of {', '.join(sorted(capabilities.clients)[:10])}"
                     if capabilities.clients
                     else ""
                 )
                 advice = (
-                    f"`thaiyyal-node connections set {shlex.quote(name[:100])} --type http` makes one. "
-                    f"Or: Start with `--http-clients FILE` that has it{known}."
+                    f"`thaiyyal-node connections set {shlex.quote(name[:100])} --type http` creates one. "
+                    f"Alternatively, start with `--http-clients FILE`, where the file defines it{known}."
                 )
-                text = f"no such HTTP client is known on {{where}}: {name[:80]}"
+                text = f"unknown HTTP client on {{where}}: {name[:80]}"
                 yield ValidationFinding(f"{path}.client", text, "http_client_unknown", advice)
                 return
             named = NamedClient(client.base_url)
@@ -382,11 +394,11 @@ class ObstacleChecker:
             yield ValidationFinding(f"{path}.url", str(error), "url_refused")
         except UrlRefused as error:
             reason = re.sub(r" \(set allow_\w+=true to permit\)", "", refusal_without_secrets(error, url))
-            text = f"the address is refused on {{where}}: {reason}"
+            text = f"the URL is not allowed on {{where}}: {reason}"
             yield ValidationFinding(f"{path}.url", text, "url_refused", _allow_url_advice(url, rules))
 
 
-_MASTER_KEY_ADVICE: Final = "Start with the `--master-key-file` that the other nodes have."
+_MASTER_KEY_ADVICE: Final = "Start with the same `--master-key-file` as the other nodes."
 
 
 def _missing_field_findings(
@@ -394,7 +406,7 @@ def _missing_field_findings(
 ) -> Iterator[ValidationFinding]:
     if lacks := step.missing_fields(capabilities):
         text = f"on {{where}}, step type {step.name} needs {', '.join(lacks)}"
-        yield ValidationFinding(f"{step.path}.data", text, "fields_missing", "Give it in the step's data.")
+        yield ValidationFinding(f"{step.path}.data", text, "fields_missing", "Set it in the step's data.")
 
 
 def _allow_url_advice(url: str, rules: Settings) -> str:
@@ -403,5 +415,5 @@ def _allow_url_advice(url: str, rules: Settings) -> str:
             check_url(url, replace(rules, **change))
         except UrlRefused:
             continue
-        return f"Start with {f'`{option}`' if option[0] == '-' else option}, or take another address."
-    return "Take another address, such as https://example.com/path."
+        return f"Start with {(f'`{option}`' if option[0] == '-' else option)}, or use another URL."
+    return "Use another URL, such as https://example.com/path."

@@ -199,7 +199,7 @@ def test_a_denial_by_the_node_suggests_a_setting_instead_of_a_policy(problem, ad
 
 
 def test_the_suggestion_for_a_folder_names_the_required_node_option():
-    assert "--wall-write" in suggest_fix(
+    assert "--sandbox-write" in suggest_fix(
         StepPrincipal("shop", "w", "s"), "write", "/out", AuthorizationDecision("no")
     )
 

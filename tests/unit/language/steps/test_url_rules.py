@@ -7,7 +7,15 @@ from dataclasses import replace
 import pytest
 
 from node.language.steps.base import Settings
-from node.language.steps.url_rules import UrlRefused, check_address, check_url, parse_address, split_url
+from node.language.steps.url_rules import (
+    UrlRefused,
+    check_address,
+    check_url,
+    node_option_hint,
+    parse_address,
+    split_url,
+    with_node_option,
+)
 
 STRICT = Settings(allow_http=True)
 LOCALHOST = "localhost addresses are blocked (set allow_localhost=true to permit)"
@@ -164,3 +172,20 @@ def test_a_resolved_address_is_named_with_its_host() -> None:
 )
 def test_a_host_that_is_not_an_ip_address_is_a_name(host: str) -> None:
     assert parse_address(host) is None
+
+
+@pytest.mark.parametrize(
+    ("message", "option"),
+    [
+        (LOCALHOST, "--allow-localhost"),
+        ("localhost addresses are blocked", "--allow-localhost"),
+        (PRIVATE, "--allow-private"),
+        (LINK_LOCAL, "--setting allow_link_local=true"),
+        (METADATA, "--setting allow_cloud_metadata=true"),
+    ],
+)
+def test_a_refusal_names_the_node_option_once(message: str, option: str) -> None:
+    assert option in node_option_hint(message)
+    advised = with_node_option(message)
+    assert (advised.startswith(message.partition(" (")[0]), advised.count(option)) == (True, 1)
+    assert (with_node_option(advised), node_option_hint(advised)) == (advised, "")

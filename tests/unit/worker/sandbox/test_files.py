@@ -90,9 +90,9 @@ def test_a_folder_below_an_allowed_path_is_created_and_opened(
 @pytest.mark.parametrize(
     ("offer", "folder", "why"),
     [
-        ("files/{tenant}", "files/bank", transcribed("--wall-write")),
-        ("files/{tenant}", "files/shop2", transcribed("--wall-write")),
-        ("files/{tenant}", "files/shop/../bank", transcribed("--wall-write")),
+        ("files/{tenant}", "files/bank", transcribed("--sandbox-write")),
+        ("files/{tenant}", "files/shop2", transcribed("--sandbox-write")),
+        ("files/{tenant}", "files/shop/../bank", transcribed("--sandbox-write")),
         ("files/{tenant}", "files/shop/link", transcribed()),
         ("files/{tenant}", "files/shop/link/new", transcribed()),
         ("state", "state", transcribed()),
