@@ -73,7 +73,7 @@ async def asset(call: Call) -> AnyReply:
         name = call.parameters["name"][:100]
         raise ApiError(
             "not_found",
-            f"the console has no file {name!r}; load the page again: it may be of another version",
+            f"console file {name!r} not found; reload the page, which may be from another version",
         )
     return _file_reply(call, found, _FILE_HEADERS, cache=_CACHE_FOREVER)
 

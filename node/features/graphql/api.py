@@ -36,7 +36,7 @@ __all__ = [
 ]
 
 TAG: Final = "graphql"
-TAG_ABOUT: Final = "All other operations as one typed question, and subscriptions"
+TAG_ABOUT: Final = "A typed GraphQL interface to all other operations, with subscriptions"
 
 GRAPHQL_TYPE: Final = "application/graphql-response+json"
 _CONTENT: Final = f"{JSON_TYPE}, {GRAPHQL_TYPE}, {EVENT_STREAM}"
@@ -57,7 +57,7 @@ async def post(call: Call) -> AnyReply:
     """Run a GraphQL query, mutation or subscription; each field requires its own operation's permission."""
     if "Content-Type" not in call.request.headers:
         raise ApiError(
-            "unsupported_media_type", "the body is not declared as anything; GraphQL takes application/json"
+            "unsupported_media_type", "the request has no Content-Type; GraphQL requires application/json"
         )
     body = await call.read(GraphqlBody)
     call.request.taken = None  # release the body, because a subscription retains its request
@@ -81,15 +81,15 @@ async def _open_socket(call: Call) -> AnyReply:
 async def get(
     call: Call,
     *,
-    query: Annotated[str | None, Doc("The document.")] = None,
+    query: Annotated[str | None, Doc("The GraphQL document.")] = None,
     document_id: Annotated[
-        str | None, JsonName("documentId"), Doc("That of a trusted document, in its place.")
+        str | None, JsonName("documentId"), Doc("The id of a trusted document, instead of `query`.")
     ] = None,
     operation_name: Annotated[
-        str | None, JsonName("operationName"), Doc("Which of several is meant.")
+        str | None, JsonName("operationName"), Doc("The operation to run, if the document has several.")
     ] = None,
-    variables: Annotated[str, Doc("An object, as JSON.")] = "",
-    extensions: Annotated[str, Doc("An object, as JSON.")] = "",
+    variables: Annotated[str, Doc("The variables, as a JSON object.")] = "",
+    extensions: Annotated[str, Doc("The variables, as a JSON object.")] = "",
 ) -> AnyReply:
     """Run a GraphQL query or subscription, or open a WebSocket that uses the graphql-transport-ws protocol."""
     objects = await _json_of(call, "variables", variables), await _json_of(call, "extensions", extensions)
@@ -116,9 +116,12 @@ async def _respond(call: Call, body: GraphqlBody) -> AnyReply:
     mode = "any" if request.method == "POST" else "read"
     found = await dispatch_request(call, body, request.headers, mode=mode, can_stream=EVENT_STREAM in known)  # type: ignore[arg-type]
     if isinstance(found, GraphqlResult) and found.refusal == "method_not_allowed":
-        advice = "Send it by POST."
+        advice = "Use POST."
         raise ApiError(
-            "method_not_allowed", "a mutation is not run by GET", headers={"Allow": "POST"}, what_to_do=advice
+            "method_not_allowed",
+            "mutations cannot be sent with GET",
+            headers={"Allow": "POST"},
+            what_to_do=advice,
         )
     if not isinstance(found, GraphqlResult) or kind == EVENT_STREAM:
         return stream_of(call, found)
@@ -129,9 +132,12 @@ async def _respond(call: Call, body: GraphqlBody) -> AnyReply:
 SCHEMAS: Final[dict[str, Json]] = {
     "GraphqlAnswer": object_of(
         {
-            "data": {**ANY, "description": "Absent where nothing has run."},
+            "data": {**ANY, "description": "Absent if nothing was executed."},
             "errors": {"type": "array", "items": {"type": "object"}},
-            "extensions": {"type": "object", "description": "`cost`; of a subscription also `cursor`."},
+            "extensions": {
+                "type": "object",
+                "description": "Contains `cost`, and for a subscription also `cursor`.",
+            },
         },
         optional=("data", "errors", "extensions"),
     ),

@@ -129,10 +129,15 @@ class GraphqlApiBridge:
         except Unavailable as error:
             if not self.mutations:
                 raise
-            raise OutcomeUnknown(f"{self.mutations} of the mutations have run, and {error.message}") from None
+            raise OutcomeUnknown(
+                f"{self.mutations} of the mutations ran, and then: {error.message}"
+            ) from None
         if self.mutations and isinstance(outcome, JobDone) and outcome.results[0].data == b"null":
             errors = msgspec.json.decode(outcome.results[0].errors)
-            advice = f"{self.mutations} of the mutations have run, and no later one; look by a query before you repeat."
+            advice = (
+                f"{self.mutations} of the mutations ran, and the later ones did not. Check the state with a "
+                "query before you retry."
+            )
             errors[0]["extensions"]["what_to_do"] = advice
             return replace(outcome, results=[replace(outcome.results[0], errors=msgspec.json.encode(errors))])
         return outcome
@@ -154,7 +159,10 @@ class GraphqlApiBridge:
                             batch.requests, [partial(run_request, at) for at in range(len(replies))]
                         )
         if None in replies:
-            text = f"this was not read within the {limits.query_s_max:g} s of a query (limit: query_s_max)"
+            text = (
+                f"this was not read within the query time limit of {limits.query_s_max:g} s (limit: "
+                "query_s_max)"
+            )
             late = self._as_message(self._error_reply(ApiError("too_slow", text)))
             return [late if each is None else each for each in replies]
         return cast(list[messages.OperationReply], replies)
@@ -203,7 +211,8 @@ class GraphqlApiBridge:
         if key is not None and not request.has_key:
             if len(key) > _KEY_CHARS_MAX:
                 raise invalid_value(
-                    "Idempotency-Key", f"has up to {_KEY_CHARS_MAX} characters here: `/0` is added"
+                    "Idempotency-Key",
+                    f"must have at most {_KEY_CHARS_MAX} characters here, because `/0` is appended",
                 )
             key = f"{key}/{request.mutation}"
             is_bare = re.fullmatch(r"[!#-~]+", key) is not None
@@ -215,7 +224,7 @@ class GraphqlApiBridge:
 
     def _as_message(self, reply: AnyReply) -> messages.OperationReply:
         if not isinstance(reply, Reply):  # the node is stopping
-            reply = self._error_reply(Unavailable("the node has given no answer"))
+            reply = self._error_reply(Unavailable("the node did not respond"))
         self._bytes += len(reply.body)
         if reply.status >= 400:
             self.statuses.add(reply.status)

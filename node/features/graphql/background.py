@@ -49,7 +49,7 @@ START_S_MAX: Final = 60.0
 IDLE_S: Final = 600.0
 _MESSAGE_BYTES_MAX: Final = 2 * limits.answer_bytes_max
 _PAUSE_S: Final = 1.0  # after a failed start
-_LOST: Final = "the process that answers GraphQL has ended; another one is started for the next request"
+_LOST: Final = "the GraphQL process exited; a new one is started for the next request"
 
 _decode: Final = msgspec.msgpack.Decoder(FromProcess).decode
 
@@ -70,7 +70,7 @@ class GraphqlResolverService(BackgroundService):
         self._coordinator = coordinator
         self._process: _ResolverProcess | None = None
         self._processes: dict[asyncio.Task[None], _ResolverProcess] = {}
-        self.limit = JobLimit(jobs_max, jobs_of_caller_max, "queries", "are under way")
+        self.limit = JobLimit(jobs_max, jobs_of_caller_max, "queries", "are already running")
         self._number = 0
 
     async def run_job(
@@ -93,7 +93,7 @@ class GraphqlResolverService(BackgroundService):
         outcome = await resolver.run_job(msgspec.structs.replace(job, job=self._number), handle_operations)
         if isinstance(outcome, JobDone) and outcome.fault:
             about = {"event": "graphql.fault", "request_id": job.request_id, "trace": outcome.fault}
-            log.error("a query failed by a fault of ours", extra=about)
+            log.error("a query failed with an internal error", extra=about)
         return outcome
 
     async def run(self) -> None:
@@ -206,9 +206,9 @@ class _ResolverProcess:
         except (OSError, EOFError, msgspec.MsgspecError) as error:
             if not self.has_ended:
                 about = {"event": "graphql.process_lost", "error": type(error).__name__}
-                log.warning("the process that answers GraphQL has ended", extra=about)
+                log.warning("the GraphQL process exited", extra=about)
             if not self.has_ended and not self._is_up.is_set():
-                self._failure_reason = "the process that answers GraphQL does not start; see the node's log"
+                self._failure_reason = "the GraphQL process failed to start; see the node's log"
                 await asyncio.sleep(_PAUSE_S)
         finally:
             self._close()

@@ -202,7 +202,7 @@ class ChangeSubscriptions:
                 heard_at = loop.time()
             except ThaiyyalError as error:
                 if loop.time() - heard_at > LEADER_UNREACHABLE_S_MAX:
-                    self._disconnect_all(Unavailable(f"this node cannot tell what changes: {error.message}"))
+                    self._disconnect_all(Unavailable(f"this node cannot track changes: {error.message}"))
             else:
                 for number, group in enumerate(list(self._groups.values()), start=1):
                     if not group.has_round and (pending := _pending_messages(group, tracker)):
@@ -310,7 +310,7 @@ async def _send_message(group: _Group, pending: _PendingMessage, beat: int) -> N
         _schedule_retry(members, beat, error)
         return
     except Exception:  # last-resort handler for the task
-        log.exception("a message failed by a fault of ours", extra={"event": "graphql.fault"})
+        log.exception("a message failed with an internal error", extra={"event": "graphql.fault"})
         _schedule_retry(members, beat, Unavailable("the node met an unexpected error and logged it"))
         return
     if done is not None and failures + 1 < TRIES_MAX:

@@ -36,9 +36,9 @@ def index_of(cluster_id: str, cursor: str) -> int | None:
     try:
         fingerprint, indexes = _decode(base64.urlsafe_b64decode(cursor[:_CHARS_MAX] + "=="))
     except (ValueError, msgspec.MsgspecError):
-        advice = "Give what `changesCursor` has answered, or the `cursor` of a message."
+        advice = "Pass the value of `changesCursor`, or the `cursor` of a message."
         raise ApiError(
-            "invalid_value", f"after: {cursor[:100]!r} is no cursor of changes", what_to_do=advice
+            "invalid_value", f"after: {cursor[:100]!r} is not a valid changes cursor", what_to_do=advice
         ) from None
     return int(indexes[0]) if fingerprint == _cluster_fingerprint(cluster_id) and len(indexes) == 1 else None
 

@@ -108,7 +108,7 @@ async def dispatch_request(
             advice = "Send `Accept: text/event-stream`, or open a websocket with the protocol graphql-transport-ws."
             error = ApiError(
                 "document_invalid",
-                "a subscription has many answers, and this request takes one",
+                "a subscription returns many responses, but this request accepts only one",
                 what_to_do=advice,
             )
             raise rejection_for(error, call.caller.request_id)
@@ -121,7 +121,7 @@ def _object(raw: Raw, name: str) -> bytes:
     """Return a raw JSON object, or empty bytes for null. Raises `ApiError` for any other value."""
     text = bytes(raw).strip()
     if text[:1] not in (b"", b"{", b"n"):
-        advice = "Send the object itself, not a text with its JSON."
+        advice = "Send the object itself, not a JSON string."
         raise ApiError("wrong_type", f"{name}: expected an object, got {json_kind(text)}", what_to_do=advice)
     return b"" if text == b"null" else text
 
@@ -137,10 +137,11 @@ async def _document_text(call: Call, body: GraphqlBody) -> str:
         id = more.persisted_query.sha256_hash
     if id is None and text is None:
         raise ApiError(
-            "missing_field", "give `query`, a document of GraphQL, or `documentId`, that of a trusted one"
+            "missing_field",
+            "provide `query` (a GraphQL document) or `documentId` (the id of a trusted document)",
         )
     if id is not None and text and id_of(text) != normalize_document_id(id):
-        raise ApiError("invalid_value", "`documentId` is not that of `query`; send one of them")
+        raise ApiError("invalid_value", "`documentId` does not match `query`; send only one of them")
     if id is None and text is not None and not call.caller.documents_only:
         return text
     if (
@@ -148,7 +149,9 @@ async def _document_text(call: Call, body: GraphqlBody) -> str:
     ) is not None:
         return trusted
     if id is None:
-        raise DocumentsOnly(f"{call.caller.subject} may run trusted documents only, and this text is none")
+        raise DocumentsOnly(
+            f"{call.caller.subject} may run only trusted documents, and this document is not trusted"
+        )
     problem = problem_object(ApiError("document_unknown", unknown_document_message(id)))
     if more.persisted_query is not None:  # this message makes Apollo's client send the full text
         problem["detail"] = "PersistedQueryNotFound"
@@ -234,7 +237,9 @@ async def _while_authorized(
                     raise Unavailable("the node is stopping")
                 if loop.time() - checked_at >= REAUTHENTICATE_S:
                     if not await _is_still_authorized(call, inner, job, headers):
-                        raise Unauthenticated("the login, or the right to follow this, has ended")
+                        raise Unauthenticated(
+                            "the login has expired, or the permission for this subscription was revoked"
+                        )
                     checked_at = loop.time()
                 yield message
     finally:

@@ -50,7 +50,9 @@ class DocumentBody(Struct, frozen=True, forbid_unknown_fields=True):
 class Document(Struct, frozen=True, kw_only=True):
     """A trusted document. Only a request for one document returns its `text`."""
 
-    id: Annotated[str, Doc("`sha256:` and the hash of its text; what clients send as `documentId`.")]
+    id: Annotated[
+        str, Doc("`sha256:` followed by the hash of the document's text. Clients send it as `documentId`.")
+    ]
     name: str
     bytes: Count
     created_at: Timestamp

@@ -59,7 +59,7 @@ class ExecutionStreamPosition:
         self._numbers: dict[str, int] = {}
         if not self._is_log_stream:
             if after and not re.fullmatch("[0-9]{1,15}", after):
-                raise invalid_value("after", f"{after[:100]!a} is no `seq` of an event")
+                raise invalid_value("after", f"{after[:100]!a} is not a valid event `seq`")
             parameters = {"after": after} if after else {}
         else:
             parameters = {"step": subscribed.arguments["step"]} if "step" in subscribed.arguments else {}
@@ -87,9 +87,9 @@ def _numbers_of(cursor: str) -> dict[str, int]:
         packed = base64.urlsafe_b64decode(cursor[:_CURSOR_CHARS_MAX] + "==")
         return msgspec.msgpack.decode(packed, type=dict[str, int])
     except (ValueError, msgspec.MsgspecError):
-        advice = "Give the `extensions.cursor` of a message of `logs`."
+        advice = "Pass the `extensions.cursor` of a `logs` message."
         raise ApiError(
-            "invalid_value", f"after: {cursor[:100]!r} is no cursor of lines", what_to_do=advice
+            "invalid_value", f"after: {cursor[:100]!r} is not a valid log cursor", what_to_do=advice
         ) from None
 
 
@@ -171,4 +171,4 @@ async def _resolve(call: Call, job: GraphqlJob, items: list[bytes]) -> list[Grap
             done = await GraphqlApiBridge(call).resolve(replace(job, items=items))
             if isinstance(done, JobDone) and len(done.results) == len(items):
                 return done.results
-    raise Unavailable("the process that answers GraphQL gives no answer; see the node's log")
+    raise Unavailable("the GraphQL process is not responding; see the node's log")

@@ -82,12 +82,15 @@ def socket_for(call: Call, route: Route) -> AnyReply:
     )
     offered = [each.strip() for each in call.request.headers.get("Sec-WebSocket-Protocol", "").split(",")]
     if PROTOCOL not in offered:
-        advice = "The npm package graphql-ws speaks it; subscriptions-transport-ws speaks an older one."
+        advice = (
+            "The npm package graphql-ws implements it; subscriptions-transport-ws implements an older "
+            "protocol."
+        )
         raise ApiError(
-            "invalid_value", f"this websocket speaks the protocol {PROTOCOL} only", what_to_do=advice
+            "invalid_value", f"this websocket supports only the protocol {PROTOCOL}", what_to_do=advice
         )
     if not socket.can_prepare(call.request).ok:
-        raise ApiError("malformed_http", "this is no handshake of a websocket (RFC 6455)")
+        raise ApiError("malformed_http", "this is not a websocket handshake (RFC 6455)")
     if call.server.singleton(_UnauthenticatedSockets).count >= strangers_max:
         raise Overloaded(f"{strangers_max} websockets have not logged in yet", limit="strangers_max")
     return SocketReply(socket, _SocketSession(call, route, socket).run)
@@ -135,7 +138,7 @@ class _SocketSession:
         for bridge, id in self._bridges.items():
             if bridge.mutations:
                 error = OutcomeUnknown(
-                    f"{bridge.mutations} of the mutations have begun, and the socket closes: {reason}"
+                    f"{bridge.mutations} of the mutations have started, and the socket is closing: {reason}"
                 )
                 errors = rejection_for(error, self._request.request_id).result.errors
                 await self._socket.send_frame(_message(id, "error", errors), WSMsgType.TEXT)
@@ -206,7 +209,7 @@ class _SocketSession:
         if sent.type == "connection_init":
             raise _CloseSocket(4429, "Too many initialisation requests")
         if sent.id is None:
-            raise _CloseSocket(4400, f"a message `{sent.type}` has an `id`")
+            raise _CloseSocket(4400, f"a `{sent.type}` message must have an `id`")
         if sent.type == "complete":
             if (task := self._operations.pop(sent.id, None)) is not None:
                 task.cancel()
@@ -214,7 +217,10 @@ class _SocketSession:
         elif sent.id in self._operations:
             raise _CloseSocket(4409, f"Subscriber for {sent.id} already exists")
         elif len(self._operations) >= socket_operations_max:
-            text = f"this websocket has {socket_operations_max} operations (limit: socket_operations_max)"
+            text = (
+                f"this websocket already has {socket_operations_max} operations (limit: "
+                "socket_operations_max)"
+            )
             await self._refuse(
                 sent.id, Overloaded(text, limit="socket_operations_max"), self._request.request_id
             )
@@ -257,7 +263,8 @@ class _SocketSession:
             raise
         except Exception:  # last-resort handler for the request
             log.exception(
-                "a request failed by a fault of ours", extra={"event": "api.fault", "route": self._route.path}
+                "a request failed with an internal error",
+                extra={"event": "api.fault", "route": self._route.path},
             )
             raise _CloseSocket(4500, "the node met an unexpected error and logged it") from None
         if bridge is not None:
@@ -309,7 +316,7 @@ class _SocketSession:
                 except (TimeoutError, ConnectionError):
                     if self._request.transport is not None:
                         self._request.transport.abort()
-                    raise _CloseSocket(1001, "the client takes nothing") from None
+                    raise _CloseSocket(1001, "the client is not reading") from None
                 if not written.done():
                     written.set_result(None)
 
@@ -329,7 +336,7 @@ def _headers_in(payload: Raw) -> dict[str, str]:
             msgspec.json.decode(bytes(payload) or b"null", type=dict[str, Any] | None) or {}
         )
     except (msgspec.MsgspecError, UnicodeDecodeError):
-        raise _CloseSocket(4400, "the payload of `connection_init` is an object") from None
+        raise _CloseSocket(4400, "the payload of `connection_init` must be an object") from None
     if isinstance(given.get("headers"), dict):
         given |= given["headers"]
     return {

@@ -49,5 +49,5 @@ async def _parts(call: Call, found: GraphqlResult | SubscriptionStream) -> Async
         except ThaiyyalError as error:
             yield b": %b\n\n" % " ".join(error.message.split()).encode(errors="replace")
             # Reset the connection, because some clients treat a clean end as completion.
-            raise ConnectionResetError("the subscriber is to ask again") from None
+            raise ConnectionResetError("the subscriber must reconnect") from None
     yield _COMPLETE

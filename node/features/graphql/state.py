@@ -97,7 +97,7 @@ class PutDocument(Command, frozen=True, tag=355):
             TrustedDocument(self.text, self.name, context.now, self.by),
             rows.sizes.get(self.tenant, {}),
         )
-        advice = "delete some by `thaiyyal-node access documents delete`"
+        advice = "delete some with `thaiyyal-node access documents delete`"
         if len(sizes) >= documents_max:
             text = f"there are {len(sizes)} trusted documents (limit: documents_max); {advice}"
             raise Refusal("overloaded", text, limit="documents_max")

@@ -30,11 +30,13 @@ TAG: Final = "workflows"
 async def import_workflow(
     call: Call,
     *,
-    name: Annotated[str, Doc("Of the file. A workflow that has none of its own is named after it.")] = "",
+    name: Annotated[
+        str, Doc("The file name. A workflow that has no name of its own is named after it.")
+    ] = "",
     engine: Annotated[
         EngineName,
         JsonName("from"),
-        Doc("The engine that the file is of, where it does not tell."),
+        Doc("The engine that the file comes from, if it cannot be detected."),
     ] = "",
 ) -> AnyReply:
     """Convert another engine's file to workflows, with an import report.
@@ -46,7 +48,7 @@ async def import_workflow(
     content = await call.any_body()
     if len(content) > SOURCE_BYTES_MAX:
         raise TooLarge(
-            f"a file to import has at most {SOURCE_BYTES_MAX >> 20} MiB: export fewer workflows at once"
+            f"the file to import must be at most {SOURCE_BYTES_MAX >> 20} MiB: export fewer workflows at once"
         )
     job = ImportJob(content, name, engine or None)
     response = await call.node.service(ImportService).import_file(

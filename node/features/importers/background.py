@@ -39,7 +39,9 @@ class ImportService(BackgroundService):
 
     def __init__(self) -> None:
         self._process_slots = asyncio.Semaphore(processes_max)
-        self._limit = JobLimit(imports_max, imports_of_caller_max, "imports", "are under way", "imports")
+        self._limit = JobLimit(
+            imports_max, imports_of_caller_max, "imports", "are already running", "imports"
+        )
 
     async def import_file(self, job: ImportJob, *, who: str) -> ImportResponse:
         """Import a file in a subprocess. Raises `Overloaded`, `TooLarge` or `Unavailable`."""
@@ -54,8 +56,11 @@ async def _run_in_subprocess(job: ImportJob) -> ImportResponse:
             await process.send(encode_frame(job))
             response = await process.receive(answer_bytes_max, what="the import")
     except TimeoutError:
-        text = f"the file was not imported within {import_s_max:g} s (import_s_max): use `thaiyyal-node workflows import`"
+        text = (
+            f"the file could not be imported within {import_s_max:g} s (import_s_max): use `thaiyyal-node "
+            "workflows import`"
+        )
         raise TooLarge(text) from None
     except (EOFError, ConnectionError):
-        raise Unavailable("the process that imported the file has ended; see the node's log") from None
+        raise Unavailable("the import process exited; see the node's log") from None
     return msgspec.msgpack.decode(response, type=ImportResponse)

@@ -32,7 +32,8 @@ def _run_job(job: ImportJob) -> ImportResponse:
         return ImportResponse(refusal=str(error))
     except MemoryError:
         return ImportResponse(
-            refusal="it needs more memory than a node gives to an import: use `thaiyyal-node workflows import`"
+            refusal="it needs more memory than a node allows for an import: use `thaiyyal-node workflows "
+            "import`"
         )
 
 

@@ -30,8 +30,10 @@ class Imported(TypedDict):
     """The HTTP response body of an import. The subprocess encodes it, because it can be large."""
 
     engine: EngineName
-    whole: Annotated[bool, Doc("False while something is not carried over.")]
-    workflows: Annotated[dict[str, dict[str, Any]], Doc("By their ids; the first is the main one.")]
+    whole: Annotated[bool, Doc("False if anything was not carried over.")]
+    workflows: Annotated[
+        dict[str, dict[str, Any]], Doc("The workflows, keyed by id. The first is the main one.")
+    ]
     constructs: list[ImportedConstruct]
-    to_make: Annotated[list[ImportPrerequisite], Doc("What the workflows need beside.")]
-    files: Annotated[dict[str, str], Doc("Other texts, by their paths.")]
+    to_make: Annotated[list[ImportPrerequisite], Doc("Other resources that the workflows need.")]
+    files: Annotated[dict[str, str], Doc("Additional files, keyed by path.")]

@@ -42,7 +42,7 @@ from node.pages import Page
 from node.values.classified_inputs import is_mask
 
 TAG: Final = "values"
-TAG_ABOUT: Final = "Small values under names: flags, cursors, locks"
+TAG_ABOUT: Final = "Key-value store for flags, cursors and locks"
 
 revision_max: Final = 1 << 53  # the largest integer that all JSON parsers read exactly
 
@@ -86,7 +86,7 @@ async def _read(call: Call, leader_query: Query[A], consistency: Consistency) ->
 async def list_values(
     call: Call,
     *,
-    prefix: Annotated[str, Doc("Only those whose key begins so.")] = "",
+    prefix: Annotated[str, Doc("Return only keys that start with this prefix.")] = "",
     limit: Limit = 100,
     cursor: Cursor = None,
     consistency: Consistency = "strong",
@@ -128,7 +128,7 @@ async def put_value(call: Call, body: KvBody) -> KvView:
     """Store a value of up to 32 KiB. Use `if_revision` for compare-and-set."""
     value = bytes(body.value)
     if not call.parameters["key"]:
-        raise ApiError("invalid_value", "a key has at least one character")
+        raise ApiError("invalid_value", "the key must not be empty")
     put = PutKvMutation(
         call.caller.tenant,
         call.parameters["key"],
@@ -143,7 +143,7 @@ async def put_value(call: Call, body: KvBody) -> KvView:
 async def _put_classified(call: Call, put: PutKvMutation, fields: KvBody) -> KvView:
     classes = classes_of(fields.classes, fields.subject)
     if is_mask(put.value, (*classes, *BUILT_IN_CLASSES)):
-        raise invalid_value("value", "is the mask of a value: give the value itself")
+        raise invalid_value("value", "is a masked value: provide the real value")
     classified = PutClassifiedKvMutation(**asdict(put), says_subjects=fields.subject is not None)
     if not classes:
         return await call.call_leader(
@@ -170,7 +170,7 @@ async def delete_value(
     call: Call,
     *,
     if_revision: Annotated[
-        int | None, Meta(ge=1, le=revision_max), Doc("Only the value of this revision.")
+        int | None, Meta(ge=1, le=revision_max), Doc("Delete the value only if it has this revision.")
     ] = None,
 ) -> None:
     """Delete a key-value entry."""

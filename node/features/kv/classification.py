@@ -30,7 +30,7 @@ def classes_of(names: ClassNames, subjects: SubjectNames) -> DataClasses:
     if NONE not in classes:
         return classes or (("personal",) if _subject_list(subjects) else ())
     if len(classes) > 1 or _subject_list(subjects):
-        raise invalid_value("class", "`none` goes with no other class, and with no subject")
+        raise invalid_value("class", "`none` cannot be combined with another class or with a subject")
     return ()
 
 
@@ -43,7 +43,8 @@ async def new_key_row(
     """
     if call.node.level() < CLASSIFICATION_LEVEL:
         raise Conflict(
-            f"`class` and `subject` need feature level {CLASSIFICATION_LEVEL} of the cluster: upgrade all nodes first"
+            f"`class` and `subject` require cluster feature level {CLASSIFICATION_LEVEL}: upgrade all nodes "
+            "first"
         )
     tenant_key = await call.node.opening.class_key(call.caller.tenant)
     try:
@@ -56,7 +57,7 @@ async def new_key_row(
         for kind, name in map(normalize_subject, _subject_list(subjects))
     ):
         raise invalid_value(
-            "subject", "is in the key, which stays readable after an erasure: take another key"
+            "subject", "appears in the key, which remains readable after an erasure: use another key"
         )
     row = NewDataKey(bytes.fromhex(new_execution_id()), new_seed(), digests, classes)
     return row, ClassKeys(tenant_key, seeds={row.id: row.seed}).encryptor(KeyScope(row.id, classes))

@@ -38,10 +38,12 @@ class KvView(Struct, frozen=True, array_like=True):
 
     key: str
     value: Annotated[Value, After("class")]
-    revision: Annotated[int, Schema(minimum=1), Doc("Never that of another value.")]
+    revision: Annotated[int, Schema(minimum=1), Doc("Unique: no other value ever has the same revision.")]
     changed_at: Timestamp
     classes: Annotated[
-        OmitIfEmpty[DataClasses], JsonName("class"), Doc("With these `value` may be a mask.")
+        OmitIfEmpty[DataClasses],
+        JsonName("class"),
+        Doc("Data classes of the value. If there are any, `value` may be masked."),
     ] = ()
 
 
@@ -57,7 +59,7 @@ class GetKv(Query[KvView], frozen=True, tag=1):
     async def execute(self, leader: Coordinator) -> KvView:
         entry = VALUES.of(leader.state).get((self.tenant, self.key))
         if entry is None:
-            raise NotFound(f"there is no value under {self.key[:200]!r}")
+            raise NotFound(f"key {self.key[:200]!r} not found")
         return (await _decrypted_views(leader, self.tenant, [(self.key, entry)]))[0]
 
 

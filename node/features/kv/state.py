@@ -175,17 +175,24 @@ class PutKv(Command, frozen=True, tag=90, omit_defaults=True):
         known = values.get(name)
         _check_revision(self.key, known, self.if_revision)
         if not 0 < len(self.key) <= limits.key_chars_max:
-            text = f"a key has 1 to {limits.key_chars_max} characters, not {len(self.key)}"
+            text = f"a key must have 1 to {limits.key_chars_max} characters, got {len(self.key)}"
             raise Refusal("too_large", text, limit="key_chars_max")
         if len(self.value) > limits.value_bytes_max:
-            text = f"the value has {len(self.value)} bytes (limit {limits.value_bytes_max}); larger ones are payloads"
+            text = (
+                f"the value is {len(self.value)} bytes (limit {limits.value_bytes_max}); store larger "
+                "values as payloads"
+            )
             raise Refusal("too_large", text, limit="value_bytes_max")
         count = values.count(self.tenant)
         if known is None and count >= limits.keys_per_tenant_max:
-            raise Refusal("overloaded", f"there are {count} keys; delete some", limit="keys_per_tenant_max")
+            raise Refusal(
+                "overloaded",
+                f"the key-value store already has {count} keys; delete some",
+                limit="keys_per_tenant_max",
+            )
         size = values.size_with(name, self.value)
         if size > limits.bytes_per_tenant_max:
-            text = f"all values would have {size} bytes; delete some"
+            text = f"the key-value store would grow to {size} bytes; delete some keys"
             raise Refusal("overloaded", text, limit="bytes_per_tenant_max")
         before = _row_to_forget(context.state, self.key, known)
         self._apply_classification(
@@ -209,19 +216,19 @@ class PutKv(Command, frozen=True, tag=90, omit_defaults=True):
         if self.marks is None and before is not None and before.classes:
             raise Refusal(
                 "conflict",
-                f"{self.key!r} has the class {', '.join(before.classes)}, and the new value would be readable for "
-                "all: give its `class` and `subject` again, or the class `none`",
+                f"{self.key!r} has the class {', '.join(before.classes)}, but the new value would be "
+                "readable by everyone: provide its `class` and `subject` again, or use the class `none`",
             )
         if self.marks is None or (new := self.marks.row) is None:
             return
         if before is not None and before.subjects and not self.marks.says_subjects:
             raise Refusal(
                 "conflict",
-                f"{self.key!r} is about somebody, and no erasure would find the new value: give its `subject` "
-                "again, or an empty list of them",
+                f"{self.key!r} has a data subject, but an erasure would not find the new value: provide its "
+                "`subject` again, or an empty list of subjects",
             )
         if classified_data(context.state).key_row(context.state, new.id) is not None:
-            raise Refusal("conflict", f"this value was kept under {self.key!r} already")
+            raise Refusal("conflict", f"this value was already stored under {self.key!r}")
         row = KeyRow(self.tenant, encode_classes(new.classes), new.seed, new.subjects, users=1, kept=self.key)
         classified_data(context.state).add_key_row(context.state, new.id, row)
 
@@ -240,7 +247,7 @@ class DeleteKv(Command, frozen=True, tag=91):
             return
         known = values.get((self.tenant, self.key))
         if known is None:
-            raise Refusal("not_found", f"there is no value under {self.key!r}")
+            raise Refusal("not_found", f"key {self.key!r} not found")
         _check_revision(self.key, known, self.if_revision)
         if row := _row_to_forget(context.state, self.key, known):
             classified_data(context.state).forget_key_row(context.state, row)
@@ -269,7 +276,8 @@ def _row_to_forget(state: State, key: str, known: KvEntry | None) -> bytes:
         return b""
     if classified_data(state).is_under_legal_hold(state, key_scope.row, row):
         raise Refusal(
-            "conflict", f"{key!r} is held, and stays as it is until the hold ends: take another key"
+            "conflict",
+            f"{key!r} is under a legal hold and cannot be changed until the hold ends: use another key",
         )
     return key_scope.row
 
@@ -278,6 +286,8 @@ def _check_revision(key: str, known: KvEntry | None, if_revision: int | None) ->
     revision = known.revision if known is not None else 0
     if if_revision is None or if_revision == revision:
         return
-    actual = f"has revision {revision}" if revision else "is not there"
+    actual = f"has revision {revision}" if revision else "does not exist"
     expected = f"revision {if_revision}" if if_revision else "no value"
-    raise Refusal("conflict", f"{key!r} {actual}, and {expected} was expected: read it, and decide again")
+    raise Refusal(
+        "conflict", f"{key!r} {actual}, but {expected} was expected: read it again before you retry"
+    )

@@ -125,7 +125,7 @@ async def fetch_traffic(
         )
     except Unavailable as error:
         raise AnalyticsTablesUnavailable(
-            f"suggestions need the tables of analytics, which do not answer: {error.message}; "
+            f"suggestions require the analytics tables, which are not responding: {error.message}; "
             "`thaiyyal-node analytics status` shows each voter"
         ) from None
 
@@ -197,7 +197,7 @@ class WorkflowAnalysis:
 
     async def _check_can_continue(self) -> None:
         if not self._leader.is_leading:
-            raise NotLeader("this node does not lead any more")
+            raise NotLeader("this node is no longer the leader")
         if self._has_spare_cpu is not None and not await self._has_spare_cpu():
             raise NoSpareCpu
 
@@ -208,7 +208,7 @@ class WorkflowAnalysis:
         except (TooLarge, Unavailable) as error:
             self._record_fault(kind, error.message)
             self._incomplete_kinds.append(kind)
-            self._problems.append(f"the rule {kind} has not come to its end: {error.message}"[:TEXT_CHARS])
+            self._problems.append(f"the rule {kind} did not finish: {error.message}"[:TEXT_CHARS])
             return
         findings = response.value
         self._note_gaps(response.freshness)
@@ -216,12 +216,12 @@ class WorkflowAnalysis:
             self._record_fault(kind, fault)
         if findings.is_cut:
             self._incomplete_kinds.append(kind)
-            self._problems.append(f"the rule {kind} has not seen every step in its time (limit: rule_s_max)")
+            self._problems.append(
+                f"the rule {kind} ran out of time before it analyzed every step (limit: rule_s_max)"
+            )
         if findings.has_raised:
             self._incomplete_kinds.append(kind)
-            self._problems.append(
-                f"the rule {kind} has failed; the leader's log has why (optimizing.rule_fault)"
-            )
+            self._problems.append(f"the rule {kind} failed; see the leader's log (optimizing.rule_fault)")
         for each in findings.found:
             if (size := size_of(each)) > suggestion_bytes_max:
                 self._record_fault(kind, f"a suggestion has {size} bytes (limit: suggestion_bytes_max)")
@@ -232,9 +232,7 @@ class WorkflowAnalysis:
         self._counts[f"fault.{kind}"] += 1
         tenant, id = name_of(self._key)
         log_fields = {"tenant": tenant, "workflow": id, "rule": kind, "error": text[:TEXT_CHARS]}
-        log.warning(
-            "a rule for suggestions has a fault", extra={"event": "optimizing.rule_fault", **log_fields}
-        )
+        log.warning("a suggestion rule failed", extra={"event": "optimizing.rule_fault", **log_fields})
 
     def _best_findings(self) -> list[RuleFinding]:
         """Return the findings that fit the limits, with the largest relative improvement first.

@@ -49,7 +49,9 @@ from node.features.workflows.releases.canary_options import (
 __all__ = ["SCHEMAS"]  # Route discovery reads `SCHEMAS` from this module.
 
 TAG: Final = "optimizing"
-TAG_ABOUT: Final = "How a workflow could run faster, safer or cheaper: suggestions, trying them, what-if"
+TAG_ABOUT: Final = (
+    "Make a workflow faster, safer or cheaper: suggestions, experiments and what-if simulations"
+)
 
 _READ_PROBLEMS: Final = (400, 404, 409, 503)
 SuggestionNumber = Annotated[int, Meta(ge=1, le=2**31 - 1)]
@@ -233,7 +235,7 @@ async def what_if(call: Call) -> WhatIf:
     """Simulate recent executions of the live version with different workers, load or definition."""
     id, fields = await _authorized_workflow_id(call), await call.read(WhatIfBody)
     if fields.workflow and fields.suggestion is not None:
-        raise invalid_value("workflow", "give `workflow` (a payload) or `suggestion` (a number), not both")
+        raise invalid_value("workflow", "provide `workflow` (a payload) or `suggestion` (a number), not both")
     live, definition = await call.call_leader(q.GetSuggestions(id)), None
     if live.missing:
         raise Conflict(live.missing)
@@ -266,7 +268,7 @@ async def _authorized_workflow_id(call: Call) -> str:
 def _suggestion_number(call: Call) -> int:
     text = call.parameters["number"]
     if not (text.isascii() and text.isdigit() and len(text) <= 9):
-        raise NotFound(f"a suggestion is known by its number, and {text[:50]!r} is none")
+        raise NotFound(f"a suggestion is identified by its number, not by {text[:50]!r}")
     return int(text)
 
 

@@ -143,7 +143,8 @@ class OptimizerManager:
                     return
                 log_fields = dict(zip(("tenant", "workflow"), name_of(key), strict=True), error=error.message)
                 log.warning(
-                    "the rules cannot look at a workflow", extra={"event": "optimizing.unseen", **log_fields}
+                    "a workflow could not be analyzed for suggestions",
+                    extra={"event": "optimizing.unseen", **log_fields},
                 )
             self._analyzed_at[key] = now
 
@@ -157,7 +158,10 @@ class OptimizerManager:
             tenant = name_of(key)[0]
             own = [each for name, each in self._requests.items() if name_of(name)[0] == tenant]
             if sum(not each.task.done() for each in own) >= looks_waiting_max:
-                text = f"{looks_waiting_max} workflows of this tenant wait for a look; try again in a minute"
+                text = (
+                    f"{looks_waiting_max} workflows of this tenant are already waiting to be analyzed; try "
+                    "again in a minute"
+                )
                 raise Overloaded(text, limit="looks_waiting_max")
             for name in [name for name, each in self._requests.items() if each.task.done()][
                 :-_FINISHED_REQUESTS_MAX
@@ -169,7 +173,7 @@ class OptimizerManager:
         if not request.task.done():
             return False
         if request.task.cancelled():
-            raise Unavailable("the node that leads is stopping; try again in a moment")
+            raise Unavailable("the leader is stopping; try again in a moment")
         if (failure := request.task.result()) is not None:
             raise failure
         return request.at >= since
@@ -212,11 +216,14 @@ class OptimizerManager:
             await work
         except ThaiyyalError as error:  # The next pass or the next leader retries.
             log.debug(
-                "work for suggestions is put off",
+                "background work for suggestions was postponed",
                 extra={"event": "optimizing.put_off", "error": error.message},
             )
         except Exception:
-            log.exception("work for suggestions has met a fault of ours", extra={"event": "optimizing.fault"})
+            log.exception(
+                "background work for suggestions failed with an internal error",
+                extra={"event": "optimizing.fault"},
+            )
 
 
 _MANAGERS: Final[dict[Coordinator, OptimizerManager]] = {}
@@ -225,7 +232,5 @@ _MANAGERS: Final[dict[Coordinator, OptimizerManager]] = {}
 def optimizer_of(leader: Coordinator) -> OptimizerManager:
     """Return the leader's optimizer manager. Raises `Unavailable` if the node runs without analytics."""
     if leader not in _MANAGERS:
-        raise Unavailable(
-            "suggestions need the tables of analytics, and the node that leads runs without them"
-        )
+        raise Unavailable("suggestions require the analytics tables, but the leader is running without them")
     return _MANAGERS[leader]

@@ -35,9 +35,9 @@ def apply_edits(payload: bytes, edits: Iterable[DefinitionEdit]) -> bytes:
         text = payload.decode()
         tree = parse_tree(text)
         if not isinstance(tree, dict):
-            raise PatchInvalid("the definition is no object")
+            raise PatchInvalid("the definition is not an object")
         if definition_fingerprint(format_json_like(tree, "{}")) != definition_fingerprint(text):
-            raise PatchInvalid("the definition has a key twice in one object")
+            raise PatchInvalid("the definition has a duplicate key in an object")
         document = _Document(tree)
         for edit in edits:
             document.apply(edit)
@@ -45,7 +45,7 @@ def apply_edits(payload: bytes, edits: Iterable[DefinitionEdit]) -> bytes:
     except PatchInvalid:
         raise
     except (ValueError, RecursionError) as error:
-        raise PatchInvalid(f"the definition or an edit is no JSON: {error}") from None
+        raise PatchInvalid(f"the definition or an edit is not valid JSON: {error}") from None
 
 
 def edited_steps(edits: Iterable[DefinitionEdit]) -> tuple[str, ...]:
@@ -109,7 +109,7 @@ class _Document:
 
     def _set(self, parent: dict[str, Any], path: tuple[str, ...], value: str) -> None:
         if not path:
-            raise PatchInvalid("an edit names no field")
+            raise PatchInvalid("an edit does not specify a field")
         key = self._key(parent, path[0])
         if len(path) == 1:
             if value:
@@ -122,7 +122,7 @@ class _Document:
                 return
             parent[key] = {}
         if not isinstance(parent[key], dict):
-            raise PatchInvalid(f"`{key}` is no object")
+            raise PatchInvalid(f"`{key}` is not an object")
         self._set(parent[key], path[1:], value)
         if key == "policy" and not parent[key]:  # Even an empty policy gives the step its own task.
             del parent[key]
@@ -130,7 +130,7 @@ class _Document:
     def _add_step(self, step: Any, beside: dict[str, Any]) -> None:
         nodes = self._all("nodes")
         if not isinstance(step, dict) or any(self._get(each, "id") == step.get("id") for each in nodes):
-            raise PatchInvalid("a step that is added needs an id of its own")
+            raise PatchInvalid("an added step needs a unique id")
         position = beside.get("position")
         if isinstance(position, dict) and all(isinstance(position.get(axis), SourceNumber) for axis in "xy"):
             taken = [each.get("position") for each in nodes if isinstance(each, dict)]

@@ -136,9 +136,7 @@ async def analyze_and_wait(call_leader: LeaderCaller, workflow_id: str) -> Sugge
         if progress.view is not None:
             return progress.view
         since = progress.since
-    raise Unavailable(
-        f"the rules are still looking at {workflow_id} (limit: look_s_max); ask again in a minute"
-    )
+    raise Unavailable(f"{workflow_id} is still being analyzed (limit: look_s_max); try again in a minute")
 
 
 class ExperimentRequest(Struct, frozen=True, array_like=True):
@@ -269,7 +267,9 @@ class SwitchAutoMode(Mutation[SuggestionsView], frozen=True, tag=433):
             _check_available(leader)
             auto = AutoMode(replace(_caller(), agreed=(), login_at=0.0), now)
             if why := check_delegation(leader, key, auto.caller, now).why:
-                raise Forbidden(f"auto releases when nobody is there to sign, agree or log in, and {why}")
+                raise Forbidden(
+                    f"auto mode releases unattended, with nobody to sign, approve or log in, but {why}"
+                )
         command = state.SetAutoMode(key, self.key, auto)
         await leader.commands.propose(command, size=len(encode(command)))
         with suppress(Unavailable):
@@ -328,7 +328,7 @@ def _build_start_command(
     )
     _check_available(leader)
     if not 0 < len(numbers) <= tried_at_once_max:
-        text = f"name 1 to {tried_at_once_max} suggestions (limit: tried_at_once_max)"
+        text = f"specify 1 to {tried_at_once_max} suggestions (limit: tried_at_once_max)"
         raise RequestInvalid(f"numbers: {text}", code="invalid_value", problems=[Problem("numbers", text)])
     planning.check_terms(request.terms)
     with _refusals_as_errors():
@@ -344,7 +344,7 @@ def _build_start_command(
         command = state.StartExperiment(key, idempotency_key, experiment)
         command.check(leader.state)
     if why := planning.budget_objection(leader.state, key, suggestions, now, or_warned=False):
-        raise Conflict(f"{why}: try it when the budget is raised, or in its next period")
+        raise Conflict(f"{why}: try it after the budget is raised, or in the next budget period")
     return command
 
 

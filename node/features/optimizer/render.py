@@ -60,7 +60,7 @@ def patched_definition(view: SuggestionDetailView) -> bytes:
         return apply_edits(view.payload, view.suggestion.found.edits)
     except PatchInvalid as error:
         raise Conflict(
-            f"suggestion {view.suggestion.number} does not fit version {view.version}: {error}"
+            f"suggestion {view.suggestion.number} does not apply to version {view.version}: {error}"
         ) from None
 
 
@@ -122,7 +122,7 @@ def _outcome(outcome: SuggestionOutcome) -> responses.SuggestionOutcome:
 def plan_object(view: ExperimentPlanView, *, is_started: bool) -> responses.SuggestionsPlan:
     """Build the response for a planned or started experiment."""
     per_day = view.rate * _DAY_S
-    text = "nobody can say how long it takes: nothing starts the workflow"
+    text = "the duration cannot be estimated, because nothing starts the workflow"
     if view.takes_s is not None:
         text = (
             f"it takes at least {_format_duration(view.takes_s)}, "

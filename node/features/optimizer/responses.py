@@ -34,12 +34,14 @@ class SuggestionPromise(Struct, frozen=True, kw_only=True):
     """The predicted improvement of one metric."""
 
     text: str
-    measure: Annotated[OptimizerMetric, Doc("Of executions; less is better.")]
-    step: Annotated[NullIfEmpty[str], Doc("The measure is of its attempts, summed for each execution.")]
+    measure: Annotated[OptimizerMetric, Doc("The execution metric. Lower is better.")]
+    step: Annotated[
+        NullIfEmpty[str], Doc("If set, the metric covers this step's attempts, summed per execution.")
+    ]
     before: float
-    low: Annotated[float, Doc("It will be from `low` to `high` in 90 of 100 cases.")]
+    low: Annotated[float, Doc("Lower bound of the 90% confidence interval, from `low` to `high`.")]
     high: float
-    share: Annotated[float, Doc("Of executions that it makes a difference to, from 0 to 1.")]
+    share: Annotated[float, Doc("The fraction of executions that the change affects, from 0 to 1.")]
 
 
 @schema_name("SuggestionEvidence")
@@ -47,14 +49,22 @@ class SuggestionEvidence(Struct, frozen=True, kw_only=True):
     """The data that supports a suggestion."""
 
     text: str
-    version: Annotated[Count, Doc("Whose executions it is of; an earlier one, if another was kept since.")]
-    sql: Annotated[str, Doc("`POST /v1/analytics/query` gives `rows` for it.")]
-    columns: Annotated[Sequence[str], Doc("Their names.")]
+    version: Annotated[
+        Count,
+        Doc(
+            "The version whose executions were analyzed. It is an earlier version if another suggestion has "
+            "been adopted since."
+        ),
+    ]
+    sql: Annotated[str, Doc("A query for `POST /v1/analytics/query` that reproduces `rows`.")]
+    columns: Annotated[Sequence[str], Doc("The column names of `rows`.")]
     rows: Annotated[
-        Raw, Schema(type="array", items={"type": "array", "items": ANY}), Doc("As they were at the look.")
+        Raw,
+        Schema(type="array", items={"type": "array", "items": ANY}),
+        Doc("The query's result at the time of the analysis."),
     ]
     weight: Annotated[
-        Count, Doc("Cases that speak for it. One that was declined comes back at twice as many.")
+        Count, Doc("Number of supporting cases. A declined suggestion returns when this has doubled.")
     ]
 
 
@@ -62,20 +72,27 @@ class SuggestionEvidence(Struct, frozen=True, kw_only=True):
 class Suggestion(Struct, frozen=True, kw_only=True):
     """A proposed change, with its predicted effect and its evidence."""
 
-    number: Annotated[Count, Doc("It stays while the suggestion is open.")]
-    kind: Annotated[str, Doc("The rule that has found it.")]
-    state: Annotated[Literal["open", "waiting", "trying"], Doc("`waiting`: to be tried after another.")]
+    number: Annotated[Count, Doc("The suggestion's number, which is stable while it is open.")]
+    kind: Annotated[str, Doc("The rule that found the suggestion.")]
+    state: Annotated[
+        Literal["open", "waiting", "trying"],
+        Doc("`waiting` means that it will be tried after another suggestion."),
+    ]
     title: str
-    steps: Annotated[Sequence[str], Doc("Those that it touches.")]
+    steps: Annotated[Sequence[str], Doc("The steps that the suggestion affects.")]
     changes: Annotated[
-        Raw, Schema(type="array", items=ref("SuggestionChange")), Doc("As `workflows diff --json` has them.")
+        Raw,
+        Schema(type="array", items=ref("SuggestionChange")),
+        Doc("The changes, in the format of `workflows diff --json`."),
     ]
     promise: SuggestionPromise
     evidence: SuggestionEvidence
-    assumes: Annotated[Sequence[str], Doc("What the promise rests on.")]
-    could_differ: Annotated[Sequence[str], Doc("In results.")]
-    costs: Annotated[Sequence[str], Doc("To others: more calls, more memory.")]
-    needs_person: Annotated[NullIfEmpty[str], Doc("Why `auto` leaves it out; null: it may take it.")]
+    assumes: Annotated[Sequence[str], Doc("The assumptions behind the prediction.")]
+    could_differ: Annotated[Sequence[str], Doc("Ways in which results could differ.")]
+    costs: Annotated[Sequence[str], Doc("Side effects, such as more calls or more memory.")]
+    needs_person: Annotated[
+        NullIfEmpty[str], Doc("Why `auto` skips this suggestion; null if `auto` may apply it.")
+    ]
     found_at: Timestamp
 
 
@@ -85,8 +102,8 @@ class SuggestionInFull(Struct, frozen=True):
     id: str
     version: Count
     suggestion: Flattened[Suggestion]
-    before: Annotated[Raw, Schema(type="object"), Doc("The definition of that version.")]
-    after: Annotated[Raw, Schema(type="object"), Doc("The same with the change.")]
+    before: Annotated[Raw, Schema(type="object"), Doc("The definition before the change.")]
+    after: Annotated[Raw, Schema(type="object"), Doc("The definition with the change applied.")]
 
 
 @schema_name("SuggestionsAuto")
@@ -94,25 +111,25 @@ class SuggestionsAuto(Struct, frozen=True, kw_only=True):
     """The status of auto mode."""
 
     on: bool
-    by: Annotated[str, Doc("Who has switched it on.")]
-    refused: Annotated[NullIfEmpty[str], Doc("Why it cannot be switched on.")]
-    ended: Annotated[NullIfEmpty[str], Doc("Why it has gone off by itself.")]
-    hindered: Annotated[NullIfEmpty[str], Doc("Why it is on, and does nothing for now.")]
-    until: Annotated[NullIfEmpty[Timestamp], Doc("When the login that it acts for counts no more.")]
+    by: Annotated[str, Doc("Who enabled auto mode.")]
+    refused: Annotated[NullIfEmpty[str], Doc("Why auto mode cannot be enabled.")]
+    ended: Annotated[NullIfEmpty[str], Doc("Why auto mode was turned off automatically.")]
+    hindered: Annotated[NullIfEmpty[str], Doc("Why auto mode is enabled but currently idle.")]
+    until: Annotated[NullIfEmpty[Timestamp], Doc("When the login that auto mode acts for expires.")]
 
 
 @schema_name("SuggestionsTrying")
 class SuggestionsTrying(Struct, frozen=True, kw_only=True):
     """The running experiment."""
 
-    numbers: Annotated[Sequence[Count], Doc("Of the suggestions in this release.")]
-    waiting: Annotated[Sequence[Count], Doc("Those that are tried after it.")]
+    numbers: Annotated[Sequence[Count], Doc("The numbers of the suggestions in this release.")]
+    waiting: Annotated[Sequence[Count], Doc("The suggestions that are tried after this release.")]
     from_version: Count
     to_version: Count
     started_at: Timestamp
-    started_by: Annotated[str, Doc("Empty: `auto`.")]
+    started_by: Annotated[str, Doc("Who started the experiment. Empty if `auto` did.")]
     gives_up_at: Timestamp
-    share: Annotated[float, Doc("Of the starts that the new version gets, in percent.")]
+    share: Annotated[float, Doc("The percentage of starts that the new version receives.")]
     waits_for: str
 
 
@@ -120,10 +137,14 @@ class SuggestionsTrying(Struct, frozen=True, kw_only=True):
 class SuggestionMeasured(Struct, frozen=True, kw_only=True):
     """One metric of both versions over the same period."""
 
-    measure: Annotated[OptimizerMetric, Doc("Of executions; less is better.")]
-    old: Annotated[float, Doc("Of the old version; both are of the same hours.")]
+    measure: Annotated[OptimizerMetric, Doc("The execution metric. Lower is better.")]
+    old: Annotated[
+        float, Doc("The value for the old version. Both versions are measured over the same period.")
+    ]
     new: float
-    low: Annotated[float, Doc("The difference, new less old, is from `low` to `high`.")]
+    low: Annotated[
+        float, Doc("Lower bound of the difference (new minus old), which is between `low` and `high`.")
+    ]
     high: float
     old_executions: Count
     new_executions: Count
@@ -136,34 +157,39 @@ class SuggestionOutcome(Struct, frozen=True, kw_only=True):
     number: Count
     kind: str
     title: str
-    outcome: Annotated[str, Doc("`kept`, `declined`, or a word for how it has ended otherwise.")]
+    outcome: Annotated[str, Doc("`kept`, `declined`, or another word that describes how it ended.")]
     text: Annotated[str, Doc("What was measured, or the reason.")]
     promised: str
-    measured: Annotated[SuggestionMeasured | None, Doc("Null: too little was.")]
-    version: Annotated[NullIfEmpty[Count], Doc("That has tried it.")]
+    measured: Annotated[SuggestionMeasured | None, Doc("Null if there was too little data.")]
+    version: Annotated[NullIfEmpty[Count], Doc("The version in which the suggestion was tried.")]
     at: Timestamp
-    by: Annotated[str, Doc("Empty: the cluster itself.")]
+    by: Annotated[str, Doc("Who moved the label. Empty if the cluster did so automatically.")]
 
 
 class Suggestions(Struct, frozen=True, kw_only=True):
     """The suggestions, experiment and history of one workflow."""
 
     id: str
-    version: Annotated[Count, Doc("The version that the suggestions change.")]
-    missing: Annotated[NullIfEmpty[str], Doc("What the cluster lacks for suggestions, and what to do.")]
-    looked_at: Annotated[NullIfEmpty[Timestamp], Doc("Null: the rules have not looked at this version.")]
-    is_stale: Annotated[bool, Doc("A look could find something else.")]
-    executions: Annotated[Count, Doc("Of the version, that the last look has seen.")]
-    executions_min: Annotated[Count, Doc("With fewer the rules do not look by themselves.")]
-    problems: Annotated[Sequence[str], Doc("What the last look could not do.")]
+    version: Annotated[Count, Doc("The version that the suggestions apply to.")]
+    missing: Annotated[
+        NullIfEmpty[str], Doc("What the cluster needs before it can make suggestions, and how to provide it.")
+    ]
+    looked_at: Annotated[
+        NullIfEmpty[Timestamp], Doc("When this version was last analyzed; null if it never was.")
+    ]
+    is_stale: Annotated[bool, Doc("Whether a new analysis could find different suggestions.")]
+    executions: Annotated[Count, Doc("Number of executions of this version that the last analysis covered.")]
+    executions_min: Annotated[Count, Doc("Minimum number of executions for an automatic analysis.")]
+    problems: Annotated[Sequence[str], Doc("Problems during the last analysis.")]
     auto: SuggestionsAuto
-    suggestions: Annotated[list[Suggestion], Doc("By their numbers.")]
-    trying: Annotated[SuggestionsTrying | None, Doc("The release that tries some of them.")]
-    outcomes: Annotated[list[SuggestionOutcome], Doc("What came of earlier ones, newest first.")]
+    suggestions: Annotated[list[Suggestion], Doc("The suggestions, ordered by number.")]
+    trying: Annotated[SuggestionsTrying | None, Doc("The release that is currently trying suggestions.")]
+    outcomes: Annotated[list[SuggestionOutcome], Doc("The outcomes of earlier suggestions, newest first.")]
     kinds: Annotated[
         list[RuleTrackRecordView],
         Doc(
-            "How often the promises of a kind were kept in this tenant; one that is hidden is suggested no more."
+            "How often each kind of suggestion met its prediction in this tenant. Hidden kinds are no "
+            "longer suggested."
         ),
     ]
 
@@ -172,20 +198,22 @@ class SuggestionsPlan(Struct, frozen=True, kw_only=True):
     """The releases that try some suggestions, and their duration."""
 
     id: str
-    text: Annotated[str, Doc("For people: how long it takes.")]
+    text: Annotated[str, Doc("A human-readable estimate of how long the experiment takes.")]
     is_begun: Annotated[bool, Doc("False for a dry run.")]
     rounds: Annotated[
         Sequence[Annotated[Sequence[Count], Doc("Numbers.")]],
-        Doc("One release for each; two that touch one step are in two."),
+        Doc("Each round is one release. Suggestions that affect the same step are in separate rounds."),
     ]
-    steps: Annotated[list[float], Doc("Shares of each release, in percent.")]
+    steps: Annotated[list[float], Doc("The shares that each release goes through, in percent.")]
     every_s: Seconds
     executions_a_day: Annotated[float, Rounded(3)]
     takes_s: Annotated[
-        float | None, Rounded(3), Doc("All rounds, at that rate; null: nothing starts the workflow.")
+        float | None,
+        Rounded(3),
+        Doc("The duration of all rounds at the current rate; null if nothing starts the workflow."),
     ]
-    gives_up_after_s: Annotated[Seconds, Doc("For each round.")]
-    warnings: Annotated[Sequence[str], Doc("Sentences for people.")]
+    gives_up_after_s: Annotated[Seconds, Doc("The time limit for each round.")]
+    warnings: Annotated[Sequence[str], Doc("Human-readable warnings.")]
     trying: Annotated[SuggestionsTrying | None, Doc("Null for a dry run.")]
 
 
@@ -199,7 +227,7 @@ class WhatIfPrediction(Struct, frozen=True, kw_only=True):
     mean_s: PredictionRange
     p95_gain_s: PredictionRange
     mean_gain_s: PredictionRange
-    share: Annotated[float, Doc("Of executions whose duration changes by more than 5 %.")]
+    share: Annotated[float, Doc("The fraction of executions whose duration changes by more than 5%.")]
 
 
 class WhatIf(Struct, frozen=True, kw_only=True):
@@ -207,20 +235,22 @@ class WhatIf(Struct, frozen=True, kw_only=True):
 
     id: str
     version: Count
-    verdict: Annotated[SimulationVerdict, Doc("All but `answered` promise nothing.")]
-    text: Annotated[str, Doc("For people; without a prediction it says why.")]
+    verdict: Annotated[SimulationVerdict, Doc("Only `answered` is a reliable prediction.")]
+    text: Annotated[str, Doc("A human-readable summary. If there is no prediction, it explains why.")]
     since: NullIfEmpty[Timestamp]
     until: NullIfEmpty[Timestamp]
-    executions: Annotated[Count, Doc("That were replayed: the last ones of `executions_all`.")]
+    executions: Annotated[Count, Doc("Number of executions replayed: the most recent of `executions_all`.")]
     executions_all: Count
-    workers: Annotated[Count, Doc("That there were.")]
-    slots: Annotated[Count, Doc("Of all of them together.")]
-    recorded: Annotated[SimulationStatistics | None, Doc("What really happened.")]
-    replayed: Annotated[SimulationStatistics | None, Doc("The same on paper, with nothing changed.")]
-    off: Annotated[float | None, Doc("The replayed p95 over the recorded one, less 1.")]
-    prediction: Annotated[WhatIfPrediction | None, Doc("On paper, with the change.")]
-    never_ran: Annotated[Sequence[str], Doc("Steps that have no times.")]
-    assumes: Annotated[Sequence[str], Doc("Sentences for people.")]
+    workers: Annotated[Count, Doc("Number of workers in the recorded period.")]
+    slots: Annotated[Count, Doc("Total number of slots across those workers.")]
+    recorded: Annotated[SimulationStatistics | None, Doc("Statistics of the real executions.")]
+    replayed: Annotated[
+        SimulationStatistics | None, Doc("Statistics of the simulation with nothing changed.")
+    ]
+    off: Annotated[float | None, Doc("The simulated p95 divided by the recorded p95, minus 1.")]
+    prediction: Annotated[WhatIfPrediction | None, Doc("The result of the simulation with the change.")]
+    never_ran: Annotated[Sequence[str], Doc("Steps that have no recorded durations.")]
+    assumes: Annotated[Sequence[str], Doc("Human-readable warnings.")]
     freshness: Flattened[Freshness]
 
 
@@ -230,8 +260,11 @@ SCHEMAS: Final[dict[str, Json]] = {
         {
             "kind": {"enum": ["added", "removed", "changed"]},
             "of": {"enum": ["workflow", "step", "edge"]},
-            "name": {**TEXT, "description": "Of the step or the edge."},
-            "field": {**TEXT, "description": "Dotted; empty: all of it."},
+            "name": {**TEXT, "description": "The id of the step or edge."},
+            "field": {
+                **TEXT,
+                "description": "The dotted path of the field; empty for the whole step or edge.",
+            },
             "before": ANY,
             "after": ANY,
         },

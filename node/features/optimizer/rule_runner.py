@@ -81,7 +81,11 @@ def run_rule(
     )  # fmt: skip
     try:
         for each in find(context.newest(attempts_looked_at_max)):
-            if fault := "another has its key" if each.key in found else rejection_reason(outline, each):
+            if (
+                fault := "another suggestion has the same key"
+                if each.key in found
+                else rejection_reason(outline, each)
+            ):
                 faults.append(f"{each.key!r}: {fault}"[:500])
             else:
                 found[each.key] = each
@@ -92,7 +96,7 @@ def run_rule(
     except _SYSTEM_ERRORS:
         raise
     except Exception as error:
-        return RuleResult(tuple(found.values()), (*faults, f"it has raised {error!r}"[:500]), has_raised=True)
+        return RuleResult(tuple(found.values()), (*faults, f"it raised {error!r}"[:500]), has_raised=True)
     return RuleResult(tuple(found.values()), tuple(faults))
 
 
@@ -102,12 +106,12 @@ def rejection_reason(outline: WorkflowOutline, finding: RuleFinding) -> str:
         payload = apply_edits(outline.payload, finding.edits)
         after = outline.with_payload(payload).plan.definition
     except (PatchInvalid, LoadError) as error:
-        return f"its patch is refused: {error}"
+        return f"its patch is rejected: {error}"
     if len(after.classification.problems) > len(outline.plan.definition.classification.problems):
-        return f"its patch is refused: {after.classification.problems[-1].message}"
+        return f"its patch is rejected: {after.classification.problems[-1].message}"
     if definition_fingerprint(payload) == definition_fingerprint(outline.payload):
         return "its patch changes nothing"
     promise = finding.promise
     if not (math.isfinite(promise.before + promise.low + promise.high) and 0 <= promise.low <= promise.high):
-        return f"its promise is no range: {promise.low} to {promise.high}"
+        return f"its prediction is not a valid range: {promise.low} to {promise.high}"
     return ""

@@ -43,11 +43,11 @@ def manual_review_reason(
 def _reasons(before: WorkflowOutline, edits: Sequence[DefinitionEdit], *, is_called: bool) -> Iterator[str]:
     fields = [edit for edit in edits if isinstance(edit, SetField)]
     if len(fields) < len(edits):
-        yield "it changes which steps there are, or their order"
+        yield "it adds, removes or reorders steps"
     try:
         after = before.with_payload(apply_edits(before.payload, edits))
     except (PatchInvalid, LoadError):
-        yield "it does not fit the definition"
+        yield "it does not apply to the definition"
         return
     for edit in fields:
         yield from _field_risks(before, edit)
@@ -60,13 +60,19 @@ def _reasons(before: WorkflowOutline, edits: Sequence[DefinitionEdit], *, is_cal
     for step in before.steps.values():
         now = after.steps[step.id]
         if step.id not in edited and step.task_steps != now.task_steps and step.policy != now.policy:
-            yield f"`{step.id}` would go to a worker under another policy"
+            yield f"`{step.id}` would be dispatched to a worker under a different policy"
         if step.policy.concurrency is not None and step.policy.concurrency.on_full != "queue":
-            yield f"`{step.id}` refuses or cancels when it is full, and other times decide whom"
+            yield (
+                f"`{step.id}` rejects or cancels work at its concurrency limit, and different timing would "
+                "change which work is affected"
+            )
     if (limit := before.plan.definition.limits.concurrency) is not None and limit.on_full != "queue":
-        yield "the workflow refuses or cancels executions when it is full, and other times decide which"
+        yield (
+            "the workflow rejects or cancels executions at its concurrency limit, and different timing "
+            "would change which ones"
+        )
     if is_called:
-        yield "another workflow starts this one, and may catch its failure or write beside it"
+        yield "another workflow starts this one, and may catch its failure or write concurrently with it"
 
 
 def _field_risks(outline: WorkflowOutline, edit: SetField) -> Iterator[str]:
@@ -78,12 +84,12 @@ def _field_risks(outline: WorkflowOutline, edit: SetField) -> Iterator[str]:
     else:
         step = outline.steps[edit.step]
         if outline.level > 1 and step.type == "timeout":
-            yield f"`{step.id}` is a guard, whose result shows its timeout"
+            yield f"`{step.id}` is a guard whose result includes its timeout"
         if outline.level > 1 and step.type == "retry":
-            yield f"`{step.id}` is a guard, which takes failures"
+            yield f"`{step.id}` is a guard that handles failures"
         is_known = top == "data" and outline.level > 1 and (step.type, name) in _SAFE_DATA_FIELDS
     if not is_known:
-        yield f"it changes `{'.'.join(edit.path)}`, which may decide a result"
+        yield f"it changes `{'.'.join(edit.path)}`, which may affect a result"
 
 
 def _workflow_risks(before: WorkflowOutline, after: WorkflowOutline) -> Iterator[str]:
@@ -96,7 +102,7 @@ def _step_risks(outline: WorkflowOutline, old: OutlineStep, new: OutlineStep) ->
     for each in (old, *map(outline.steps.__getitem__, old.loops)):
         yield from _failure_risks(each)
     if outline.level > 1 and old.segment.shared_state:
-        yield f"`{old.id}` uses the state that steps share"
+        yield f"`{old.id}` uses shared state"
     was, now = old.policy, new.policy
     if (
         effective_timeout(old, outline.level) != effective_timeout(new, outline.level)
@@ -104,7 +110,7 @@ def _step_risks(outline: WorkflowOutline, old: OutlineStep, new: OutlineStep) ->
     ):
         yield from _timeout_risks(outline, old, new)
     elif old.data.get("timeout") != new.data.get("timeout"):
-        yield f"it is not known which timeout of `{old.id}` is in force"
+        yield f"it is unknown which timeout of `{old.id}` applies"
     if was.retry != now.retry:
         yield from _retry_risks(old, was.retry or RetryPolicy(), now.retry or RetryPolicy())
     if was.resources != now.resources:
@@ -112,16 +118,16 @@ def _step_risks(outline: WorkflowOutline, old: OutlineStep, new: OutlineStep) ->
     if required_labels(was.labels) != required_labels(now.labels):
         yield f"other nodes would be allowed to run `{old.id}`"
     if was.schedule_to_start_s is not None:
-        yield f"`{old.id}` fails when it waits too long for a worker"
+        yield f"`{old.id}` fails if it waits too long for a worker"
     if was.concurrency != now.concurrency:
         yield from _concurrency_risks(outline, was.concurrency, now.concurrency)
         yield from _load_risks(outline, [old, *outline.body_of(old.id)])
     if old.type == "for_each":
         if any(type(each.data.get("max_concurrency", 1)) is not int for each in (old, new)):
-            yield f"how many items `{old.id}` takes at once is computed"
+            yield f"the concurrency of `{old.id}` is computed at run time"
         yield from _load_risks(outline, outline.body_of(old.id))
     elif old.effect == "wait":
-        yield f"`{old.id}` waits for something outside"
+        yield f"`{old.id}` waits for an external event"
     yield from _timing_risks(outline, old)
 
 
@@ -131,82 +137,82 @@ def _failure_risks(step: OutlineStep) -> Iterator[str]:
     This applies to edited steps, their enclosing loops, and steps whose load changes.
     """
     if step.segment.error_edges or step.guards:
-        yield f"a failure of `{step.id}` is caught, and would choose another way"
+        yield f"a failure of `{step.id}` is caught and would lead to a different branch"
     if step.policy.on_exhausted != "fail":
         yield f"a failure of `{step.id}` waits for a person to decide"
     if step.segment.body is None or step.task_steps[0] != step.id:
         return
     if step.type == "approval":
-        yield f"the reminders of `{step.id}` run beside its question"
+        yield f"the reminders of `{step.id}` run in parallel with its approval"
     if step.data.get("tolerated_failures"):
         yield f"`{step.id}` tolerates failures of its items"
     if step.policy.retry is not None or step.policy.timeout_s is not None:
-        yield f"`{step.id}` is bounded in time or tried again as a whole"
+        yield f"`{step.id}` has a timeout or is retried as a whole"
 
 
 def _timeout_risks(outline: WorkflowOutline, old: OutlineStep, new: OutlineStep) -> Iterator[str]:
     was, now = effective_timeout(old, outline.level), effective_timeout(new, outline.level)
     if _writes(old):
-        yield f"`{old.id}` writes, and a timeout could end that under way"
+        yield f"`{old.id}` writes, and a timeout could interrupt the write"
     if was is None or now is None:
-        yield f"the timeout of `{old.id}` is computed"
+        yield f"the timeout of `{old.id}` is computed at run time"
     elif now.seconds > was.seconds or (old.policy.timeout_s is not None and new.policy.timeout_s is None):
-        yield f"with more time `{old.id}` could complete where it fails"
+        yield f"with more time, `{old.id}` could complete where it now fails"
     elif now.code != was.code:
-        yield f"a late `{old.id}` would fail with `{now.code}`, not `{was.code}`"
+        yield f"on a timeout, `{old.id}` would fail with `{now.code}` instead of `{was.code}`"
     elif not now.seconds:
         yield f"`{old.id}` would have no time at all"
     elif outline.level == 1 and old.policy.retry is not None:
-        yield f"`{old.id}` could be tried again where the time of the execution runs out"
+        yield f"`{old.id}` could be retried in cases where the execution now times out"
 
 
 def _retry_risks(step: OutlineStep, was: RetryPolicy, now: RetryPolicy) -> Iterator[str]:
     if _writes(step):
-        yield f"`{step.id}` writes, and would do so another number of times"
+        yield f"`{step.id}` writes, and would write a different number of times"
     if now.max_attempts > was.max_attempts or not set(now.non_retryable) >= set(was.non_retryable):
-        yield f"with more attempts `{step.id}` could complete where it fails"
+        yield f"with more attempts, `{step.id}` could complete where it now fails"
     if replace(now, max_attempts=was.max_attempts, non_retryable=was.non_retryable) != was:
-        yield f"the waits decide whether `{step.id}` outlasts a fault"
+        yield f"the backoff determines whether `{step.id}` outlasts a fault"
 
 
 def _resource_risks(old: OutlineStep, new: OutlineStep) -> Iterator[str]:
     was, now = old.policy.resources, new.policy.resources
     if was is None or now is None or was.size.counts != now.size.counts:
-        yield f"`{old.id}` would run under other limits"
+        yield f"`{old.id}` would run under different limits"
     elif now.memory_max != was.memory_max:
-        yield f"the memory that `{old.id}` may have at most decides whether it completes"
+        yield f"the memory limit of `{old.id}` determines whether it completes"
     elif now.size.memory != was.size.memory and _writes(old):
-        yield f"`{old.id}` writes, and is not run again when its memory runs out"
+        yield f"`{old.id}` writes, and is not retried when it runs out of memory"
     elif now.size.millicpu != was.size.millicpu and old.policy.timeout_s is not None:
-        yield f"the processors of `{old.id}` decide whether it ends within its timeout"
+        yield f"the CPU of `{old.id}` determines whether it finishes within its timeout"
 
 
 def _concurrency_risks(
     outline: WorkflowOutline, was: Concurrency | None, now: Concurrency | None
 ) -> Iterator[str]:
     if was is None or now is None or replace(now, max=was.max) != was:
-        yield "it changes more of `concurrency` than how many run at once"
+        yield "it changes `concurrency` settings other than the limit"
     elif was.max == 1:
-        yield "one at a time may be meant as a lock"
+        yield "a concurrency limit of 1 may be intended as a lock"
     elif was.key is not None:
         yield "the limit has a key, and may be shared with other steps and workflows"
     for step in filter(_writes, outline.steps.values()):
-        yield f"`{step.id}` writes, and executions would get there in another order"
+        yield f"`{step.id}` writes, and executions would reach it in a different order"
 
 
 def _load_risks(outline: WorkflowOutline, steps: Sequence[OutlineStep]) -> Iterator[str]:
     """Yield the risks of running more or fewer of these steps concurrently."""
     for step in steps:
         if _writes(step):
-            yield f"`{step.id}` writes, and would do so in another order"
+            yield f"`{step.id}` writes, and would do so in a different order"
         if step.effect == "wait" and step.type not in _PASSIVE_WAIT_TYPES:
-            yield f"what `{step.id}` gets depends on when it is its turn"
+            yield f"the result of `{step.id}` depends on when it runs"
         if outline.level > 1 and step.segment.shared_state:
-            yield f"`{step.id}` uses the state that steps share"
+            yield f"`{step.id}` uses shared state"
         yield from _failure_risks(step)
     for step in outline.steps.values():
         if step.policy.schedule_to_start_s is not None:
-            yield f"`{step.id}` fails when it waits too long for a worker"
+            yield f"`{step.id}` fails if it waits too long for a worker"
 
 
 def _timing_risks(outline: WorkflowOutline, step: OutlineStep) -> Iterator[str]:
@@ -217,7 +223,7 @@ def _timing_risks(outline: WorkflowOutline, step: OutlineStep) -> Iterator[str]:
     if step.loops:
         for each in outline.body_of(step.loops[0]):
             if _writes(each) or each.type in _EXTERNAL_INPUT_TYPES:
-                yield f"the items of `{step.loops[0]}` would get to `{each.id}` in another order"
+                yield f"the items of `{step.loops[0]}` would reach `{each.id}` in a different order"
     root = outline.steps[step.loops[0]] if step.loops else step
     earlier, later = (
         _reachable_segments(outline, root.segment.index, upstream=upstream) for upstream in (True, False)
@@ -229,12 +235,15 @@ def _timing_risks(outline: WorkflowOutline, step: OutlineStep) -> Iterator[str]:
         if at in earlier and at != root.segment.index:
             continue
         if has_neighbours and _writes(each):
-            yield f"`{each.id}` writes while branches run side by side, and could come sooner, later or not at all"
+            yield (
+                f"`{each.id}` writes while other branches run in parallel, and could run earlier, later or "
+                "not at all"
+            )
         if (
             each.type in _EXTERNAL_INPUT_TYPES
             and (each.data.get("timeout") or each.policy.timeout_s) is not None
         ):
-            yield f"the timeout of `{each.id}` would run out at another time"
+            yield f"the timeout of `{each.id}` would expire at a different time"
 
 
 def _reachable_segments(outline: WorkflowOutline, start: int, *, upstream: bool) -> set[int]:

@@ -59,19 +59,19 @@ def experiment_release(workflow: StoredWorkflow, experiment: Experiment) -> Cana
 def get_open_suggestion(state: State, key: str, number: int) -> Suggestion:
     """Return an open suggestion, or raise a `Refusal` that says what happened to it."""
     row, id, live = suggestions_row(state, key), name_of(key)[1], _registered(state, key).current.version
-    hint = f"`thaiyyal-node workflows optimizations list {id}` lists the open ones"
+    hint = f"`thaiyyal-node workflows optimizations list {id}` lists the open suggestions"
     if (found := row.suggestion(number)) is None:
         if not 0 < number <= row.numbered:
             raise Refusal("not_found", f"{id} has no suggestion {number}; {hint}")
         ends = [each.result.outcome for each in row.outcomes if each.result.number == number]
-        why = "a later look has found something else"
+        why = "a later analysis found something else"
         if ends and ends[-1] != rows.STOPPED:
             why = ends[-1].replace("_", " ")
-        raise Refusal("not_found", f"suggestion {number} of {id} is not open any more ({why}); {hint}")
+        raise Refusal("not_found", f"suggestion {number} of {id} is no longer open ({why}); {hint}")
     if row.seen.version != live and number not in row.in_experiment:
-        text = f"suggestion {number} is for version {row.seen.version} of {id}, and version {live} is live"
+        text = f"suggestion {number} is for version {row.seen.version} of {id}, but version {live} is live"
         raise Refusal(
-            "conflict", f"{text}; `thaiyyal-node workflows optimizations list {id}` looks at that one"
+            "conflict", f"{text}; `thaiyyal-node workflows optimizations list {id}` analyzes the live version"
         )
     return found
 
@@ -102,7 +102,9 @@ class RecordAnalysis(InternalCommand, frozen=True, tag=431):
         # another version.
         is_unsettled = row.trying is not None and row.seen.version != self.seen.version
         if is_unsettled or _registered(context.state, self.workflow).current.version != self.seen.version:
-            raise Refusal("conflict", "another version has become live while the rules looked: look again")
+            raise Refusal(
+                "conflict", "another version became live during the analysis: analyze the workflow again"
+            )
         record = track_record_of(context.state, self.workflow)
         found = [each for each in self.found if not record.hides(each.kind, context.now)]
         row = lifecycle.apply_analysis(row, self.seen, found, self.unseen, context.now)
@@ -149,7 +151,10 @@ class RecordDecline(_UserCommand, frozen=True, tag=432):
         get_open_suggestion(state, self.workflow, self.number)
         experiment = suggestions_row(state, self.workflow).trying
         if experiment is not None and experiment.release and self.number in experiment.rounds[0]:
-            text = f"suggestion {self.number} is being tried: `thaiyyal-node workflows rollback {self.id}` ends that"
+            text = (
+                f"suggestion {self.number} is being tried: `thaiyyal-node workflows rollback {self.id}` "
+                "ends the experiment"
+            )
             raise Refusal("conflict", text)
 
     def updated_row(self, row: WorkflowSuggestions, now: float) -> WorkflowSuggestions:
@@ -168,8 +173,9 @@ class RecordDecline(_UserCommand, frozen=True, tag=432):
 def applied_from_folder_message(workflow_id: str) -> str:
     """Return the explanation of why a workflow that is applied from a folder cannot use auto mode."""
     return (
-        f"{workflow_id} is applied from a folder, whose file would no longer be what runs: "
-        f"`thaiyyal-node workflows optimizations show {workflow_id} NUMBER --patch` gives a change for a commit"
+        f"{workflow_id} is applied from a folder, whose file would no longer match the live version: "
+        f"`thaiyyal-node workflows optimizations show {workflow_id} NUMBER --patch` prints a patch that you "
+        "can commit"
     )
 
 
@@ -199,13 +205,13 @@ class StartExperiment(_UserCommand, frozen=True, tag=434):
         for number in sorted(self.trying.numbers):
             get_open_suggestion(state, self.workflow, number)
         if (other := suggestions_row(state, self.workflow).trying) is not None:
-            text = f"{self.id} is trying {_format_numbers(other.rounds[0])}: wait for the end, or "
+            text = f"{self.id} is trying {_format_numbers(other.rounds[0])}: wait for it to end, or "
             raise Refusal("conflict", text + ("roll it back" if other.release else "decline it"))
         workflow = state.workflows[self.workflow]
         if workflow.running is not None:
             raise Refusal("conflict", release_running_message(self.id, workflow.running))
         if LIVE not in workflow.effective_labels:
-            raise Refusal("conflict", f"no version of {self.id} is live, to compare with: release one first")
+            raise Refusal("conflict", f"{self.id} has no live version to compare with: release one first")
 
     def updated_row(self, row: WorkflowSuggestions, now: float) -> WorkflowSuggestions:
         return replace(row, trying=replace(self.trying, since=now))
@@ -232,7 +238,7 @@ class StartExperimentRound(BeginRelease, frozen=True, tag=435):
         experiment = row.trying
         if experiment is None or experiment.release or experiment.rounds[0] != self.numbers:
             raise Refusal(
-                "conflict", f"{_format_numbers(self.numbers)} of {self.id} does not wait to be tried"
+                "conflict", f"{_format_numbers(self.numbers)} of {self.id} is not waiting to be tried"
             )
         workflow = super().apply(context)
         assert workflow.release is not None, "it has steps"
@@ -302,7 +308,7 @@ class EndExperimentRound(Command, frozen=True, tag=437):
             raise Refusal("conflict", "that round has ended")
         release = experiment_release(workflow, experiment)
         if (release is not None) != bool(self.action):
-            raise Refusal("conflict", "the release has moved meanwhile")
+            raise Refusal("conflict", "the release has changed in the meantime")
         if release is not None:
             blamed = [each for each in self.results if each.outcome != rows.STOPPED] or self.results
             why = f"suggestion {blamed[0].number}: {blamed[0].text}"[: lifecycle.TEXT_CHARS]

@@ -159,7 +159,10 @@ def unavailable_reason(leader: Coordinator) -> str:
     except ThaiyyalError as error:
         return error.message
     if not _has_duckdb():
-        return "suggestions need the tables of analytics, and the node that leads has no DuckDB: `pip install duckdb`"
+        return (
+            "suggestions require the analytics tables, but DuckDB is not installed on the leader: `pip "
+            "install duckdb`"
+        )
     return ""
 
 

@@ -1,8 +1,8 @@
 """The routes of queues, circuit breakers and autoscaling: /v1/queues, /v1/breakers and /v1/autoscale.
 
-An autoscaler (KEDA, `thaiyyal-node cluster autoscale` or a script) reads `workers_desired`. The other numbers of /v1/autoscale
-show how it was derived. It reflects only the current load, so an autoscaler should wait until a change persists, as
-KEDA does with its stabilization window.
+An autoscaler (KEDA, `thaiyyal-node cluster autoscale` or a script) reads `workers_desired`. The other numbers of
+/v1/autoscale show how it was derived. It reflects only the current load, so an autoscaler should wait until a change
+persists, as KEDA does with its stabilization window.
 """
 
 from __future__ import annotations
@@ -108,7 +108,7 @@ async def force_breaker(call: Call, body: ForceBody) -> Breakers:
 def _validated_queue_name(name: str) -> str:
     """Return the queue name from a request. Raises `ApiError` if it is empty or too long."""
     if not 0 < len(name) <= queue_name_chars_max:
-        text = f"a queue's name has 1 to {queue_name_chars_max} characters"
+        text = f"a queue name must have 1 to {queue_name_chars_max} characters"
         raise ApiError("invalid_value", text, problems=[Problem(path="queue", message=text)])
     return name
 
@@ -118,12 +118,12 @@ async def autoscale(
     call: Call,
     *,
     queue: Annotated[
-        str | None, Schema(maxLength=queue_name_chars_max), Doc("Has this queue in the answer in any case.")
+        str | None, Schema(maxLength=queue_name_chars_max), Doc("Always include this queue in the response.")
     ] = None,
     slots_per_worker: Annotated[
         int,
         Meta(ge=1, le=1024),
-        Doc("Runners of a worker to come; as those have that are there when absent."),
+        Doc("Number of runners on each new worker. Defaults to that of the existing workers."),
     ] = 0,
 ) -> Autoscale:
     """Get the load and the desired number of workers for each queue, in a format for KEDA's metrics-api scaler.

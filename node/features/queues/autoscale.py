@@ -29,7 +29,7 @@ from node.worker.autoscaling.scaler import ScalingCapacity
 
 Amounts = Annotated[
     Annotated[ResourceSize, Convert(amounts_of), Schema(additionalProperties=COUNT)] | None,
-    Doc("`cpu` in thousandths of a processor, `memory` in bytes, and what is counted."),
+    Doc("`cpu` in thousandths of a core, `memory` in bytes, and any countable resources."),
 ]
 
 
@@ -37,13 +37,13 @@ class WorkerDemand(Struct, frozen=True):
     """The load of one queue or of all queues, and the number of workers that it needs."""
 
     workers_desired: Annotated[
-        Count, Doc("Nodes without a vote that there should be, beside the voters' own runners.")
+        Count, Doc("Desired number of non-voting nodes, in addition to the voters' own runners.")
     ]
     workers: Count
     backlog: Count
-    oldest_age_s: Annotated[float, Rounded(3), Doc("How long the first of the backlog has waited.")]
-    drain_per_s: Annotated[float, Rounded(3), Doc("Tasks handed out per second, of late.")]
-    load: Annotated[float, Rounded(3), Doc("Runners that would be busy all the time.")]
+    oldest_age_s: Annotated[float, Rounded(3), Doc("How long the oldest task in the backlog has waited.")]
+    drain_per_s: Annotated[float, Rounded(3), Doc("Recent rate of dispatched tasks per second.")]
+    load: Annotated[float, Rounded(3), Doc("Number of runners that the load would fully occupy.")]
     slots: Count
     slots_busy: Annotated[float, Rounded(3)]
     slots_voters: Count
@@ -70,16 +70,21 @@ class TaskGroup(Struct, frozen=True):
     queue: str
     labels: dict[str, str]
     size: Amounts
-    is_steady: Annotated[bool, Doc("They stay off pre-emptible nodes.")]
+    is_steady: Annotated[bool, Doc("Whether the tasks avoid preemptible nodes.")]
     needs_walls: bool
     running: Count
-    waiting: Annotated[Count, Doc("For a node; not for a quota, or in a paused queue.")]
+    waiting: Annotated[
+        Count, Doc("Tasks waiting for a node. Excludes those waiting for a quota or in a paused queue.")
+    ]
     load: Annotated[
         float,
         Rounded(3),
-        Doc("Runners that they would keep busy; with a size: how many that wait should run at once."),
+        Doc(
+            "Number of runners that the tasks would occupy. For tasks with a size, the number of waiting "
+            "tasks that should run concurrently."
+        ),
     ]
-    region: Annotated[OmitIfNone[str], Doc("Where they require one.")] = None
+    region: Annotated[OmitIfNone[str], Doc("The region that the tasks require, if any.")] = None
     prefer: Undocumented[OmitIfNone[list[str]]] = None
 
 
@@ -88,13 +93,16 @@ class NodeCapacity(Struct, frozen=True):
 
     id: str
     labels: Annotated[dict[str, str], Convert(user_labels)]
-    queues: Annotated[list[str] | None, Doc("null: every queue.")]
+    queues: Annotated[list[str] | None, Doc("Queues that the node serves; null means all queues.")]
     slots: Count
     offer: Amounts
     held: Amounts
-    has_walls: Annotated[bool | None, Doc("null: not told to this leader.")]
+    has_walls: Annotated[
+        bool | None,
+        Doc("Whether the node has a sandbox; null if it has not reported this to the current leader."),
+    ]
     takes_tasks: bool
-    region: Annotated[OmitIfEmpty[str], Doc("Left out if it names none.")]
+    region: Annotated[OmitIfEmpty[str], Doc("Omitted if the node has no region.")]
 
 
 class AutoscaleWork(Struct, frozen=True):

@@ -62,7 +62,9 @@ class GetPoolDemand(Query[PoolDemand], frozen=True):
 
 def _check_demand_known(leader: Coordinator) -> None:
     if not leader.leader.demand.is_known:
-        raise Unavailable("this node has just begun to lead: not every worker has told yet how busy it is")
+        raise Unavailable(
+            "this node has just become the leader, and not every worker has reported its load yet"
+        )
 
 
 class SetQueuePaused(Mutation[list[QueueView]], frozen=True, tag=31):
@@ -111,7 +113,7 @@ class ForceBreakerState(Mutation[list[BreakerView]], frozen=True, tag=60):
         await leader.commands.read_barrier()
         name = leader.leader.breakers.name_for(self.id)
         if name is None or not may_see(name.tenant):
-            raise NotFound(f"no breaker {self.id} is open, forced or counting calls")
+            raise NotFound(f"no circuit breaker {self.id} is open, forced or counting calls")
         by, claimed_by = leader.commands.caller_names(self.by)
         command = c.ForceBreaker(
             name.tenant, name.step_type, name.destination, self.state, by, self.reason, claimed_by

@@ -56,7 +56,7 @@ __all__ = [
 ]
 
 TAG: Final = "templates"
-TAG_ABOUT: Final = "Catalogues of ready workflows"
+TAG_ABOUT: Final = "Catalogues of workflow templates"
 SCHEMAS: Final = render.SCHEMAS
 
 part_bytes_max: Final = 32 * 1024 * 1024
@@ -109,7 +109,7 @@ class CataloguePart(Struct, frozen=True):
 
 def _parse_text(text: str) -> str:
     if len(text) > query_chars_max:
-        raise ValueError(f"may have {query_chars_max} characters (limit: query_chars_max)")
+        raise ValueError(f"must have at most {query_chars_max} characters (limit: query_chars_max)")
     return text
 
 
@@ -132,12 +132,15 @@ Names = Annotated[frozenset[str], Parse(_parse_names)]
 async def list_templates(
     call: Call,
     *,
-    q: Annotated[SearchText, Doc("Words, or their beginnings.")] = "",
-    system: Annotated[Names, Doc("Only those with these systems; commas between them.")] = frozenset(),
-    tag: Annotated[Names, Doc("Only those with these tags; commas between them.")] = frozenset(),
-    catalogue: Annotated[SearchText, Doc("Only those of this one.")] = "",
+    q: Annotated[SearchText, Doc("Search words or word prefixes.")] = "",
+    system: Annotated[
+        Names, Doc("Return only templates that use these systems (comma-separated).")
+    ] = frozenset(),
+    tag: Annotated[Names, Doc("Return only templates with these tags (comma-separated).")] = frozenset(),
+    catalogue: Annotated[SearchText, Doc("Return only templates from this catalogue.")] = "",
     ready: Annotated[
-        BooleanFlag, Doc("Only those that the caller's connections and packages allow.")
+        BooleanFlag,
+        Doc("Return only templates for which the caller has the required connections and packages."),
     ] = False,
     limit: Limit = _PAGE,
     cursor: Cursor = None,
@@ -147,7 +150,7 @@ async def list_templates(
 
     cursor = cursor or "0"
     if not re.fullmatch("[0-9]{1,7}", cursor):
-        raise invalid_query("cursor", "is the `next_cursor` of the page before")
+        raise invalid_query("cursor", "must be the `next_cursor` of the previous page")
     search_filter = TemplateFilter(q, system, tag, ready, int(cursor), int(cursor) + limit)
     return Reply(await search_response(call, catalogue, search_filter))
 
@@ -263,12 +266,14 @@ async def refresh_catalogue(call: Call, body: CatalogueRefreshBody) -> Catalogue
     listed = await _modifiable_catalogue(call)
     source = listed.row.source
     if source.kind == "folder" and not body.folder:
-        how = f"`thaiyyal-node templates catalogues refresh {listed.name} FOLDER` sends it again"
+        how = f"`thaiyyal-node templates catalogues refresh {listed.name} FOLDER` uploads it again"
         raise invalid_value(
-            "folder", f"{listed.name} came from the folder {source.address}, which no node reads: {how}"
+            "folder",
+            f"{listed.name} was uploaded from the folder {source.address}, which the nodes cannot read: "
+            f"{how}",
         )
     if source.kind != "folder" and body.folder:
-        raise invalid_value("folder", f"{listed.name} is fetched from {source.address}: leave the folder out")
+        raise invalid_value("folder", f"{listed.name} is fetched from {source.address}: omit the folder")
     await _service_for_fetching(call).syncer.refresh(listed, body.folder, sender=call.caller.tenant)
     return await _catalogue_details(call, listed.name)
 
@@ -306,7 +311,8 @@ async def put_catalogue_part(call: Call) -> CataloguePart:
     call.query()
     payloads = _service_for_fetching(call).node.payloads
     too_large = TooLarge(
-        f"a part has up to {part_bytes_max} bytes (limit: part_bytes_max): cut the file into several"
+        f"a part can have at most {part_bytes_max} bytes (limit: part_bytes_max): split the file into "
+        "several parts"
     )
     with (
         call.server.singleton(PayloadTransferLimits).uploads.reserve(),
@@ -315,7 +321,7 @@ async def put_catalogue_part(call: Call) -> CataloguePart:
         size = await receive_to_file(call, path, part_bytes_max, too_large)
         if not size:
             raise invalid_value(
-                "body", "it is empty; send the zip file itself: with curl, --data-binary @FILE"
+                "body", "the body is empty; send the zip file as the body (with curl, --data-binary @FILE)"
             )
         payload = await store_file(payloads, path, call.caller.tenant, _PART_RETENTION_S)
     return CataloguePart(payload, size)
@@ -325,7 +331,10 @@ def _service_for_fetching(call: Call) -> TemplateService:
     """Return the template service if this node may fetch catalogues. Raises `RequestInvalid` or `Conflict`."""
     service = call.node.service(TemplateService)
     if service.node.coordinator is None:
-        text = "a worker fetches no catalogues: ask a node that may vote (`thaiyyal-node cluster members` shows them)"
+        text = (
+            "workers do not fetch catalogues: send the request to a node that can vote (`thaiyyal-node "
+            "cluster members` shows them)"
+        )
         raise RequestInvalid(text, code="role_forbidden", status=403)
     call.check_level(TEMPLATES_LEVEL, "catalogues")
     return service
@@ -340,7 +349,7 @@ async def _modifiable_catalogue(call: Call) -> CatalogueListing:
 
     name = call.parameters["name"]
     if name == BUILT_IN:
-        raise Conflict(f"{BUILT_IN} is part of the release, and changes only with that")
+        raise Conflict(f"{BUILT_IN} is part of the release and changes only when you upgrade")
     listed = next((each for each in await list_added_catalogues(call) if each.name == name), None)
     if listed is None:
         raise catalogue_not_found(name)

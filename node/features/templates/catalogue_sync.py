@@ -98,7 +98,7 @@ class CatalogueSyncer:
             async with self._fetch_slot(owner):
                 found = await self._fetch(owner, name, source, None, parts, source.tenant, is_brief=False)
         except CatalogueRefused as error:
-            raise RequestInvalid(f"the catalogue {name} is not added: {error}", code=REFUSED) from None
+            raise RequestInvalid(f"the catalogue {name} was not added: {error}", code=REFUSED) from None
         assert found is not None, "only a brief look finds nothing"
         row = Catalogue(replace(source, kind=found[0]), found[1], secrets.token_hex(8), by)
         await self._node.call_leader(AddCatalogueMutation(owner, name, row))
@@ -111,7 +111,7 @@ class CatalogueSyncer:
         async with self._fetch_slot(listed.owner):
             problem, _ = await self._renew(listed, parts, sender, is_brief=False)
         if problem:
-            text = f"nothing is taken, and the catalogue {listed.name} stays as it was: {problem}"
+            text = f"the update was rejected, and the catalogue {listed.name} is unchanged: {problem}"
             raise RequestInvalid(text, code=REFUSED)
 
     async def poll(self, listed: CatalogueListing) -> None:
@@ -129,7 +129,7 @@ class CatalogueSyncer:
             )
         if problem not in ("", listed.row.problem):
             about = {"tenant": listed.owner, "catalogue": listed.name, "reason": problem}
-            log.warning("a catalogue stays as it was", extra={"event": "catalogues.refused", **about})
+            log.warning("a catalogue was not updated", extra={"event": "catalogues.refused", **about})
 
     async def _renew(
         self, listed: CatalogueListing, parts: Sequence[str], sender: str, *, is_brief: bool
@@ -153,10 +153,10 @@ class CatalogueSyncer:
     @contextlib.asynccontextmanager
     async def _fetch_slot(self, owner: str) -> AsyncIterator[None]:
         if self._waiting.count(owner) >= waiting_of_owner_max:
-            text = f"{waiting_of_owner_max} catalogues of yours wait to be fetched by this node"
+            text = f"{waiting_of_owner_max} of your catalogues are already waiting to be fetched by this node"
             raise Overloaded(text, limit="waiting_of_owner_max", retry_after_s=5.0)
         if len(self._waiting) >= waiting_max:
-            text = f"{waiting_max} catalogues wait to be fetched by this node"
+            text = f"{waiting_max} catalogues are already waiting to be fetched by this node"
             raise Overloaded(text, limit="waiting_max", retry_after_s=5.0)
         self._waiting.append(owner)
         try:
@@ -210,7 +210,7 @@ class CatalogueSyncer:
                 else None
             )
         except OSError as error:
-            raise StorageFull(f"it cannot be kept in the data directory: {error.strerror}") from error
+            raise StorageFull(f"it cannot be stored in the data directory: {error.strerror}") from error
         finally:
             egress.close()
             await asyncio.to_thread(_remove, files)
@@ -222,7 +222,7 @@ class CatalogueSyncer:
                     async for chunk in read_stored_file(self._node.payloads, part, sender):
                         await asyncio.to_thread(file.write, chunk)
             except NotFound:
-                text = "a part of the folder is not stored (any more); send it again"
+                text = "a part of the folder is missing or has expired; upload the folder again"
                 raise RequestInvalid(text, code="payload_unknown") from None
 
     async def _store(self, owner: str, job: CatalogueFetchJob, fetched: CatalogueFetched) -> StoredEdition:
@@ -263,7 +263,8 @@ async def _fetch_in_subprocess(
         )
     except (EOFError, ConnectionError):
         return CatalogueFetchFailed(
-            "the process that read it has ended: it may be too big, or damaged; see the node's log"
+            "the process that was reading it exited: the catalogue may be too large or damaged; see the "
+            "node's log"
         )
 
 

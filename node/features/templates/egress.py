@@ -65,8 +65,8 @@ class CatalogueEgress:
         try:
             request_url_of({"url": source.address.rstrip("/") + "/"}, NamedClient(base_url))
         except StepFailed:
-            text = f"its address is not below {base_url}, the base URL of the connection {source.connection}"
-            raise CatalogueRefused(f"{text}, whose login goes nowhere else") from None
+            text = f"its URL is not under {base_url}, the base URL of the connection {source.connection}"
+            raise CatalogueRefused(f"{text}, whose credentials are not sent anywhere else") from None
         return dict(headers)
 
     async def admit(self, request: FetchConnectRequest) -> FetchConnectDecision:
@@ -74,7 +74,7 @@ class CatalogueEgress:
         try:
             destination = format_endpoint(request.host, request.port)
         except HostInvalid as error:
-            return FetchConnectDecision([], f"it leads to something that is no host: {error}")
+            return FetchConnectDecision([], f"it points to an invalid host: {error}")
         try:
             return FetchConnectDecision(
                 await self._egress_check.for_request(
@@ -82,7 +82,7 @@ class CatalogueEgress:
                 )
             )
         except ThaiyyalError as error:
-            return FetchConnectDecision([], f"the node does not reach {destination}: {error.message}")
+            return FetchConnectDecision([], f"the node cannot reach {destination}: {error.message}")
 
     def redact(self, text: str) -> str:
         """Remove the connection's secrets from the text, because a server may echo them."""

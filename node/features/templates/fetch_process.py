@@ -92,7 +92,7 @@ class _UploadedZip:
         if stat.S_ISLNK(member.external_attr >> 16):
             raise symlink_error(member.filename)
         if member.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED) or member.flag_bits & 1:
-            raise zipfile.BadZipFile("it is encrypted, or compressed by something else than deflate")
+            raise zipfile.BadZipFile("it is encrypted, or compressed with a method other than deflate")
         with self._archive.open(member) as file:
             return file.read(bytes_max_of(member.filename) + 1)
 
@@ -104,7 +104,7 @@ def _fetch(job: CatalogueFetchJob, authorize: ConnectAuthorizer) -> CatalogueFet
                 uploaded = _UploadedZip(archive)
                 return _verify_and_pack(job, uploaded, "folder", unlisted=uploaded.paths)
         except (zipfile.BadZipFile, zlib.error, EOFError, NotImplementedError, UnicodeError) as error:
-            raise CatalogueRefused(f"the parts of `folder` make no zip file: {error}") from None
+            raise CatalogueRefused(f"the parts of `folder` do not form a zip file: {error}") from None
     from node.features.templates.git_source import GitCatalogueSource, is_git
     from node.features.templates.http_source import HttpCatalogueSource
 
@@ -146,7 +146,7 @@ def _verify_and_pack(
     contents, chunks = pack_catalogue(verified.template_files)
     if index is None and not contents.entries and not contents.left_out:
         raise CatalogueRefused(
-            "it has no template: each is a folder in it, with workflow.json and template.json"
+            "it contains no templates: each template is a folder with workflow.json and template.json"
         )
     Path(job.file(CONTENTS)).write_bytes(msgspec.msgpack.encode(contents))
     for number, chunk in enumerate(chunks):
@@ -170,7 +170,8 @@ def _read_verified_index(job: CatalogueFetchJob, files: CatalogueFileSource) -> 
     if content is None:
         if job.key:
             raise CatalogueRefused(
-                f"there is no {INDEX} at its top: check where it lies; `thaiyyal-node templates catalogues index` writes one"
+                f"there is no {INDEX} at its root: check the location; `thaiyyal-node templates catalogues "
+                "index` creates one"
             )
         return None
     if job.key:
@@ -195,8 +196,8 @@ class _VerifiedFiles:
     def take(self, path: str, content: bytes | None) -> None:
         if content is None:
             text = (
-                f"{path} is in {INDEX} and not there (does .gitignore name it?). "
-                f"If it was removed, {REBUILD_INDEX_HINT}"
+                f"{path} is listed in {INDEX} but is missing (is it in .gitignore?). If it was removed, "
+                f"{REBUILD_INDEX_HINT}"
             )
             raise CatalogueRefused(text)
         self.sizes.count(path, len(content))
@@ -225,10 +226,11 @@ def run_fetch_job(
         return CatalogueFetchFailed(str(error)[:2000].encode(errors="replace").decode())
     except MemoryError:
         return CatalogueFetchFailed(
-            f"reading it takes more than {memory_bytes_max >> 20} MiB (limit: memory_bytes_max): divide it"
+            f"reading it takes more than {memory_bytes_max >> 20} MiB (limit: memory_bytes_max): split the "
+            "catalogue"
         )
     except OSError as error:
-        return CatalogueFetchFailed(f"it cannot be kept in the data directory of the node ({error.strerror})")
+        return CatalogueFetchFailed(f"it cannot be stored in the node's data directory ({error.strerror})")
 
 
 def main() -> None:

@@ -70,7 +70,7 @@ def read_file(folder: Path, path: str) -> bytes:
         if file.is_symlink():
             raise symlink_error(file.relative_to(folder).as_posix())
     if not stat.S_ISREG(file.stat().st_mode):
-        raise CatalogueRefused(f"{path} is no plain file: take it away")
+        raise CatalogueRefused(f"{path} is not a regular file: remove it")
     with file.open("rb") as opened:
         content = opened.read(min(file.stat().st_size, bytes_max_of(path)) + 1)
     if len(content) > bytes_max_of(path):
@@ -80,7 +80,7 @@ def read_file(folder: Path, path: str) -> bytes:
 
 def symlink_error(path: str) -> CatalogueRefused:
     """Return the error for a symbolic link in a folder or in a Git repository."""
-    return CatalogueRefused(f"{path} is a link, and a catalogue has none: put there what it leads to")
+    return CatalogueRefused(f"{path} is a link, which a catalogue cannot contain: replace it with its target")
 
 
 def _collect(folder: Path, place: Path, paths: list[str]) -> None:

@@ -82,7 +82,7 @@ async def template_for(call: Call, catalogue: str, name: str) -> GalleryTemplate
         raise _template_not_found(catalogues, name)
     if len(matches) > 1:
         names = ", ".join(f"{each.name}/{name}" for each, _ in matches)
-        raise Conflict(f"several catalogues have {name}; say which: {names}")
+        raise Conflict(f"several catalogues contain {name}; specify one of: {names}")
     [(loaded, entry)] = matches
     manifests = call.node.service(TemplateService).manifests
     if loaded.listed is None:
@@ -144,14 +144,15 @@ async def list_added_catalogues(call: Call) -> list[CatalogueListing]:
 def catalogue_not_found(name: str) -> NotFound:
     """Return the error for an unknown catalogue. Another tenant's catalogue gives the same error."""
     return NotFound(
-        f"there is no catalogue {name[:100]!r}; `thaiyyal-node templates catalogues list` shows those there are"
+        f"there is no catalogue {name[:100]!r}; `thaiyyal-node templates catalogues list` lists the "
+        "available catalogues"
     )
 
 
 def _template_not_found(catalogues: list[LoadedCatalogue], name: str) -> NotFound:
     for each in catalogues:
         if why := each.manifest.contents.left_out.get(name):
-            return NotFound(f"{name} is left out of the catalogue {each.name}: {why}")
+            return NotFound(f"{name} was excluded from the catalogue {each.name}: {why}")
     names = [
         entry.name
         for each in reversed(catalogues)
@@ -159,6 +160,8 @@ def _template_not_found(catalogues: list[LoadedCatalogue], name: str) -> NotFoun
     ]
     similar = difflib.get_close_matches(name[:64], names[:_SUGGESTION_CANDIDATES_MAX], n=1)
     hint = (
-        f"did you mean {similar[0]}?" if similar else "`thaiyyal-node templates list` shows those there are"
+        f"did you mean {similar[0]}?"
+        if similar
+        else "`thaiyyal-node templates list` lists the available templates"
     )
     return NotFound(f"there is no template {name[:100]!r}; {hint}")

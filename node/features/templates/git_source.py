@@ -32,7 +32,7 @@ _DISCOVERY: Final = "info/refs?service=git-upload-pack"
 _COMMIT: Final = re.compile(r"[0-9a-f]{40}")
 _PIECE_BYTES: Final = 64 * 1024
 _OFS_DELTA, _REF_DELTA = 6, 7  # the delta object types (gitformat-pack)
-_OWN_REPOSITORY: Final = "give the catalogue a repository of its own"
+_OWN_REPOSITORY: Final = "move the catalogue to its own repository"
 
 
 def is_git(requests: HttpCatalogueSource) -> bool:
@@ -94,7 +94,7 @@ class GitCatalogueSource:
         while isinstance(found, Tag):
             found = self._objects[found.object[1]]
         if not isinstance(found, Commit):
-            raise CatalogueRefused(f"{ref} is no commit")
+            raise CatalogueRefused(f"{ref} is not a commit")
         self.commit, self._root = found.id.decode(), found.tree
 
     def _file(self, path: str) -> bytes | None:
@@ -107,7 +107,8 @@ class GitCatalogueSource:
                 raise symlink_error("/".join(parts[:depth]))
             if S_ISGITLINK(mode):
                 text = (
-                    "is a submodule, and these are not followed: commit its files, or add it as a catalogue"
+                    "is a submodule, which is not supported: commit its files, or add it as a separate "
+                    "catalogue"
                 )
                 raise CatalogueRefused(f"{'/'.join(parts[:depth])} {text}")
             found = self._objects.get(name)
@@ -136,7 +137,7 @@ class _Client(AbstractHttpGitClient):
             raise self._requests.status_error("the repository", response.status)
         content_type, content = response.headers.get("content-type", ""), io.BytesIO(response.body)
         if not content_type.startswith("application/x-git-"):
-            text = "no server of Git answers at this address; for files that are only served, leave out --ref"
+            text = "no Git server responded at this URL; for static files, omit --ref"
             raise CatalogueRefused(text)
         moved = response.url if response.url != url else ""
         return SimpleNamespace(
@@ -155,9 +156,11 @@ def _resolve_ref(ref: str, refs: Mapping[bytes, bytes]) -> bytes:
         if name.encode() in refs:
             return refs[name.encode()]
     if not ref:
-        raise CatalogueRefused("the repository has no commit at HEAD: push one, or name a branch with --ref")
+        raise CatalogueRefused(
+            "the repository has no commit at HEAD: push one, or specify a branch with --ref"
+        )
     raise CatalogueRefused(
-        f"the repository has no tag or branch {ref}; a commit is named by all its 40 digits"
+        f"the repository has no tag or branch {ref}; to specify a commit, use its full 40-digit hash"
     )
 
 
@@ -185,7 +188,7 @@ def check_pack_sizes(pack: bytes) -> None:
 
 def _check_size(size: int, total: int) -> None:
     if size > wheel_bytes_max or total + size > unpacked_bytes_max:
-        text = f"more than {wheel_bytes_max >> 20} MiB in one file or {unpacked_bytes_max >> 20} MiB in all"
+        text = f"more than {wheel_bytes_max >> 20} MiB in one file or {unpacked_bytes_max >> 20} MiB in total"
         raise CatalogueRefused(f"the commit unpacks to {text} (limit: unpacked_bytes_max): {_OWN_REPOSITORY}")
 
 
@@ -196,7 +199,7 @@ def _read_varint(content: bytes, at: int) -> tuple[int, int]:
         number |= (byte & 127) << 7 * count
         if byte < 128:
             return number, at + count + 1
-    raise ValueError("a size in the pack has no end")
+    raise ValueError("the Git pack has an unterminated size field")
 
 
 def _skip_object(pack: bytes, at: int, size: int) -> tuple[bytes, int]:
@@ -207,5 +210,5 @@ def _skip_object(pack: bytes, at: int, size: int) -> tuple[bytes, int]:
         unpacked = unpacker.decompress(piece, size + 1)
         at, size, prefix = at + len(piece), size - len(unpacked), (prefix + unpacked[:20])[:20]
         if size < 0 or not piece:
-            raise ValueError("an object of the pack has another size than it says")
+            raise ValueError("an object in the Git pack does not match its declared size")
     return prefix, at - len(unpacker.unused_data)

@@ -73,11 +73,12 @@ class HttpCatalogueSource:
         advice = ""
         if status in (401, 403):
             advice = (
-                ": check the login of its connection; Git takes a token as `password`, with a `user`"
+                ": check the credentials of its connection; Git expects a token as `password`, together "
+                "with a `user`"
                 if self._job.headers
-                else ": if it is private, give a connection of type http that has the login (--connection)"
+                else ": if it is private, provide an http connection with the credentials (--connection)"
             )
-        return CatalogueRefused(f"the server answers {status} for {what}{advice}")
+        return CatalogueRefused(f"the server returned {status} for {what}{advice}")
 
     async def _send(
         self, url: str, headers: Mapping[str, str], body: bytes | None, size_limit: int
@@ -98,7 +99,7 @@ class HttpCatalogueSource:
             return await self._client(request, self._admit)
         except HttpFailed as error:
             raise CatalogueRefused(
-                f"{url.removeprefix(self.base)[:300]} was not fetched: {error.text}"
+                f"{url.removeprefix(self.base)[:300]} could not be fetched: {error.text}"
             ) from None
 
     async def _admit(self, scheme: str, host: str, port: int) -> list[str]:

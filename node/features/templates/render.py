@@ -58,12 +58,14 @@ class CatalogueView(Struct, frozen=True, kw_only=True):
     ref: NullIfEmpty[str] = ""
     connection: NullIfEmpty[str] = ""
     signer: Signer | None = None
-    number: Annotated[NullIfEmpty[Count], Doc("Of the state that is in use.")] = 0
+    number: Annotated[NullIfEmpty[Count], Doc("The number of the edition in use.")] = 0
     commit: NullIfEmpty[str] = ""
     expires_at: NullIfEmpty[Timestamp] = 0
-    expired: Annotated[bool, Doc("It stays in use, but nothing says that it is the newest.")] = False
+    expired: Annotated[
+        bool, Doc("Whether the index has expired. The catalogue remains in use, but may be out of date.")
+    ] = False
     templates: Count
-    left_out: Annotated[Count, Doc("Folders that are no valid templates.")]
+    left_out: Annotated[Count, Doc("Number of folders that are not valid templates.")]
     bytes: Count | None = None
     every_s: Count | None = None
     added_at: Timestamp | None = None
@@ -71,7 +73,7 @@ class CatalogueView(Struct, frozen=True, kw_only=True):
     taken_at: Timestamp | None = None
     checked_at: Timestamp | None = None
     problem: Annotated[
-        NullIfEmpty[str], Doc("Why the last look at its source was refused, or has failed.")
+        NullIfEmpty[str], Doc("Why the last refresh from the source was rejected or failed.")
     ] = ""
     invalid: OmitIfNone[list[InvalidTemplate]] = None
     packages: OmitIfNone[list[ListedPackage]] = None
@@ -99,7 +101,9 @@ class TemplateMatches(TypedDict):
 
     templates: list[Annotated[Json, Ref("Template")]]
     total: Count
-    partial: Annotated[bool, Doc("None has all the words; these have some.")]
+    partial: Annotated[
+        bool, Doc("True if no template matches all the words; the results then match some of them.")
+    ]
     facets: Facets
     next_cursor: str | None
 
@@ -168,7 +172,10 @@ _CARD: Final[dict[str, Json]] = {
             **dict.fromkeys(("packages", "secrets", "clients", "python", "workflows", "systems"), _TEXTS),
         }
     ),
-    "ready": {**_FLAG, "description": "The caller has its packages, and a connection of each type."},
+    "ready": {
+        **_FLAG,
+        "description": "Whether the caller has the required packages and a connection of each required type.",
+    },
     "missing": _list_of(
         object_of({"kind": {"type": "string", "enum": ["package", "connection", "python"]}, "name": TEXT})
     ),
@@ -181,14 +188,14 @@ _CARD: Final[dict[str, Json]] = {
     ),
 }
 _TEMPLATE_DETAILS: Final[dict[str, Json]] = {
-    "workflow": {"description": "As its file has it."},
+    "workflow": {"description": "Exactly as in the template's file."},
     "readme": {**TEXT, "description": "Markdown without HTML."},
     "parameters": _list_of(
         {"description": "`name`, `title`, `description`, `at`, `schema`, `required` and more."}
     ),
-    "samples": {"description": "By name."},
-    "schedule": {"description": "What starts it; null: people do."},
-    "python": {"description": "The files with its Python steps, by name."},
+    "samples": {"description": "Keyed by name."},
+    "schedule": {"description": "The suggested trigger; null if the workflow is started manually."},
+    "python": {"description": "The files that contain the template's Python steps, keyed by name."},
 }
 
 SCHEMAS: Final[dict[str, Json]] = {

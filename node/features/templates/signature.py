@@ -24,7 +24,7 @@ def verify_index_signature(index: bytes, signature: bytes | None, key: str) -> N
     """Raise `CatalogueRefused` unless `key`, given in `.pub` file format, signed the index."""
     if signature is None:
         raise CatalogueRefused(
-            f"it is not signed, there is no {SIGNATURE}: {REBUILD_INDEX_HINT}, with --sign"
+            f"it is not signed ({SIGNATURE} is missing): {REBUILD_INDEX_HINT}, with --sign"
         )
     try:
         signatures = read_signatures(decode_text(signature))[:signatures_max]
@@ -34,13 +34,14 @@ def verify_index_signature(index: bytes, signature: bytes | None, key: str) -> N
     own = [each for each in signatures if each.key.blob == pinned]
     if not own:
         raise CatalogueRefused(
-            f"it is signed by another key, {fingerprint(signatures[0].key.blob)}, than the one that was given, "
-            f"{fingerprint(pinned)}; if its keeper has told you of a new key, add the catalogue anew with that"
+            f"it is signed with the key {fingerprint(signatures[0].key.blob)}, not with the configured key "
+            f"{fingerprint(pinned)}; if its maintainer has announced a new key, add the catalogue again "
+            "with that key"
         )
     in_namespace = [each for each in own if each.namespace == NAMESPACE.encode()]
     if not in_namespace:
         raise CatalogueRefused(
-            f"its signature is for something else: sign with `ssh-keygen -Y sign -n {NAMESPACE}`"
+            f"its signature is for another namespace: sign with `ssh-keygen -Y sign -n {NAMESPACE}`"
         )
     if any(each.is_valid_for(index) for each in in_namespace):
         return

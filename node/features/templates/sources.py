@@ -24,9 +24,11 @@ _REF: Final = re.compile(r"[^\s~^:?*\[\\]+")
 def parse_catalogue_source(body: CatalogueBody, tenant: str) -> CatalogueSource:
     """Return the validated source. The kind `http` may still turn out to be Git. Raises `ApiError`."""
     if not NAME.fullmatch(body.name) or body.name == BUILT_IN:
-        raise invalid_value("name", f"has up to 64 small letters, digits, `-` and `_`, and is not {BUILT_IN}")
+        raise invalid_value(
+            "name", f"must have up to 64 lowercase letters, digits, `-` and `_`, and must not be {BUILT_IN}"
+        )
     if not body.source.isprintable():
-        raise invalid_value("source", "has characters that cannot be shown")
+        raise invalid_value("source", "contains unprintable characters")
     kind = _validate_folder(body) if body.folder else _validate_url(body)
     key = _parse_key(body.key) if body.key is not None else ("", "", "")
     return CatalogueSource(
@@ -37,7 +39,7 @@ def parse_catalogue_source(body: CatalogueBody, tenant: str) -> CatalogueSource:
 def _validate_folder(body: CatalogueBody) -> Kind:
     for name, given in (("ref", body.ref), ("connection", body.connection)):
         if given:
-            raise invalid_value(name, "is for a catalogue at an address; leave it out for a folder")
+            raise invalid_value(name, "applies only to a catalogue at a URL; omit it for a folder")
     return "folder"
 
 
@@ -50,18 +52,21 @@ def _validate_url(body: CatalogueBody) -> Kind:
     if not is_url or " " in body.source:
         raise invalid_value(
             "source",
-            "must begin with https:// or http://, also for Git; a folder is sent along, as `thaiyyal-node templates catalogues "
-            "add` does",
+            "must start with https:// or http://, even for Git; a folder must be uploaded, as "
+            "`thaiyyal-node templates catalogues add` does",
         )
     if "@" in parts.netloc or not set("?#").isdisjoint(body.source):
-        text = "is shown to others, and has no user, ? or #: a login goes into a connection of type http (--connection)"
+        text = (
+            "is visible to others and must not contain a user, ? or #: put credentials in an http "
+            "connection (--connection)"
+        )
         raise invalid_value("source", text)
     if body.key is None:
         raise invalid_value(
-            "key", "is needed for a catalogue at an address: ask its keeper for the .pub file (--key)"
+            "key", "is required for a catalogue at a URL: ask its maintainer for the .pub file (--key)"
         )
     if body.ref is not None and not (_REF.fullmatch(body.ref) and body.ref.isprintable()):
-        raise invalid_value("ref", "is a tag, a branch, or the 40 digits of a commit")
+        raise invalid_value("ref", "must be a tag, a branch, or a 40-digit commit hash")
     return "git" if body.ref or parts.path.rstrip("/").endswith(".git") else "http"
 
 

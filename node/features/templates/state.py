@@ -185,11 +185,12 @@ def check_can_add_catalogue(state: State, owner: str, name: str) -> None:
         if CLUSTER in (owner, other) or other == owner:
             whose = f"tenant {other}" if other else "the cluster"
             raise Refusal(
-                "conflict", f"{whose} has a catalogue {name}: take another name, or remove that first"
+                "conflict",
+                f"{whose} already has a catalogue {name}: use another name, or remove that catalogue first",
             )
     if sum(each == owner for each, _ in rows) >= catalogues_max:
         raise Refusal(
-            "conflict", f"there are {catalogues_max} catalogues (limit: catalogues_max): remove one"
+            "conflict", f"there are already {catalogues_max} catalogues (limit: catalogues_max): remove one"
         )
     if len(rows) >= all_catalogues_max:
         text = f"all tenants together have {all_catalogues_max} catalogues (limit: all_catalogues_max)"
@@ -204,7 +205,7 @@ def edition_text(taken: StoredEdition) -> str:
 def _existing_row(state: State, owner: str, name: str, revision: str) -> Catalogue:
     existing = CATALOGUES.of(state).get((owner, name))
     if existing is None or existing.revision != revision:
-        raise Refusal("not_found", f"the catalogue {name} was removed meanwhile")
+        raise Refusal("not_found", f"the catalogue {name} was removed in the meantime")
     return existing
 
 
@@ -212,7 +213,7 @@ def _reference_payloads(state: State, owner: str, taken: StoredEdition) -> None:
     for name in _payload_hashes(taken):
         payload = state.payloads.rows.get(name)
         if payload is None or not payload.stored or payload.tenant != owner:
-            raise Refusal("payload_unknown", "what was fetched is not stored (any more); try again")
+            raise Refusal("payload_unknown", "the fetched data is missing or has expired; try again")
     state.payloads.load_references(_payload_hashes(taken))
 
 

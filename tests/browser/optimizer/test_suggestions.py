@@ -178,7 +178,7 @@ def test_a_suggestion_is_read_checked_in_analytics_declined_and_another_one_trie
     )
     hands.use(dialog.locator("summary"))
     hands.field("Steps").fill("100")
-    expect(dialog.get_by_role("alert")).to_contain_text("name a share below 100")
+    expect(dialog.get_by_role("alert")).to_contain_text("include a share below 100")
     expect(dialog.get_by_role("button", name="Try it")).to_be_disabled()
     hands.field("Steps").fill("10")
     hands.field("Interval").fill("3d")
@@ -249,4 +249,4 @@ def test_an_execution_says_when_it_will_end_and_which_step_takes_unusually_long(
 
     hanging = client.start(workflow_id="report", inputs={"figures_s": 600})
     visit(f"executions/{hanging.id}")
-    expect(page.get_by_role("status", name="Why it waits")).to_contain_text("takes longer than 9")
+    expect(page.get_by_role("status", name="Why it waits")).to_contain_text("is slower than 9")

@@ -98,7 +98,7 @@ def test_catalogue_names_are_unique_per_tenant_and_limited_to_fifty():
     machine = Machine()
     assert [add(machine, owner, "team") for owner in ("shop", "shop", "bank")] == ["", "", ""]
     assert add(machine, "shop", "team", "another") == transcribed("shop", "team")
-    assert "tenant bank has" in add(machine, CLUSTER, "team")
+    assert "tenant bank already has" in add(machine, CLUSTER, "team")
     assert not add(machine, CLUSTER, "all")
     assert add(machine, "shop", "all") == transcribed()
     assert not any(add(machine, "shop", f"c{number}") for number in range(catalogues_max - 1))

@@ -33,7 +33,7 @@ from node.features.debugging.breakpoints.table import breakpoint_s_max, held_exe
 from node.json_fields import Doc, Envelope
 
 TAG: Final = "breakpoints"
-TAG_ABOUT: Final = "Holding live executions before a step"
+TAG_ABOUT: Final = "Pause running executions before a step"
 
 ForS = Annotated[float, Meta(gt=0, le=breakpoint_s_max)]
 
@@ -101,7 +101,7 @@ async def add(call: Call, body: BreakpointBody) -> BreakpointView:
     resource=CHECKED_ON_LOOKUP,
 )
 async def list_all(
-    call: Call, *, workflow_id: Annotated[str, Doc("Only those of this workflow.")] = ""
+    call: Call, *, workflow_id: Annotated[str, Doc("Return only the breakpoints of this workflow.")] = ""
 ) -> Annotated[list[BreakpointView], Envelope("Breakpoints", "breakpoints")]:
     """List the active breakpoints, oldest first, with their paused steps."""
     _check_level(call)
@@ -183,5 +183,5 @@ def _check_level(call: Call) -> None:
     """Raise `Conflict` if the leader may be too old to support breakpoints."""
     if call.node.level() < BREAKPOINTS_LEVEL:
         raise Conflict(
-            f"a breakpoint needs feature level {BREAKPOINTS_LEVEL} of the cluster: upgrade all nodes first"
+            f"breakpoints require cluster feature level {BREAKPOINTS_LEVEL}: upgrade all nodes first"
         )

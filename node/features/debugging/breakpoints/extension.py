@@ -171,7 +171,7 @@ class BreakpointWaits(WaitExplainer):
             step=stop.step,
             path=scope.path,
             code="breakpoint",
-            text=f"is held at a breakpoint, since {format_utc(since)}, until {format_utc(until)}",
+            text=f"is paused at a breakpoint, since {format_utc(since)}, until {format_utc(until)}",
             since=since,
             until=until,
             to_change=f"thaiyyal-node debug inspect {x.id}",

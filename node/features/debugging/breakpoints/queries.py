@@ -120,7 +120,7 @@ class AddBreakpointMutation(Mutation[BreakpointView], frozen=True, tag=412):
         _check_time(self.for_s)
         if not 1 <= self.most <= held_executions_max:
             raise _invalid_field(
-                "most", f"a breakpoint holds from 1 to {held_executions_max} executions at once"
+                "most", f"a breakpoint can pause 1 to {held_executions_max} executions at a time"
             )
         steps = self._sibling_steps(leader)
         row = Breakpoint(
@@ -128,7 +128,10 @@ class AddBreakpointMutation(Mutation[BreakpointView], frozen=True, tag=412):
         )
         if self.when.strip():
             if not leader.authorizer.may(Permission.READ, workflow_of(self.workflow_id)):
-                raise Forbidden(f"a condition looks at values: it takes {Permission.READ} to the workflow")
+                raise Forbidden(
+                    f"a condition reads values, so it requires the {Permission.READ} permission on the "
+                    "workflow"
+                )
             condition = _compile_condition(self.when, steps)
             row = replace(
                 row,
@@ -239,7 +242,7 @@ class ContinueExecutionMutation(Mutation[ExecutionView], frozen=True, tag=410):
             else:
                 return await leader.executions.view_by_id(id)
         if not is_repetition(x, self.key):
-            raise Conflict(f"execution {id} is {x.status} already")
+            raise Conflict(f"execution {id} is already {x.status}")
         return await leader.executions.view_by_id(id)
 
     async def _command(self, leader: Coordinator, x: Execution) -> Continue:
@@ -288,7 +291,7 @@ def _invalid_field(field: str, text: str) -> RequestInvalid:
 def _check_time(for_s: float) -> None:
     if not 0 < for_s <= breakpoint_s_max:
         raise _invalid_field(
-            "for_s", f"a breakpoint lasts for more than 0 and at most {breakpoint_s_max:.0f} seconds"
+            "for_s", f"a breakpoint must last more than 0 and at most {breakpoint_s_max:.0f} seconds"
         )
 
 

@@ -54,15 +54,23 @@ class BreakpointView(Struct, frozen=True, array_like=True):
     id: str
     workflow_id: str
     step: str
-    when: Annotated[NullIfEmpty[str], Doc("Null: always.")]
-    most: Annotated[Count, Schema(maximum=held_executions_max), Doc("Executions that it holds at once.")]
+    when: Annotated[NullIfEmpty[str], Doc("The condition for pausing; null to always pause.")]
+    most: Annotated[
+        Count,
+        Schema(maximum=held_executions_max),
+        Doc("Maximum number of executions that the breakpoint pauses at a time."),
+    ]
     created_at: Timestamp
     created_by: str
     expires_at: Timestamp
     problem: Annotated[
-        NullIfEmpty[str], Doc("Why `when` could not be evaluated, the first time. There it holds nothing.")
+        NullIfEmpty[str],
+        Doc(
+            "The first error from evaluating `when`. An execution is not paused if the condition cannot be "
+            "evaluated."
+        ),
     ]
-    held: Annotated[list[PausedStepView], Doc("The longest held first.")]
+    held: Annotated[list[PausedStepView], Doc("The paused steps, longest paused first.")]
 
 
 def view_of(state: State, key: BreakpointKey) -> BreakpointView:
@@ -81,7 +89,7 @@ def view_of(state: State, key: BreakpointKey) -> BreakpointView:
 
 def not_found_message(id: str) -> str:
     """Return the error message for a breakpoint that does not exist."""
-    return f"there is no breakpoint {id[:100]!r}: it may have expired, or have been removed"
+    return f"there is no breakpoint {id[:100]!r}: it may have expired or been deleted"
 
 
 class AddBreakpoint(Command, frozen=True, tag=412):
@@ -98,12 +106,14 @@ class AddBreakpoint(Command, frozen=True, tag=412):
         known = rows.get(key)
         if known is None:
             if sum([tenant == self.tenant for tenant, _ in rows]) >= breakpoints_max:
-                text = f"there are {breakpoints_max} breakpoints (limit breakpoints_max): remove one"
+                text = f"there are already {breakpoints_max} breakpoints (limit breakpoints_max): delete one"
                 raise Refusal("conflict", text)
             row = rows[key] = replace(new, created_at=t.now, expires_at=t.now + self.for_s)
             t.fx.timers.append(timer_of(key, row.expires_at))
         elif _settings(known) != _settings(new):
-            raise Refusal("conflict", "the key of this request has made another breakpoint: take a new key")
+            raise Refusal(
+                "conflict", "this idempotency key was already used for a different breakpoint: use a new key"
+            )
         return view_of(t.state, key)
 
     def audit_description(self) -> AuditDescription:
@@ -208,7 +218,7 @@ class Continue(Command, frozen=True, tag=410):
         found = self.selected_attempts(x, program)
         if self.input is not None:
             if self.migrations != times_migrated(x):
-                return CommandRefused("conflict", f"execution {x.id} has migrated meanwhile: ask again")
+                return CommandRefused("conflict", f"execution {x.id} was migrated in the meantime: try again")
             if missing := t.state.payloads.reference_problem(x.tenant, self.input):
                 return CommandRefused("payload_unknown", missing)
             [(scope, attempt, step)] = found
@@ -231,24 +241,29 @@ class Continue(Command, frozen=True, tag=410):
         paused = [(scope, attempt, stop.step) for scope, attempt, stop in paused_attempts_of(x)]
         paused.sort(key=lambda each: (each[1].segment, each[0].path))
         if not paused:
-            raise Refusal("conflict", f"no step of execution {x.id} is held at a breakpoint (any more)")
+            raise Refusal("conflict", f"no step of execution {x.id} is currently paused at a breakpoint")
         found = [each for each in paused if self.step in ("", each[2]) and self.path in (None, each[0].path)]
         if not found:
             raise Refusal(
-                "conflict", f"that step of execution {x.id} is not held; these are: {_format_steps(paused)}"
+                "conflict",
+                f"that step of execution {x.id} is not paused; the paused steps are: {_format_steps(paused)}",
             )
         if self.input is None:
             return found
         if len(found) > 1:
-            text = f"an input is for one step, and these are held: {_format_steps(found)}; give `step` and `path`"
+            text = (
+                f"an input applies to a single step, but several are paused: {_format_steps(found)}; "
+                "provide `step` and `path`"
+            )
             raise Refusal("conflict", text)
         [(scope, _, step)] = found
         source = program.paused_input_source(program.plan.step_ids.index(step))
         if source == -1 and not is_object(scope.item):
-            source = "the item of its loop is too big to be kept with the execution"
+            source = "its loop item is too large to be stored with the execution"
         if isinstance(source, str):
             raise Refusal(
-                "conflict", f"the input of step {step} cannot be edited: {source}; skip it, or fork"
+                "conflict",
+                f"the input of step {step} cannot be edited: {source}; skip it, or fork the execution",
             )
         return found
 

@@ -54,11 +54,13 @@ async def get_bundle(
         tuple[str, ...],
         Parse(_parse_values),
         Doc(
-            "Which values are real, with commas between: node.price, node.rows[2], inputs.total; * for all, "
-            "and for the texts of errors. All others are stand-ins."
+            "The values to export unmasked, comma-separated: node.price, node.rows[2], inputs.total. Use * "
+            "for all values and for error messages. All other values are replaced with placeholders."
         ),
     ] = (),
-    logs: Annotated[BooleanFlag, Doc("With values=*: adds what the steps printed and logged.")] = False,
+    logs: Annotated[
+        BooleanFlag, Doc("With values=*, also include what the steps printed and logged.")
+    ] = False,
 ) -> AnyReply:
     """Export an execution and its children as a debug bundle.
 
@@ -71,8 +73,8 @@ async def get_bundle(
         with masked_reads():
             await call.node.engine.get(id)
         raise Conflict(
-            f"executions are exported from feature level {RecordExport.feature_level} of the cluster on: "
-            "upgrade all nodes first"
+            f"exporting executions requires cluster feature level {RecordExport.feature_level}: upgrade all "
+            "nodes first"
         )
     made = await call.call_leader(GetBundle(id, values, with_logs))
     lines = await _logs(call, made.ids) if with_logs else {}

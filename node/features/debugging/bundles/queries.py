@@ -52,7 +52,7 @@ class GetBundle(Query[BundleExportResponse], frozen=True):
             for about in _audit_details(self.values, len(made.ids) - 1, with_logs=self.with_logs):
                 await leader.commands.propose(RecordExport(self.execution_id, about), size=len(about))
         except (Overloaded, StorageFull) as error:
-            raise Unavailable(f"it cannot be recorded that you export this: {error.message}") from None
+            raise Unavailable(f"the export cannot be recorded in the audit log: {error.message}") from None
         return BundleExportResponse(made.file, made.ids, on_record)
 
 

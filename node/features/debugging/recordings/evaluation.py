@@ -85,10 +85,13 @@ class FindFirstEventJob(RecordingJob[EvaluationResult], frozen=True, tag="FindFi
             if value is True:
                 return _build_result(inspector, position, value)
             if value is not False and value is not None:
-                text = f"a condition must give true or false; at event {position.seq} this gives {kind_name(value)}"
+                text = (
+                    f"a condition must evaluate to true or false; at event {position.seq} it evaluates to "
+                    f"{kind_name(value)}"
+                )
                 raise ExpressionInvalid(text, position=0)
             has_had_value = True
-        why = "" if has_had_value else "no such round has begun" if problem is None else problem.reason
+        why = "" if has_had_value else "no such iteration has started" if problem is None else problem.reason
         path, why = self.path or (), why[:_PROBLEM_CHARS_MAX]
         return EvaluationResult(None, path, None, None, timeline.last, timeline.exact_until, why)
 
@@ -116,7 +119,7 @@ def compile_request_expression(text: str) -> CompiledExpression:
     except ExpressionError as error:
         raise ExpressionInvalid(error.reason, position=error.position) from None
     if expression.secrets:
-        why = "secrets are given to steps only, and no recording has them"
+        why = "secrets are available only to steps and are never recorded"
         raise ExpressionInvalid(why, position=max(text.find("secrets"), 0))
     return expression
 
@@ -147,7 +150,8 @@ def evaluate_at(
             why = f"{_no_result(lacking)} at event {position.seq}"
             if loops[lacking] and (position.round is None or position.round.loop != loops[lacking]):
                 why += (
-                    f" in this place: it stands in the loop {loops[lacking]}; name a round of that by `path`"
+                    f" here, because it is inside the loop {loops[lacking]}; select an iteration of that "
+                    "loop with `path`"
                 )
         raise ExpressionInvalid(why, position=error.position) from None
 
@@ -204,11 +208,13 @@ def _build_result(
 ) -> EvaluationResult:
     timeline = inspector.timeline
     if not is_within_size(value, SHOWN_PARTS_MAX):
-        raise TooLarge(f"its value has {SHOWN_PARTS_MAX} fields and elements or more; ask for a part of it")
+        raise TooLarge(
+            f"its value has {SHOWN_PARTS_MAX} or more fields and elements; request only a part of it"
+        )
     try:
         encrypted = inspector.reader.encrypt(value)
     except CodecError as error:
-        raise ExpressionInvalid(f"its value cannot be passed on: {error}") from None
+        raise ExpressionInvalid(f"its value cannot be serialized: {error}") from None
     event = timeline.events[position.seq - 1]
     return EvaluationResult(
         position.seq, position.path, event, encrypted, timeline.last, timeline.exact_until

@@ -108,16 +108,17 @@ class ExecutionInspector:
         last, count, wrong = timeline.last, len(timeline.events), timeline.exact_until
         if at is not None and not 1 <= at <= count:
             raise NoSuchEvent(
-                f"execution {id} has no event {at}: they count from 1 to {count}", last_event=last
+                f"execution {id} has no event {at}: its events are numbered from 1 to {count}",
+                last_event=last,
             )
         if last and (at is None or at <= last):
             return last if at is None else at
         if wrong is not None:
-            why = f"from event {wrong} on, what this version computes is not what the history has"
+            why = f"from event {wrong} on, the state that this version computes does not match the history"
         elif last:
             why = f"its recording ends with event {last}"
         else:
-            why = "it has no recording: that was not made, or is not kept any more"
+            why = "it was not recorded, or its recording is no longer stored"
         what = "no event" if at is None or not last else f"event {at}"
         can = "cannot" if at is not None and last else "can"
         raise NotRecorded(
@@ -142,11 +143,13 @@ class ExecutionInspector:
         where = f"the loop {loops[step]}" if step is not None and loops[step] else "the execution"
         if step is not None and path is not None and len(path) < depth_of(loops, step):
             raise RequestInvalid(
-                f"path: step {step} stands in {where}: name a round of that, or leave `path` out"
+                f"path: step {step} is inside {where}: specify one of its iterations, or omit `path`"
             )
         if step is not None and not path:
             return ExecutionPosition(seq, None, step)  # no round of its loop has started
-        raise RequestInvalid(f"path: at event {seq} {where} has no round {'.'.join(map(str, path or ()))}")
+        raise RequestInvalid(
+            f"path: at event {seq} {where} has no iteration {'.'.join(map(str, path or ()))}"
+        )
 
     def find(
         self, seq: int, path: Path | None, step: str | None, named: Collection[str] = ()

@@ -45,7 +45,9 @@ def compile_for_inspection(
             )
         return compile_plan(loaded, Settings(**language.settings))
     except LoadError as error:
-        raise Conflict(f"the definition of this execution does not load here: {error.text}") from None
+        raise Conflict(
+            f"the definition of this execution cannot be loaded on this node: {error.text}"
+        ) from None
 
 
 def _removed_packages(payload: bytes, timelines: Iterable[Timeline]) -> Packages:

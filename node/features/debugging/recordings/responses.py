@@ -15,8 +15,10 @@ from node.language.messages import StepError
 from node.values.fields import BigValue
 
 RoundStatus = Literal["running", "completed", "failed", "cancelled"]
-RoundPath = Annotated[tuple[Count, ...], Doc("A round of a loop, the outermost first; empty outside loops.")]
-ValueName = Annotated[str, Doc("An expression that gives the value there.")]
+RoundPath = Annotated[
+    tuple[Count, ...], Doc("The indexes of a loop iteration, outermost loop first. Empty outside loops.")
+]
+ValueName = Annotated[str, Doc("An expression that evaluates to the value at that event.")]
 
 
 @schema_name("MomentRound")
@@ -34,8 +36,8 @@ class ValueChange(Struct, frozen=True, array_like=True):
 
     name: ValueName
     path: RoundPath
-    before: Annotated[OmitIfNone[BigValue], Doc("Absent if there was no value.")]
-    after: Annotated[OmitIfNone[BigValue], Doc("Absent if there is none.")]
+    before: Annotated[OmitIfNone[BigValue], Doc("The previous value. Absent if there was none.")]
+    after: Annotated[OmitIfNone[BigValue], Doc("The new value. Absent if there is none.")]
 
 
 class StepInputValue(Struct, frozen=True, array_like=True):

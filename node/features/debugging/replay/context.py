@@ -51,11 +51,12 @@ class ReplaySession:
         self.bytes_allowed -= size
         if self.tasks_allowed < -tasks_beyond_max:
             raise NotReplayed(
-                f"it runs over {tasks_beyond_max:,} tasks more than it did (limit tasks_beyond_max)"
+                f"it runs over {tasks_beyond_max:,} more tasks than the original did (limit tasks_beyond_max)"
             )
         if self.bytes_allowed < -bytes_beyond_max:
             raise NotReplayed(
-                f"its steps give over {bytes_beyond_max >> 20} MiB more than they did (limit bytes_beyond_max)"
+                f"its steps return over {bytes_beyond_max >> 20} MiB more than they originally did (limit "
+                "bytes_beyond_max)"
             )
 
 

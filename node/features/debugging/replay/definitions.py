@@ -56,7 +56,7 @@ class DefinitionPairing:
     def __init__(self, old: Plan, program: Program, new: Plan) -> None:
         control = program.plan
         if tuple([step.id for step in old.steps]) != control.step_ids:
-            raise NotReplayed("this version orders the steps of its definition otherwise than it was run")
+            raise NotReplayed("this version orders the definition's steps differently from the original run")
         self.has_recorded_segments = [each.steps for each in old.segments] == [
             each.steps for each in control.segments
         ]
@@ -268,4 +268,4 @@ def _compile(
         registry = {**LEVEL1, **node_types, **recorded_types, **step_types}
         return compile_plan(load(payload, registry=registry, for_others=True, packages=packages), settings)
     except LoadError as error:
-        raise NotReplayed(f"the definition does not load: {error.text}") from None
+        raise NotReplayed(f"the definition cannot be loaded: {error.text}") from None

@@ -169,7 +169,7 @@ class ReplayDriver:
                 else True
             )
         if about == m.LookupKind.CHILD:
-            return "not_recorded", "the recording has no child of this step", False
+            return "not_recorded", "the recording has no child execution for this step", False
         return {m.LookupKind.CHANCE: 0.5, m.LookupKind.LETTER: next(self._numbers)}.get(about)
 
     def note(self, fx: Effects) -> None:

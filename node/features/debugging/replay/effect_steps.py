@@ -83,7 +83,9 @@ def _replay_effect(
             context.changed_signal_waits.add((context.names[step.index], task_context.task.path))
         if request.failure is None and request.needs == "time":
             return _run_wait(task_context, step, inputs, state)
-        return request.failure or _mock_or_halt(task_context, step, "it asks otherwise than it did")
+        return request.failure or _mock_or_halt(
+            task_context, step, "its request differs from the recorded one"
+        )
     if step.type == "http" and task_context.plan.level == 1:
         state.http_calls += 1
     _report_hidden_differences(task_context, step, visit, request)
@@ -101,7 +103,7 @@ def _report_hidden_differences(
         lacks_secret and (is_changed or not pairing.has_same_inputs)
     ):
         task_context.report_difference(
-            "stand_ins_decide", step, text="is changed, and has read values that are not the real ones"
+            "stand_ins_decide", step, text="has changed, and read values that are not the real ones"
         )
     for other, would_wait in pairing.reordered(
         visit.step, step.index, task_context.context.definition.program
@@ -124,7 +126,7 @@ def _recorded_response(
     report = visit.report
     if visit.kind == "unknown":
         if visit.is_interrupted and task_context.repeats_interruption(step, visit):
-            task_context.stop("as it was then", visit)
+            task_context.stop("as in the recording", visit)
         if later := [
             each
             for each in _visits_of(task_context, step)
@@ -132,11 +134,14 @@ def _recorded_response(
         ]:
             return _recorded_response(task_context, step, inputs, state, later[0], timeouts_s)
         if not visit.is_interrupted and task_context.exact is not None:
-            task_context.stop("as it was then", report.visits[-1])
+            task_context.stop("as in the recording", report.visits[-1])
         task_context.report_difference(
-            "asks_otherwise", step, task_context.timeout_increase(report), "has got no answer then"
+            "asks_otherwise",
+            step,
+            task_context.timeout_increase(report),
+            "received no response in the recording",
         )
-        return _mock_or_halt(task_context, step, "it has got no answer then")
+        return _mock_or_halt(task_context, step, "it received no response in the recording")
     if visit.kind == "waits" and not task_context.waits_differently:
         task_context.as_recorded = visit
         return Suspend("timer")  # the recorded wait takes its place
@@ -145,8 +150,10 @@ def _recorded_response(
     (was_s, limit_s), error = timeouts_s, report.result.error
     if visit.kind == "failed" and error and _TIMED_OUT in error.message and (limit_s or 0) > (was_s or 0):
         field = FieldDifference(place="timeout", was=was_s, would_be=limit_s)
-        task_context.report_difference("asks_otherwise", step, ValueDiff((field,)), "has got no answer then")
-        return _mock_or_halt(task_context, step, "it has got no answer then")
+        task_context.report_difference(
+            "asks_otherwise", step, ValueDiff((field,)), "received no response in the recording"
+        )
+        return _mock_or_halt(task_context, step, "it received no response in the recording")
     return task_context.timed_out(step, visit, timeouts_s) or task_context.use_recorded(
         step, visit, recorded_outcome(visit), state
     )
@@ -185,18 +192,22 @@ def _handle_unrecorded(
     request: ExternalStepRequest,
 ) -> Outcome:
     if task_context.is_past_recording():
-        task_context.stop("the execution has not come so far")
+        task_context.stop("the recorded execution did not get this far")
     if request.failure is not None:
         task_context.report_difference("other_result", step, text=f"would fail: {request.failure.text}")
         return request.failure
     visits = [each for each in _visits_of(task_context, step) if each.kind != "skipped"]
-    text = "would ask, and did not"
+    text = "would send a request, but originally did not"
     if visits:
-        text = "has got no answer then" if visits[-1].kind == "unknown" else "would be tried once more"
+        text = (
+            "received no response in the recording"
+            if visits[-1].kind == "unknown"
+            else "would be retried once more"
+        )
     task_context.report_difference("asks_anew", step, text=text)
     if request.needs == "time":
         return _run_wait(task_context, step, inputs, state)
-    return _mock_or_halt(task_context, step, "the recording has no answer for it")
+    return _mock_or_halt(task_context, step, "the recording has no response for it")
 
 
 def _match_by_request(

@@ -202,7 +202,7 @@ def _dead_letter(
 def _apply_operator_command(driver: ReplayDriver, place: StepInRound, command: Command) -> None:
     answer = driver.apply_command(command)
     if isinstance(answer, CommandRefused):
-        driver.end_branch(place, f"what an operator has done could not be done: {answer.message}")
+        driver.end_branch(place, f"an operator's action could not be replayed: {answer.message}")
     else:
         driver.ended_branches.pop(place, None)
 

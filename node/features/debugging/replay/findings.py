@@ -10,7 +10,7 @@ from node.features.debugging.replay.verdicts import DifferenceKind, ReplayDiffer
 
 differences_max: Final = 100
 """The most differences listed in a verdict. The rest are only counted."""
-DIFFERENT_END_TEXT: Final = "the execution would end otherwise"
+DIFFERENT_END_TEXT: Final = "the execution would end differently"
 LATER: Final = 1 << 30
 Position = tuple[int, ...]
 """A (turn, step number) pair in the recording. In a child, it is prefixed by the position of the child's start."""

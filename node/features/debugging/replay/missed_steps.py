@@ -53,7 +53,7 @@ def report_missed_steps(
             [each == name for visits in context.recording.visits.values() for each, _ in signals_read(visits)]
         )
         for place, visit in places[: max(count - read.get(name, 0), 0)]:
-            _report(context, "signal_unread", place, visit, f"nobody waits for the signal {name} any more")
+            _report(context, "signal_unread", place, visit, f"nothing waits for the signal {name} anymore")
 
 
 def signals_read(visits: list[StepVisit]) -> list[tuple[str, StepVisit]]:
@@ -77,7 +77,7 @@ def _report_unmatched(
 ) -> None:
     old = first.report.pairing.old
     has_run = any(each.is_matched and each.kind != "skipped" for each in visits)
-    text = "is gone" if place[0] not in context.numbers else "would not run"
+    text = "was removed" if place[0] not in context.numbers else "would not run"
     if not has_external_effect(old, old.steps[first.step]):
         if not has_run:
             _report(context, "other_result", place, first, text)
@@ -90,7 +90,7 @@ def _report_unmatched(
             "asks_no_more",
             place,
             first,
-            "would not get its answer" if waited else "would not be tried again",
+            "would not get its response" if waited else "would not be retried",
         )
 
 

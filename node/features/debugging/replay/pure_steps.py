@@ -33,12 +33,12 @@ def replay_pure_step(
     is_python = bool(task_context.context.definition.python[step.index])
     task_context.check_masks(step, state, visit)
     if visit is not None and visit.is_interrupted and task_context.repeats_interruption(step, visit):
-        task_context.stop("as it was then", visit)
+        task_context.stop("as in the recording", visit)
     if visit is not None and _had_effect(task_context, step, visit):
         task_context.report_difference(
             "asks_no_more",
             step,
-            text=f"only computes, and was a step of the type {_recorded_step(visit).type}",
+            text=f"no longer sends a request; it was a step of type {_recorded_step(visit).type}",
         )
     task_context.used_placeholder, inexact_reads_before = False, task_context.inexact_reads
     got = task_context.run(step, inputs, state, is_python=is_python)
@@ -47,9 +47,9 @@ def replay_pure_step(
         task_context.stop(got.text)
     if visit is None or visit.kind == "waits":
         if task_context.is_past_recording():
-            task_context.stop("the execution has not come so far")
+            task_context.stop("the recorded execution did not get this far")
         if task_context.task.resume is None or step.type in LOOPS:
-            task_context.report_difference("other_result", step, text="would run, and did not")
+            task_context.report_difference("other_result", step, text="would run, but originally did not")
         return got
     if (timed_out := task_context.timed_out(step, visit)) is not None:
         return timed_out
@@ -57,7 +57,7 @@ def replay_pure_step(
     if task_context.is_redacted and not is_unchanged:
         found = SAME if visit.kind == "unknown" else _diff(visit, recorded_outcome(visit), got)
         task_context.report_difference(
-            "other_result", step, found, "is changed, and has read values that are not the real ones"
+            "other_result", step, found, "has changed, and read values that are not the real ones"
         )
     elif visit.kind == "gave" and _encoded(got) == visit.report.result.outputs[visit.step]:
         return got
@@ -86,7 +86,9 @@ def _compare_with_recording(
     if visit.kind == "unknown":
         if visit.is_interrupted and error is not None:
             task_context.report_difference(
-                "other_result", step, text=f"has failed then, and would not so: {error.message}"
+                "other_result",
+                step,
+                text=f"originally failed, but would not fail this way now: {error.message}",
             )
         elif not function and (found := _diff(visit, _control_run(task_context, visit, state), got)):
             task_context.report_difference("other_result", step, found)
@@ -110,7 +112,7 @@ def _compare_with_recording(
             task_context.context.session.findings.not_run[function] = None
             return task_context.use_recorded(step, visit, was, state)
         exact = task_context.exact
-        text = "gives something else for the same arguments" if has_same_arguments else ""
+        text = "returns a different result for the same arguments" if has_same_arguments else ""
         follows = has_same_arguments and task_context.is_redacted
         if follows and task_context.has_masks:
             text = "cannot be compared, because its arguments or its result are masked"
@@ -131,7 +133,10 @@ def _compare_with_recording(
             if task_context.context.session.has_placeholders and routing_key(was) != routing_key(got):
                 exact = task_context.exact
                 task_context.report_difference(
-                    "other_result", step, text="would go another way on stand-ins; the record is followed"
+                    "other_result",
+                    step,
+                    text="would take another branch with the placeholder values; the replay follows the "
+                    "recording",
                 )
                 task_context.exact = exact
             return task_context.use_recorded(step, visit, was, state, got)

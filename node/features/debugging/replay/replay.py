@@ -111,7 +111,7 @@ class _Replayer:
         _check(timeline)
         old = session.reader.plan(definition.payload)
         if GIVEN in old.definition.step_types:
-            raise NotReplayed("it is a trial: its steps were given their results")
+            raise NotReplayed("it is a test run, whose steps were given their results")
         language = (
             session.reader.bundle.language if isinstance(session.reader, BundleRecordingReader) else None
         )
@@ -144,7 +144,10 @@ class _Replayer:
     def _child(self, id: str, parent_position: Position) -> ReplayEnd | None:
         """Replay a child. Return None if its step must use the outcome in the parent's recording instead."""
         if id in self.drivers or self._depth >= depth_max:
-            raise NotReplayed(f"its children are their own, or more than {depth_max} deep (limit depth_max)")
+            raise NotReplayed(
+                f"its child executions form a cycle or are nested more than {depth_max} deep (limit "
+                "depth_max)"
+            )
         findings, changed, payload = self.session.findings, self.session.change.children, None
         self._depth += 1
         try:
@@ -165,10 +168,15 @@ class _Replayer:
 
 def _check(timeline: Timeline) -> None:
     if timeline.exact_until is not None:
-        raise _NotRecorded(f"from event {timeline.exact_until} on its recording does not make its history")
+        raise _NotRecorded(
+            f"from event {timeline.exact_until} on, its recording does not reproduce its history"
+        )
     if not timeline.turns:
         raise _NotRecorded("it has no recording")
     if timeline.last < len(timeline.events):
-        raise _NotRecorded("over recordings.execution_bytes_max, or cut otherwise: its recording ends early")
+        raise _NotRecorded(
+            "its recording ends early: it exceeded recordings.execution_bytes_max or was truncated for "
+            "another reason"
+        )
     if not timeline.definition.payload:
-        raise _NotRecorded("its definition is not kept any more")
+        raise _NotRecorded("its definition is no longer stored")

@@ -42,7 +42,7 @@ def find_start_turn(
     )
     if has_other_inputs and record.origin is not None:
         raise NotReplayed(
-            f"it is a fork, and has taken over inputs whose defaults are changed; replay {record.origin}"
+            f"it is a fork that reused inputs whose defaults have changed; replay {record.origin} instead"
         )
     if migrations and pairing.has_same_layout and (record.origin is not None or not is_changed):
         start = migrations[-1] + 1
@@ -50,13 +50,14 @@ def find_start_turn(
         return None
     elif not pairing.has_same_layout:
         raise NotReplayed(
-            f"it is a fork, and what it has taken over does not fit other steps or edges; replay {record.origin}"
+            "it is a fork, and its reused results do not fit the changed steps or edges; replay "
+            f"{record.origin} instead"
         )
     else:
         start = 0
     while type(turns[start].move) is not m.RecordSnapshot or timeline.after(start).gate != Gate.OPEN:
         if start == len(turns) - 1:
-            raise NotReplayed("it waits before its first step: nothing of it has run yet")
+            raise NotReplayed("it is still waiting before its first step, so nothing has run yet")
         start += 1
     image = turns[start].move
     assert isinstance(image, m.RecordSnapshot)
@@ -68,7 +69,10 @@ def find_start_turn(
                 pairing.names[step.index].removeprefix(REMOVED_PREFIX),
                 record.origin or "another execution",
             )
-            raise NotReplayed(f"step {name} is changed, and its result was taken over; replay {origin}")
+            raise NotReplayed(
+                f"step {name} has changed, but its result was reused from another execution; replay "
+                f"{origin} instead"
+            )
     return start
 
 
@@ -83,7 +87,7 @@ def start_execution(t: Transition, context: ReplayContext, start: int | None) ->
     timeline, replay_definition = context.recording.timeline, context.definition
     move, program = timeline.turns[start or 0].move, replay_definition.program
     if not isinstance(move, m.PlainStart | m.RecordSnapshot):
-        raise NotReplayed("its recording does not begin with its start")
+        raise NotReplayed("its recording does not include its start")
     apply_rules(t, _without_size_limits(move.rules, context.record))
     definition = StoredDefinition(replay_definition.compiled.payload, program.plan, program)
     t.state.definitions[replay_definition.plan.hash] = definition

@@ -75,7 +75,7 @@ class EvaluateAtBody(OriginBody, frozen=True, forbid_unknown_fields=True, kw_onl
 
 def _parse_path(text: str) -> tuple[int, ...]:
     if not re.fullmatch(_PATH, text):
-        raise ValueError(f"must be numbers of rounds with dots between, such as 2.0, got {text[:50]!r}")
+        raise ValueError(f"must be iteration numbers separated by dots, such as 2.0, got {text[:50]!r}")
     return tuple(map(int, text.split("."))) if text else ()
 
 
@@ -94,9 +94,12 @@ async def get_state_at_event(
         tuple[int, ...] | None,
         Parse(_parse_path),
         Schema(pattern=f"^{_PATH}$"),
-        Doc("A round of a loop, as 2 or 2.0; empty: outside all loops. Without it, that of the event."),
+        Doc(
+            "A loop iteration, such as 2 or 2.0, or empty for outside all loops. Defaults to the event's "
+            "iteration."
+        ),
     ] = None,
-    step: Annotated[str, Doc("Adds the values that this step got and gave.")] = "",
+    step: Annotated[str, Doc("Also return this step's inputs and result.")] = "",
 ) -> AnyReply:
     """Get the state of an execution after one of its events.
 
@@ -104,7 +107,9 @@ async def get_state_at_event(
     """
     seq = call.parameters["seq"]
     if seq != "last" and not re.fullmatch(_NUMBER, seq):
-        raise ApiError("invalid_value", f"an event is named by its `seq` or by `last`, not by {seq[:50]!r}")
+        raise ApiError(
+            "invalid_value", f"an event must be specified by its `seq` or as `last`, not {seq[:50]!r}"
+        )
     at = None if seq == "last" else int(seq)
     leader_query = GetStateAtEvent(await _recorded_id(call), at, path, step or None)
     return await _query_and_render(call, leader_query, state_at_event_json)

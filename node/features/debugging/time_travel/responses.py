@@ -32,11 +32,12 @@ from node.values.fields import BigValue
 _Event = Annotated[ExecutionEvent, Convert(event_object), Ref("Event")]
 _Masks = Annotated[
     OmitIfEmpty[list[str]],
-    Doc("Masks that have stood for values which the caller does not see; absent if none."),
+    Doc("The masks that replaced values that the caller may not see. Absent if there are none."),
 ]
 _LastEvent = Annotated[Count, Doc("The last event that can be shown.")]
 _ExactUntil = Annotated[
-    Count | None, Doc("The first event that is computed otherwise than the history has it; null if none is.")
+    Count | None,
+    Doc("The first event whose computed state does not match the history; null if there is none."),
 ]
 
 
@@ -46,34 +47,41 @@ class StepValuesJson(Struct, frozen=True, kw_only=True):
 
     step: str
     path: RoundPath
-    got: Annotated[list[StepInputValue], Doc("By its edges, and what it names.")]
+    got: Annotated[
+        list[StepInputValue], Doc("The values that the step received through its edges and by name.")
+    ]
     gave: OmitIfNone[BigValue] = None
     error: OmitIfNone[ErrorJson] = None
-    edited: Annotated[bool, Doc("Somebody has edited its input or its item.")]
+    edited: Annotated[bool, Doc("Whether the step's input or item was edited.")]
 
 
 class StateAtEventJson(Struct, frozen=True, kw_only=True):
     """The fields that the state at an event adds to the execution object."""
 
-    steps: Annotated[list[Annotated[Any, Ref("MomentStep")]], Doc("As they were.")]
+    steps: Annotated[list[Annotated[Any, Ref("MomentStep")]], Doc("The state of each step at this event.")]
     at: Count
     event: _Event
-    events: Annotated[Count, Doc("How many the history has.")]
+    events: Annotated[Count, Doc("Number of events in the history.")]
     last_event: _LastEvent
     exact_until: _ExactUntil
-    path: Annotated[RoundPath, Doc("The round whose results, and those around it, are in `node_results`.")]
-    item: Annotated[BigValue | None, Doc("Of that round; null outside loops.")]
-    inputs: BigValue
-    variables: Annotated[BigValue, Doc("By name.")]
-    state: Annotated[
-        BigValue, Doc("`counter`, `accumulator` and `context`, as far as steps have touched them.")
+    path: Annotated[
+        RoundPath,
+        Doc(
+            "The iteration whose results, together with those of its enclosing scopes, are in `node_results`."
+        ),
     ]
-    unknown: Annotated[list[str], Doc("Names whose values cannot be worked out at this event.")]
-    signals: Annotated[dict[str, list[BigValue]], Doc("Those that no step has read, by name.")]
-    rounds: Annotated[list[RoundView], Doc("Of those that have begun, the nearest to `path`.")]
+    item: Annotated[BigValue | None, Doc("The item of that iteration; null outside loops.")]
+    inputs: BigValue
+    variables: Annotated[BigValue, Doc("Keyed by name.")]
+    state: Annotated[
+        BigValue, Doc("`counter`, `accumulator` and `context`, to the extent that steps have used them.")
+    ]
+    unknown: Annotated[list[str], Doc("Names whose values cannot be determined at this event.")]
+    signals: Annotated[dict[str, list[BigValue]], Doc("Signals that no step has read yet, keyed by name.")]
+    rounds: Annotated[list[RoundView], Doc("The started iterations that are nearest to `path`.")]
     rounds_total: Count
-    changed: Annotated[list[ValueChange], Doc("Since the event before.")]
-    changed_more: Annotated[bool, Doc("More has changed than is listed.")]
+    changed: Annotated[list[ValueChange], Doc("The values that have changed since the previous event.")]
+    changed_more: Annotated[bool, Doc("Whether there are more changes than are listed.")]
     step_values: OmitIfNone[StepValuesJson] = None
     masked: _Masks
 
@@ -82,13 +90,21 @@ class StateAtEventJson(Struct, frozen=True, kw_only=True):
 class EvaluationJson(Struct, frozen=True, kw_only=True):
     """The value of an expression. If a search found nothing, `at`, `event` and `value` are null."""
 
-    at: Annotated[Count | None, Doc("Null: with `first`, it holds at no event.")]
+    at: Annotated[
+        Count | None,
+        Doc(
+            "The event at which the expression was evaluated. With `first`, null if the condition is never "
+            "true."
+        ),
+    ]
     path: RoundPath
     event: _Event | None
     value: BigValue | None
     last_event: _LastEvent
     exact_until: _ExactUntil
-    problem: Annotated[OmitIfEmpty[str], Doc("With `first`: why it could be evaluated at no event.")]
+    problem: Annotated[
+        OmitIfEmpty[str], Doc("With `first`: why the expression could not be evaluated at any event.")
+    ]
     masked: _Masks
 
 
@@ -97,7 +113,9 @@ class LineageTree(Struct, frozen=True):
     """A value, and the values that it was derived from."""
 
     line: Flattened[LineageLine]
-    sources: Annotated[list[LineageTree], JsonName("from"), Doc("What it was made of.")]
+    sources: Annotated[
+        list[LineageTree], JsonName("from"), Doc("The values that this value was computed from.")
+    ]
 
 
 @schema_name("ValueOrigin")
@@ -112,7 +130,7 @@ class LineageJson(Struct, frozen=True, kw_only=True):
 def _extended_schemas() -> dict[str, Json]:
     """Return the schemas that extend the hand-written ones of an execution and a step, and those that they use."""
     types = SchemaBuilder()
-    child = {**TEXT, "description": "The execution that it has started last."}
+    child = {**TEXT, "description": "The child execution that the step started most recently."}
     return {
         "Moment": {"allOf": [ref("Execution"), types.schema(StateAtEventJson)]},
         "MomentStep": {"allOf": [ref("Step"), object_of({"child": child}, optional=("child",))]},

@@ -31,7 +31,7 @@ from node.features.editor.drafts.queries import (
 from node.json_fields import Count, Doc, NullIfEmpty, OmitIfNone, Timestamp, from_fields, schema_name
 
 TAG: Final = "drafts"
-TAG_ABOUT: Final = "Drawings that are not saved yet"
+TAG_ABOUT: Final = "Unsaved workflow drafts"
 
 draft_bytes_max: Final = 1024 * 1024
 revisions_max: Final = 20
@@ -64,18 +64,23 @@ class Draft(Struct, frozen=True, kw_only=True):
     """A draft as one caller sees it."""
 
     id: str
-    by: Annotated[str, Doc("Whose it is: `person` of `GET /v1/whoami`.")]
+    by: Annotated[str, Doc("The draft's owner, as `person` in `GET /v1/whoami`.")]
     mine: bool
     workflow_id: NullIfEmpty[str]
-    version: Annotated[NullIfEmpty[int], Doc("The one that it was begun from.")]
+    version: Annotated[NullIfEmpty[int], Doc("The workflow version that the draft is based on.")]
     name: str
     steps_total: Count
     bytes: Count
     revision: str
     changed_at: Timestamp
     until: Timestamp
-    workflow: Annotated[OmitIfNone[Raw], Doc("The drawing; only in the answer to `GET` of one draft.")] = None
-    history: Annotated[OmitIfNone[Raw], Doc("As it was sent; likewise.")] = None
+    workflow: Annotated[
+        OmitIfNone[Raw], Doc("The workflow definition. Included only when a single draft is requested.")
+    ] = None
+    history: Annotated[
+        OmitIfNone[Raw],
+        Doc("The edit history, as it was sent. Included only when a single draft is requested."),
+    ] = None
 
     @classmethod
     def of(cls, view: DraftView, person: str, **content: Raw) -> Draft:
@@ -95,7 +100,7 @@ class Drafts(Struct, frozen=True, kw_only=True):
     """Drafts, most recently changed first."""
 
     drafts: list[Draft]
-    discarded: Annotated[list[str], Doc("Ids of the caller's drafts that were saved or discarded lately.")]
+    discarded: Annotated[list[str], Doc("Ids of the caller's drafts that were recently saved or discarded.")]
 
 
 @Route(
@@ -109,7 +114,9 @@ class Drafts(Struct, frozen=True, kw_only=True):
 async def list_drafts(
     call: Call,
     *,
-    workflow: Annotated[str, Doc("Everybody's drafts of this workflow, instead of one's own.")] = "",
+    workflow: Annotated[
+        str, Doc("List everyone's drafts of this workflow instead of the caller's own drafts.")
+    ] = "",
 ) -> Drafts:
     """List the caller's drafts, most recently changed first."""
     person = person_of(call.caller.subject)
@@ -151,12 +158,14 @@ async def put_draft(call: Call, body: DraftBody) -> Draft:
     """Save a draft of up to 1 MiB. It is retained for 30 days after its last change."""
     id = _draft_id(call)
     if (body.workflow_id is None) != (body.version is None):
-        raise invalid_value("version", "goes with `workflow_id`: give both, or neither for a new workflow")
+        raise invalid_value(
+            "version", "must be used with `workflow_id`: provide both, or neither for a new workflow"
+        )
     content = DraftContent(bytes(body.workflow), bytes(body.history))
     if content.size > draft_bytes_max:
         raise TooLarge(
-            f"the draft has {content.size} bytes and may have {draft_bytes_max} (limit: draft_bytes_max); "
-            "pinned values take most, as a rule"
+            f"the draft is {content.size} bytes, but the maximum is {draft_bytes_max} (limit: "
+            "draft_bytes_max); pinned values usually take the most space"
         )
     about, value = await call.server.bodies.decode(
         content.size,
@@ -171,7 +180,7 @@ async def put_draft(call: Call, body: DraftBody) -> Draft:
 
 def _parse_revisions(text: str) -> list[str]:
     if not re.fullmatch(rf"{_WORD}(,{_WORD}){{0,{revisions_max - 1}}}", text):
-        raise ValueError(f"takes 1 to {revisions_max} revisions, each of {_WORD_TEXT}")
+        raise ValueError(f"must list 1 to {revisions_max} revisions, each of {_WORD_TEXT}")
     return text.split(",")
 
 
@@ -189,7 +198,7 @@ async def discard_draft(
     revisions: Annotated[
         list[str] | None,
         Parse(_parse_revisions),
-        Doc("Only while it has one of these, with commas between them."),
+        Doc("Discard the draft only if it has one of these revisions (comma-separated)."),
     ] = None,
 ) -> None:
     """Discard one of the caller's own drafts."""
@@ -200,5 +209,5 @@ async def discard_draft(
 
 def _draft_id(call: Call) -> str:
     if not re.fullmatch(_WORD, call.parameters["id"]):
-        raise invalid_value("id", f"the id of a draft has {_WORD_TEXT}")
+        raise invalid_value("id", f"a draft id must have {_WORD_TEXT}")
     return call.parameters["id"]

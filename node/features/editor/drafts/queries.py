@@ -149,7 +149,7 @@ def _visible_draft(leader: Coordinator, tenant: str, person: str, id: str) -> St
             _check_access(leader, "")
             return draft
     raise NotFound(
-        f"there is no draft {id}; `thaiyyal-node workflows drafts list` (`GET /v1/drafts`) has yours"
+        f"there is no draft {id}; `thaiyyal-node workflows drafts list` (`GET /v1/drafts`) lists your drafts"
     )
 
 

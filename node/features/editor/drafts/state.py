@@ -114,7 +114,7 @@ class PutDraft(InternalCommand, frozen=True, tag=163):
         existing = drafts.get((self.tenant, self.id))
         if existing is not None and not existing.is_expired(context.now, limits):
             if existing.person != self.person:
-                raise Refusal("conflict", f"somebody else has a draft {self.id}: give yours another id")
+                raise Refusal("conflict", f"another user already has a draft {self.id}: use a different id")
             if existing.revision == self.revision and existing.content:
                 return existing
             _check_revision(self.id, existing, self.replaces)
@@ -131,10 +131,10 @@ class PutDraft(InternalCommand, frozen=True, tag=163):
         ]
         own = sum(draft.person == self.person for draft in others)
         if own >= limits.per_person_max:
-            text = f"you have {own} drafts; save or discard one"
+            text = f"you already have {own} drafts; save or discard one"
             raise Refusal("overloaded", text, limit="per_person_max")
         if len(others) >= limits.per_tenant_max:
-            text = f"this tenant has {len(others)} drafts; save or discard some"
+            text = f"this tenant already has {len(others)} drafts; save or discard some"
             raise Refusal("overloaded", text, limit="per_tenant_max")
         size = len(self.content) + sum(len(draft.content) for draft in others)
         if size > limits.bytes_per_tenant_max:
@@ -189,6 +189,10 @@ def _check_revision(id: str, existing: StoredDraft, revisions: list[str] | None)
     if revisions is None:
         return
     if not existing.content:
-        raise Refusal("conflict", f"the draft {id} was saved or discarded meanwhile: give yours another id")
+        raise Refusal(
+            "conflict", f"the draft {id} was saved or discarded in the meantime: use a different id"
+        )
     if existing.revision not in revisions:
-        raise Refusal("conflict", f"the draft {id} was changed meanwhile: read it, and decide again")
+        raise Refusal(
+            "conflict", f"the draft {id} was changed in the meantime: read it again before you retry"
+        )

@@ -60,7 +60,7 @@ from node.values.class_keys import ClassKeys
 from node.values.classified_format import KeyScope
 
 TAG: Final = "trials"
-TAG_ABOUT: Final = "Try steps of a drawing, and see what its expressions give"
+TAG_ABOUT: Final = "Test the steps of an unsaved workflow and preview its expressions"
 
 T = TypeVar("T", PreviewResponse, EncodedTestRun)
 
@@ -69,7 +69,7 @@ text_chars_max: Final = 100_000
 wait_s_max: Final = 300.0
 
 _PLACE: Final = re.compile(r"\b(?:nodes|edges)\[\d+\]")
-WaitSeconds = Annotated[float, Meta(ge=0, le=wait_s_max), Doc("Wait so long for its end.")]
+WaitSeconds = Annotated[float, Meta(ge=0, le=wait_s_max), Doc("Seconds to wait for the test run to end.")]
 _PREVIEW_PROBLEMS: Final = (400, 404, 408, 413, 415, 422, 429, 503)
 
 ExecutionId = Annotated[str, Meta(min_length=1, max_length=100)]
@@ -132,7 +132,8 @@ class SampleBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     sample: Annotated[
         Raw,
         Meta(
-            description="{inputs, results, expect}: `results` has what steps with an effect would give, by their ids.",
+            description="{inputs, results, expect}: `results` maps the id of each step with side effects to "
+            "its mock result.",
             extra_json_schema={"type": "object"},
         ),
     ]
@@ -224,13 +225,18 @@ async def start_test_run(call: Call) -> AnyReply:
     fields = await call.read(TrialBody)
     if call.node.level() < TEST_RUNS_LEVEL:  # an older leader would treat it as a normal execution
         raise Conflict(
-            f"a trial needs feature level {TEST_RUNS_LEVEL} of the cluster: upgrade the nodes that `status` names first"
+            f"test runs require cluster feature level {TEST_RUNS_LEVEL}: first upgrade the nodes that "
+            "`status` lists"
         )
     key = key_as_sent(call, fields.idempotency_key)
     if fields.up_to and fields.to_end:
-        raise invalid_value("to_end", "goes without `up_to`: a trial ends at the step, or at the end")
+        raise invalid_value(
+            "to_end",
+            "cannot be combined with `up_to`: a test run ends either at the step or at the end of the "
+            "workflow",
+        )
     if fields.step is None and not fields.to_end:
-        message = "is required, unless the trial goes `to_end`"
+        message = "is required unless `to_end` is set"
         raise ApiError("missing_field", f"step: {message}", problems=[Problem("step", message)])
     test_run, classification, sources = await _derive_test_run(call, fields)
     if approval_needed is not None:
@@ -267,7 +273,9 @@ async def get_test_run(call: Call, *, wait_s: WaitSeconds = 0.0) -> EditorRunVie
     """Get the step results of a test run. Steps in loops report the result for the selected item."""
     view = await call.node.engine.get(await execution_id_of(call), steps=True, wait_s=wait_s)
     if TEST_RUN_TAG not in view.tags:
-        raise NotFound(f"execution {view.id} is no trial; GET /v1/executions/{view.id} has its results")
+        raise NotFound(
+            f"execution {view.id} is not a test run; GET /v1/executions/{view.id} returns its results"
+        )
     return render_test_run(view)
 
 
@@ -354,8 +362,9 @@ async def _outline(call: Call, given: str, *, is_copied: bool) -> RunOutline:
     found = await call.call_leader(GetSourceExecutionValues(execution_id))
     if is_copied and found.hidden_from_viewers:
         raise Forbidden(
-            f"rules hide the executions of {found.hidden_from_viewers} from viewers, and a trial would show them the "
-            f'values of {execution_id}: try with values of your own, or have Workflow::"inline" hidden likewise'
+            f"policies hide the executions of {found.hidden_from_viewers} from viewers, but a test run "
+            f"would show them the values of {execution_id}: test with your own values, or have "
+            'Workflow::"inline" hidden as well'
         )
     return RunOutline(
         execution_id,

@@ -71,7 +71,7 @@ class EditorProcessPool(SampleRunBuilder):
     def __init__(self) -> None:
         self._slots = asyncio.Semaphore(processes_max)
         self._helpers = HelperPool(lambda: SupervisedHelper("node.features.editor.test_runs.job_process"))
-        self._limit = JobLimit(jobs_max, jobs_of_caller_max, "expressions", "wait to be computed")
+        self._limit = JobLimit(jobs_max, jobs_of_caller_max, "expressions", "are waiting to be evaluated")
         self._tasks: set[asyncio.Task[EditorJobResult]] = set()
         self._was_used = False
 
@@ -127,7 +127,8 @@ class EditorProcessPool(SampleRunBuilder):
                 return await helper.run_repeatable(lambda process: _exchange(process, job, fetch), _log_loss)
         except EOFError:
             text = (
-                "the process that computed this has ended; ask again, and see the node's log if it stays so"
+                "the process that was evaluating this exited; try again, and check the node's log if the "
+                "problem persists"
             )
             raise Unavailable(text) from None
 
@@ -152,7 +153,7 @@ async def _no_values(request: ValuesRequest) -> SourceExecutionValues:
 
 
 def _log_loss() -> None:
-    log.warning("the process that computes for editors has ended", extra={"event": "trials.process_lost"})
+    log.warning("the editor's evaluation process exited", extra={"event": "trials.process_lost"})
 
 
 async def _exchange(
@@ -163,7 +164,7 @@ async def _exchange(
         try:
             async with asyncio.timeout(answer_s_max):
                 await process.send(data)
-                message = _decode(await process.receive(message_bytes_max, what="the trial"))
+                message = _decode(await process.receive(message_bytes_max, what="the test run"))
         except TimeoutError:
             raise TooLarge(f"this could not be computed within {answer_s_max:g} s (answer_s_max)") from None
         if not isinstance(message, ValuesRequest):
@@ -173,5 +174,5 @@ async def _exchange(
         fetched += len(data)
         if fetched > fetched_bytes_max:
             raise TooLarge(
-                f"this needs over {fetched_bytes_max} bytes of executions' values (fetched_bytes_max)"
+                f"this needs more than {fetched_bytes_max} bytes of execution data (fetched_bytes_max)"
             )

@@ -103,7 +103,7 @@ def _run_job(
         context = _build_context(job, request_values)
         if job.step is not None and job.step not in context.workflow.steps:
             matches = difflib.get_close_matches(job.step, context.workflow.steps, n=1)
-            hint = f"did you mean {matches[0]!r}?" if matches else "name one by its `id`"
+            hint = f"did you mean {matches[0]!r}?" if matches else "specify a step by its `id`"
             message = f"the workflow has no step {job.step!r}; {hint}"
             return EditorJobRejected("request_invalid", f"step: {message}", [("step", message)])
         if job.task in ("look", "expression", "template"):
@@ -124,11 +124,9 @@ def _run_job(
             error.code, error.text, [(each.path, each.message) for each in error.problems]
         )
     except codec.CodecError as error:
-        return EditorJobRejected("too_large", f"the values of this trial cannot be passed on: {error}")
+        return EditorJobRejected("too_large", f"the values of this test run cannot be serialized: {error}")
     except (ComputeBudgetExceeded, MemoryError, RecursionError):
-        return EditorJobRejected(
-            "too_large", "the drawing and its values are too much to be computed with here"
-        )
+        return EditorJobRejected("too_large", "the workflow and its values are too large to evaluate here")
 
 
 def _derive_sample_run(job: SampleJob) -> EncodedTestRun:

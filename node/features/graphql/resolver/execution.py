@@ -37,7 +37,7 @@ ResponseSlot = tuple[Any, str | int, bool, "ResponseSlot | None"]
 """The location of a value in the response: its container, its key, whether it is nullable, and the parent slot."""
 
 _SMALLER_QUERY_ADVICE: Final = (
-    "Ask for less at once: in several queries, with a smaller `first`, or without big values."
+    "Request less at once: use several queries or a smaller `first`, or omit large values."
 )
 _decode: Final = msgspec.json.Decoder().decode
 
@@ -103,7 +103,7 @@ class GraphqlExecutor:
                 self._fill([each for each in fields if each.resolver.is_first is is_first], root, out, slot)
                 yield from self._run_levels()
         if self._errors_more:
-            text = f"{self._errors_more} more errors are not told"
+            text = f"{self._errors_more} more errors are not shown"
             self.errors.append(too_large(text, "errors_max", limits.errors_max, "").to_json(self._request_id))
 
     def _run_mutation(self, index: int) -> ExecutionGenerator:
@@ -125,7 +125,7 @@ class GraphqlExecutor:
             ]
             self._reads += len(requests)
             if self._reads > limits.reads_max:
-                found = f"the query needs over {limits.reads_max} reads"
+                found = f"the query needs more than {limits.reads_max} reads"
                 raise QueryAbortedError(
                     too_large(found, "reads_max", limits.reads_max, _SMALLER_QUERY_ADVICE)
                 )
@@ -235,7 +235,7 @@ class GraphqlExecutor:
     def _count(self, values: int) -> None:
         self._values += values
         if self._values > limits.values_max:
-            found = f"the answer would have over {limits.values_max} values"
+            found = f"the response would have more than {limits.values_max} values"
             raise QueryAbortedError(too_large(found, "values_max", limits.values_max, _SMALLER_QUERY_ADVICE))
 
     def _fail(self, failure: GraphqlFailure, selected: SelectedField, slot: ResponseSlot) -> None:
@@ -270,9 +270,12 @@ def _selection_for(selected: SelectedField, found: Json) -> TypeSelection:
 
 
 def _schema_mismatch(selected: SelectedField, why: str) -> GraphqlFailure:
-    text = f"the node's answer does not fit the field {selected.name}: {why}"
+    text = f"the node's response does not match the field {selected.name}: {why}"
     return GraphqlFailure(
-        "internal", text, "If nodes of a newer version have joined, ask one of these; else report it."
+        "internal",
+        text,
+        "If nodes of a newer version have joined, send the query to one of them. Otherwise, report this as "
+        "a bug.",
     )
 
 
@@ -287,13 +290,14 @@ def _decode_reply(reply: OperationReply) -> Any:
         response = _decode(json.dumps(json.loads(body), ensure_ascii=False).encode(errors="replace"))
     if reply.awaits_approval:
         text = (
-            f"this waits as {response['request']} for the agreement of {' and '.join(response['waits_for'])}"
+            f"this is waiting as change request {response['request']} for approval by "
+            f"{' and '.join(response['waits_for'])}"
         )
         advice = (
-            "Send it again once they have agreed"
+            "Send it again once it is approved"
             if response["send_again"]
-            else "It is carried out once they have"
+            else "It is carried out once it is approved"
         )
-        advice += f'; `decision(id: "{response["request"]}")` says how it stands.'
+        advice += f'; `decision(id: "{response["request"]}")` returns its status.'
         return GraphqlFailure("waits_for_agreement", text, advice, status=reply.status, **response)
     return failure_from_problem(response) if reply.status >= 400 and "code" in response else response

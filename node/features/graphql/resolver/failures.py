@@ -60,7 +60,10 @@ def failure_from_problem(problem: Mapping[str, Any]) -> GraphqlFailure:
 
 def invalid_document(*errors: GraphQLError) -> DocumentRejectedError:
     """Return the rejection for errors that graphql-core found in a document."""
-    advice = "Correct it; `thaiyyal-node graphql --schema` and the console's page API show what can be asked."
+    advice = (
+        "Correct the document. `thaiyyal-node graphql --schema` and the console's API page show the "
+        "available fields."
+    )
     return DocumentRejectedError(
         [
             (GraphqlFailure("document_invalid", each.message[:_MESSAGE_CHARS_MAX], advice), each)

@@ -100,8 +100,8 @@ def _entity(given: Json) -> tuple[str, str]:
     ):
         raise GraphqlFailure(
             "invalid_value",
-            f"representations: each has an `id`, and the `__typename` {' or '.join(_ENTITIES)}",
-            "Compose the supergraph of this node's schema.",
+            f"representations: each must have an `id` and the `__typename` {' or '.join(_ENTITIES)}",
+            "Compose the supergraph from this node's schema.",
         )
     return given[TYPE], given["id"]
 

@@ -52,7 +52,7 @@ def run_job(documents: DocumentCache, job: GraphqlJob, clock: Callable[[], float
         operation = document.operation(job.operation)
         if operation.operation is OperationType.MUTATION and job.mode == "read":
             raise reject_document(
-                GraphqlFailure("method_not_allowed", "a mutation is not run by GET", "Send it by POST.")
+                GraphqlFailure("method_not_allowed", "mutations cannot be sent with GET", "Use POST.")
             )
         plan = document.plan(operation, _variables(job, document, operation))
         if plan.kind is OperationType.SUBSCRIPTION and job.news is None and not job.items:
@@ -111,13 +111,13 @@ def _run(
 
 def _result(plan: GraphqlPlan, executor: GraphqlExecutor) -> GraphqlResult:
     """Encode the response. Raises `QueryAbortedError` if it is too large."""
-    limit = "answer_bytes_max", limits.answer_bytes_max, "Ask for less at once, or without big values."
+    limit = "answer_bytes_max", limits.answer_bytes_max, "Request less at once, or omit large values."
     try:
         data = _encode(executor.data)
     except MemoryError:  # a large value, read once, may appear thousands of times
-        raise QueryAbortedError(too_large("the answer would have hundreds of megabytes", *limit)) from None
+        raise QueryAbortedError(too_large("the response would be hundreds of megabytes", *limit)) from None
     if len(data) > limits.answer_bytes_max:
-        raise QueryAbortedError(too_large(f"the answer has {len(data)} bytes", *limit, len(data)))
+        raise QueryAbortedError(too_large(f"the response has {len(data)} bytes", *limit, len(data)))
     return GraphqlResult(data, _encode(executor.errors) if executor.errors else b"", plan.cost)
 
 
@@ -170,7 +170,7 @@ def _changes_message(
         out.update(dict.fromkeys(keys, True))
         if not keys:  # missed changes are always reported
             failure = GraphqlFailure(
-                "missed", "changes before this message are not told", "Ask for what you show again."
+                "missed", "changes before this message were missed", "Query the data that you display again."
             )
             executor.errors.append(failure.to_json(job.request_id))
     has_news = seen != news.seen or any(

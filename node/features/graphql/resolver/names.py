@@ -13,20 +13,20 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
-_FILE: Final = "its answer is a file, of any size"
-_UPLOAD: Final = "its body is a file, of any size"
+_FILE: Final = "its response is a file of unlimited size"
+_UPLOAD: Final = "its body is a file of unlimited size"
 _ORIGINAL: Final = "a route of the original server; /v1 has its counterpart"
-_UNAUTHENTICATED: Final = "for those who have no login: the address is their right"
-_LOGIN: Final = "it comes before a login, which GraphQL needs"
+_UNAUTHENTICATED: Final = "for callers without a login: the URL itself grants access"
+_LOGIN: Final = "it is used before logging in, and GraphQL requires a login"
 _CONSOLE: Final = "a file of the web console"
 
 EXCLUDED_OPERATIONS: Final[dict[str, str]] = {
     **dict.fromkeys(("getBackup", "getPayload", "getQuestionPayload", "exportPerson"), _FILE),
     **dict.fromkeys(("exportAnalytics", "getAnalyticsFile", "exportCost", "getCatalogueFile"), _FILE),
     "getBundle": _FILE,
-    "listAnalyticsFiles": "it names files, which GraphQL does not give",
-    **dict.fromkeys(("exportAudit", "exportHistory"), "its answer is a file whose very bytes are signed"),
-    "exportDeadLetters": f"{_FILE}; `deadLetters` has the same in pages",
+    "listAnalyticsFiles": "it lists files, which GraphQL does not serve",
+    **dict.fromkeys(("exportAudit", "exportHistory"), "its response is a file whose exact bytes are signed"),
+    "exportDeadLetters": f"{_FILE}; `deadLetters` returns the same data in pages",
     **dict.fromkeys(("putPayload", "putWheel", "putAnalyticsLog", "putCataloguePart"), _UPLOAD),
     "importWorkflow": "its body is a file, in the format of another engine",
     **dict.fromkeys(
@@ -218,7 +218,6 @@ ENUMS: Final = {
 SCHEMAS: Final[dict[tuple[str, str], dict[str, Any]]] = {
     ("Problem", "code"): {"type": "string"},  # each release adds codes
     ("Question", "form"): {"type": "array", "items": {"type": "object"}},  # as defined in the workflow
-    ("LettersBody", "workflow"): {"type": "string"},  # a workflow id
     ("proveAuditRecord", "number"): {"type": "integer"},  # path parameters are declared as strings
     **{(name, "number"): {"type": "integer"} for name in ("getSuggestion", "declineSuggestion")},
     ("getQuestion", "path"): {"type": "array", "items": {"type": "integer"}},
@@ -226,7 +225,8 @@ SCHEMAS: Final[dict[tuple[str, str], dict[str, Any]]] = {
 """Schema overrides for properties and parameters."""
 
 EXCLUDED_PARAMETERS: Final = {
-    "consistency": "a stale read would break the promise of `changesCursor`; a header says `strong` for all fields",
+    "consistency": "a stale read would break the guarantee of `changesCursor`; a header sets `strong` for "
+    "all fields",
     "cursors": "each edge has its cursor",
 }
 """Parameters without an argument, and why."""

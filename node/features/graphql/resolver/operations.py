@@ -75,8 +75,10 @@ class ApiOperation:
         others = [*self._parameters, *(self._body or {}).get("properties", ())]
         texts = [about or f"{self._entry['summary']}.", (self._body or {}).get("description", "")]
         about = " ".join(filter(None, [adapt_description(text, others) for text in texts]))
-        about += f"\n\nAs `{self._route}`, with the permission `{self._entry['x-permission']}`."
-        deprecation = "It goes with the next release." if self._entry.get("deprecated") else None
+        about += (
+            f"\n\nEquivalent to `{self._route}`. Requires the permission `{self._entry['x-permission']}`."
+        )
+        deprecation = "It will be removed in the next release." if self._entry.get("deprecated") else None
         return field_of(kind, resolver, about, arguments, deprecation)
 
     def arguments(self, without: Collection[str] = ()) -> dict[str, GraphQLArgument]:
@@ -121,7 +123,9 @@ class ApiOperation:
         text = urlencode(query) if query and size <= limits.address_bytes_max else ""
         if (size := max(size, len(text))) > limits.address_bytes_max:
             found = f"the arguments of {self.field_name} have {size} bytes"
-            raise too_large(found, "address_bytes_max", limits.address_bytes_max, "Send shorter ones.", size)
+            raise too_large(
+                found, "address_bytes_max", limits.address_bytes_max, "Send shorter arguments.", size
+            )
         base_request = OperationRequest(self.name, path, text, wants_masks=wants_masks)
         if self._body is None:
             return base_request

@@ -91,7 +91,9 @@ PAGED: Final = {
 def size_argument(default: int | None, name: str = "first") -> dict[str, GraphQLArgument]:
     """Return the argument that limits the length of a list."""
     value = None if default is None else GraphQLDefaultInput(default)
-    return {name: GraphQLArgument(GraphQLInt, default=value, description="So many at most.")}
+    return {
+        name: GraphQLArgument(GraphQLInt, default=value, description="Maximum number of items to return.")
+    }
 
 
 class RelayConnections:
@@ -106,12 +108,13 @@ class RelayConnections:
                 "hasNextPage": field_of(
                     GraphQLNonNull(GraphQLBoolean),
                     FieldResolver("has_next"),
-                    "Go on after `endCursor`, also if this page is short: a search had no more time.",
+                    "Whether to continue after `endCursor`. Can be true for a short page, if a search ran "
+                    "out of time.",
                 ),
                 "hasPreviousPage": field_of(
                     GraphQLNonNull(GraphQLBoolean),
                     FieldResolver(get=lambda *_: False),
-                    "False: lists only go forward.",
+                    "Always false: lists can only be paged forward.",
                 ),
                 "startCursor": field_of(GraphQLString, FieldResolver("start")),
                 "endCursor": field_of(GraphQLString, FieldResolver("end")),
@@ -173,7 +176,7 @@ class RelayConnections:
             "nodes": field_of(
                 GraphQLNonNull(GraphQLList(GraphQLNonNull(item))),
                 FieldResolver(get=lambda found, _: [each[0] for each in found["edges"]], size=lambda _: 0),
-                "The items alone.",
+                "The items, without their edges.",
             ),
             "pageInfo": field_of(GraphQLNonNull(self._page_info), FieldResolver("page_info")),
         }
@@ -240,6 +243,6 @@ def _decode_cursor(text: str | None) -> PagePosition:
     except ValueError:
         found = None
     if found is None:
-        advice = "Give the `endCursor` of the page before, or the `cursor` of an edge."
-        raise GraphqlFailure("invalid_value", f"after: {text[:100]!r} is no cursor of a list", advice)
+        advice = "Pass the `endCursor` of the previous page, or the `cursor` of an edge."
+        raise GraphqlFailure("invalid_value", f"after: {text[:100]!r} is not a valid list cursor", advice)
     return found[2], int(found[1])

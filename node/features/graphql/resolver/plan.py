@@ -71,7 +71,7 @@ _NESTING: Final = {
     TokenKind.BRACKET_R: -1,
 }
 _SIZES: Final = {"first", "last"}
-_SMALLER_QUERY_ADVICE: Final = "Ask for less at once: in several queries, or with a smaller `first`."
+_SMALLER_QUERY_ADVICE: Final = "Request less at once: use several queries or a smaller `first`."
 
 
 @dataclass(slots=True)
@@ -115,8 +115,8 @@ class ParsedDocument:
         plan.cost = cost_of(plan, plan.root)
         if plan.cost > limits.cost_max:
             found = (
-                f"the query costs {plan.cost}: the `first` of lists in lists are multiplied, and what is computed "
-                f"from a recording counts as {limits.COMPUTED_COST}"
+                f"the query costs {plan.cost}: the `first` values of nested lists are multiplied, and each "
+                f"field computed from a recording counts as {limits.COMPUTED_COST}"
             )
             raise reject_document(
                 too_large(found, "cost_max", limits.cost_max, _SMALLER_QUERY_ADVICE, plan.cost)
@@ -134,8 +134,8 @@ class ParsedDocument:
             len(msgspec.json.encode(given[name])) * uses.counts[name] for name in given.keys() & uses.counts
         )
         if size > limits.variables_bytes_max:
-            found = f"the variables have {size} bytes, each as often as it is used"
-            advice = "Ask in several queries; upload a big value once, by `PUT /v1/payloads`."
+            found = f"the variables have {size} bytes, counting every use"
+            advice = "Use several queries, or upload a large value once with `PUT /v1/payloads`."
             raise reject_document(
                 too_large(found, "variables_bytes_max", limits.variables_bytes_max, advice, size)
             )
@@ -154,9 +154,7 @@ class ParsedDocument:
         if not name and len(self._operations) == 1:
             return self._operations[0]
         problem = f"has no operation {name[:100]!r}" if name else "has several operations"
-        advice = (
-            f"Name one in `operationName`: {', '.join(named)}." if named else "Leave `operationName` out."
-        )
+        advice = f"Specify one in `operationName`: {', '.join(named)}." if named else "Omit `operationName`."
         raise reject_document(GraphqlFailure("document_invalid", f"the document {problem}", advice))
 
     def _tree(self, operation: OperationDefinitionNode, variables: VariableValues) -> TypeSelection:
@@ -198,7 +196,7 @@ class DocumentCache:
     def _read(self, text: str) -> ParsedDocument:
         """Parse and validate a document. Raises `DocumentRejectedError`."""
         if (size := len(text.encode())) > limits.document_bytes_max:
-            advice = "Send values as variables, and only the operation that is to run."
+            advice = "Send values as variables, and include only the operation to run."
             found = f"the document has {size} bytes"
             raise reject_document(
                 too_large(found, "document_bytes_max", limits.document_bytes_max, advice, size)
@@ -210,10 +208,10 @@ class DocumentCache:
         except GraphQLSyntaxError as error:
             raise invalid_document(error) from None
         if [each.message for each in errors] == ["Validation aborted."]:  # graphql-core gives no more detail
-            found = "its fragments are over 100 levels deep, or it selects one field hundreds of times"
+            found = "its fragments are more than 100 levels deep, or it selects one field hundreds of times"
             raise reject_document(
                 GraphqlFailure(
-                    "document_invalid", f"the document cannot be checked: {found}", _SMALLER_QUERY_ADVICE
+                    "document_invalid", f"the document cannot be validated: {found}", _SMALLER_QUERY_ADVICE
                 )
             )
         if errors:
@@ -229,12 +227,12 @@ def _check_tokens(text: str) -> None:
         depth += _NESTING.get(kind, 0)
         deepest = max(deepest, depth)
     if count > limits.tokens_max:
-        advice = "Send values as variables, and ask in several queries."
+        advice = "Send values as variables, and use several queries."
         raise reject_document(
             too_large(f"the document has {count} tokens", "tokens_max", limits.tokens_max, advice, count)
         )
     if deepest > _BRACKETS_MAX:
-        advice = "Ask in several queries, and send values as variables."
+        advice = "Use several queries, and send values as variables."
         found = f"the document is {deepest} levels deep"
         raise reject_document(too_large(found, "depth_max", limits.depth_max, advice, deepest))
 
@@ -300,7 +298,7 @@ class _FragmentExpander:
         self._aliases += key != name
         self._depth = max(self._depth, depth)
         if self._fields > limits.fields_max:
-            text = f"with its fragments written out, the document has over {limits.fields_max} fields"
+            text = f"with its fragments expanded, the document has more than {limits.fields_max} fields"
             raise reject_document(too_large(text, "fields_max", limits.fields_max, _SMALLER_QUERY_ADVICE))
         definition = self._schema.get_field(parent, name)
         assert definition is not None, "the document is valid"

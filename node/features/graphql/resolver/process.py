@@ -139,7 +139,7 @@ class ResolverServer:
         except _DeadlineExceeded:
             text = f"the query was stopped after {limits.query_s_max:g} s (limit: query_s_max)"
             return abort_job(
-                running.job, GraphqlFailure("too_slow", text, "Ask for less at once.", limit="query_s_max")
+                running.job, GraphqlFailure("too_slow", text, "Request less at once.", limit="query_s_max")
             )
         except MemoryError:
             raise
@@ -147,7 +147,7 @@ class ResolverServer:
             # Last-resort handler. The error's message is not logged, because it may contain user data.
             trace = "".join(traceback.format_tb(error.__traceback__))
             text = "the node met an unexpected error and logged it under this request id"
-            advice = "Repeat it; if it stays, report the request id and the node's log."
+            advice = "Try again. If the problem persists, report the request id and the node's log."
             done = abort_job(running.job, GraphqlFailure("internal", text, advice))
             return msgspec.structs.replace(done, fault=f"{trace}{type(error).__name__}")
 

@@ -75,7 +75,8 @@ class SchemaRelations:
         self._node = GraphQLInterfaceType(
             "Node",
             {"id": field_of(GraphQLNonNull(GraphQLID), FieldResolver("id"))},
-            description="What `node` finds by its id. Ids of other types, as of steps, may repeat.",
+            description="An object that `node` can look up by id. Ids of other types, such as steps, are "
+            "not unique.",
         )
         self.request_factories: dict[str, RequestFactory] = {
             "Execution": self._execution_request,
@@ -112,7 +113,9 @@ class SchemaRelations:
         def read_workflow(_: Any, context: ResolverContext) -> ResolverGenerator[Any]:
             if "@" in context.arguments["id"]:
                 raise GraphqlFailure(
-                    "invalid_value", "id: this names a version", "Ask `workflowVersion` for it."
+                    "invalid_value",
+                    "id: this is the id of a workflow version",
+                    "Use `workflowVersion` instead.",
                 )
             return fetch_one(workflow.request(context.arguments))
 
@@ -210,7 +213,7 @@ class SchemaRelations:
             "errorMessage": field_of(
                 GraphQLString,
                 FieldResolver("error_message", _error_message),
-                "The error in one line, as lists have it.",
+                "The error as a single line, as shown in lists.",
             ),
             "steps": field_of(
                 fields["steps"].type,
@@ -228,7 +231,7 @@ class SchemaRelations:
                         found["id"], context, context.arguments.get("step")
                     )
                 ),
-                "The last lines that its steps printed and logged.",
+                "The last lines that the execution's steps printed and logged.",
                 step | size_argument(_DEFAULT_LOG_LINES, "last"),
             ),
             "why": self._by_id("explainExecution", self._types.named("Why")),
@@ -236,28 +239,32 @@ class SchemaRelations:
             "workflow": self._relation_field(
                 self.workflow,
                 _workflow_of,
-                "The registered workflow; null for one that was sent along, or is deleted.",
+                "The registered workflow; null if the definition was sent inline or has been deleted.",
                 "workflow_version",
             ),
             "version": self._relation_field(
-                self.version, _version_of, "The version of it that this runs.", "workflow_version"
+                self.version,
+                _version_of,
+                "The workflow version that this execution runs.",
+                "workflow_version",
             ),
             "parent": self._relation_field(
                 self.execution,
                 lambda found: found.get("parent"),
-                "That whose step has started this one.",
+                "The parent execution, whose step started this one.",
                 "parent",
             ),
             "origin": self._relation_field(
                 self.execution,
                 lambda found: found.get("origin"),
-                "That which this one was forked from.",
+                "The execution that this one was forked from.",
                 "origin",
             ),
             "children": field_of(
                 GraphQLList(GraphQLNonNull(self.execution)),
                 FieldResolver(read=self._read_children),
-                "Those that its `sub_workflow` steps have started, as its history names them; oldest first.",
+                "The child executions that its `sub_workflow` steps started, according to its history, "
+                "oldest first.",
                 size_argument(LIST_SIZE),
             ),
             "deadLetters": self._connections.field(
@@ -306,7 +313,7 @@ class SchemaRelations:
                     step["execution"], context, step["id"], step["path"]
                 )
             ),
-            "The last lines that it printed and logged, in all attempts.",
+            "The last lines that the step printed and logged, across all attempts.",
             size_argument(_DEFAULT_LOG_LINES, "last"),
         )
 
@@ -326,7 +333,9 @@ class SchemaRelations:
                 ),
                 lambda found, _: "workflow" not in found,  # a summary may have `packages` without it
             )
-        self.workflow.description = "A registered workflow, at its live version; one without, at its newest."
+        self.workflow.description = (
+            "A registered workflow at its live version, or at its newest version if none is live."
+        )
         self._types.fields["Workflow"] |= {
             "versions": connections.field(
                 operations["listWorkflowVersions"],
@@ -349,11 +358,11 @@ class SchemaRelations:
             "id": field_of(
                 GraphQLNonNull(GraphQLID),
                 FieldResolver("id", lambda found, _: f"{found['id']}@{found['version']}"),
-                "`ID@VERSION`, as starts take it.",
+                "`ID@VERSION`, the form used to start an execution.",
             ),
             "workflowId": field_of(GraphQLNonNull(GraphQLString), FieldResolver("id")),
             "workflow": self._relation_field(
-                self.workflow, lambda found: found["id"], "That which it is a version of."
+                self.workflow, lambda found: found["id"], "The workflow that this version belongs to."
             ),
         }
 
@@ -371,11 +380,13 @@ class SchemaRelations:
             lambda found, selection: self._dead_letter_request(found["id"], selection),
         )
         types.fields["DeadLetter"]["workflow"] = self._relation_field(
-            self.workflow, _workflow_of, "Null if it was sent along."
+            self.workflow, _workflow_of, "Null if the definition was sent inline."
         )
         for name in ("DeadLetter", "WaitingApproval", "ScheduleLine"):
             types.fields[types.named(name).name]["execution"] = self._relation_field(
-                self.execution, lambda found: found.get("execution_id"), "Null once its history is gone."
+                self.execution,
+                lambda found: found.get("execution_id"),
+                "Null once the execution's history has been deleted.",
             )
         for name, operation, parameter, prop, props in (
             ("Package", "getPackage", "name", "pin", "described versions wheels needed_by needed_total lock"),

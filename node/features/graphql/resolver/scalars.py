@@ -13,14 +13,14 @@ def _long(value: Any) -> int:
     if type(value) is float and value.is_integer():
         value = int(value)
     if type(value) is not int or not -(1 << 63) <= value < 1 << 63:
-        raise GraphQLError(f"Long is a whole number of up to 64 bits, not {inspect(value)}")
+        raise GraphQLError(f"Long must be an integer of up to 64 bits, not {inspect(value)}")
     return value
 
 
 def _text(value: Any) -> str:
     if type(value) is not str:
         raise GraphQLError(
-            f'a time or a date is a text, such as "2026-01-31T12:00:00Z", not {inspect(value)}'
+            f'a time or date must be a string such as "2026-01-31T12:00:00Z", not {inspect(value)}'
         )
     return value
 
@@ -39,21 +39,22 @@ def _parse_value_literal(node: ValueNode) -> Any:
     while pending:
         each = pending.pop()
         if type(each) is float and not math.isfinite(each):  # it would be encoded as null
-            raise GraphQLError('a number is too big; in a variable, {"$float": "+Inf"} stands for infinity')
+            raise GraphQLError('a number is too large; in a variable, use {"$float": "+Inf"} for infinity')
         pending += each.values() if type(each) is dict else each if type(each) is list else ()
     return value
 
 
 LONG: Final = GraphQLScalarType(
     "Long",
-    description="A whole number that may be too big for `Int`. In JSON it is a number.",
+    description="An integer that may be too large for `Int`. In JSON, it is a number.",
     coerce_output_value=_long,
     coerce_input_value=_long,
     coerce_input_literal=lambda node: _long(value_from_ast_untyped(node)),
 )
 VALUE: Final = GraphQLScalarType(
     "Value",
-    description='Any JSON of the HTTP API, with `{"$float": "NaN"}` and `{"$payload": …}`, and keys as they are.',
+    description='Any JSON value of the HTTP API, including `{"$float": "NaN"}` and `{"$payload": …}`. '
+    "Keys are not renamed.",
     coerce_output_value=_identity,
     coerce_input_value=_identity,
     coerce_input_literal=_parse_value_literal,
@@ -67,7 +68,7 @@ DATE_TIME: Final = GraphQLScalarType(
 )
 DATE: Final = GraphQLScalarType(
     "Date",
-    description="A day, such as `2026-01-31`.",
+    description="A date, such as `2026-01-31`.",
     coerce_output_value=_text,
     coerce_input_value=_text,
     coerce_input_literal=_parse_string_literal,

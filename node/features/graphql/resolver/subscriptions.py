@@ -49,8 +49,8 @@ def cursor_field() -> GraphQLField:
         return (yield from fetch_one(OperationRequest(CURSOR_OPERATION)))["cursor"]
 
     description = (
-        "Where the cluster was before anything else of this query was read: subscribe to `changes` after it, and "
-        "nothing falls between the two."
+        "The cluster's position before any other field of this query was read. Subscribe to `changes` after "
+        "this cursor to miss no change."
     )
     return field_of(GraphQLString, FieldResolver(read=read, is_first=True), description)
 
@@ -64,12 +64,13 @@ def subscription(
         "changes": field_of(
             GraphQLNonNull(_changes(types, operations, relations)),
             _IDENTITY,
-            "What has changed, of what is selected. The first message comes at once.\n\n"
-            "As `GET /v1/changes`, with the permission `executions:read`.",
+            "Changes to the selected data. The first message is sent immediately.\n\nEquivalent to `GET "
+            "/v1/changes`. Requires the permission `executions:read`.",
             {
                 "after": GraphQLArgument(
                     GraphQLString,
-                    description="`changesCursor`, or the `cursor` of a message, of any node. Without it: from now on.",
+                    description="`changesCursor`, or the `cursor` of a message from any node. By default, "
+                    "the subscription starts now.",
                 ),
                 "workflow": GraphQLArgument(
                     GraphQLString, description="Only this workflow, its executions and its dead letters."
@@ -79,8 +80,8 @@ def subscription(
         "events": field_of(
             GraphQLNonNull(types.named("Event")),
             _IDENTITY,
-            "Every event of an execution, without gaps, until it has ended.\n\n"
-            "As `GET /v1/executions/{id}/events`, with the permission `executions:read`.",
+            "Every event of an execution, without gaps, until it ends.\n\nEquivalent to `GET "
+            "/v1/executions/{id}/events`. Requires the permission `executions:read`.",
             {
                 "execution": execution,
                 "after": GraphQLArgument(LONG, description="Only events with a greater `seq`."),
@@ -89,8 +90,8 @@ def subscription(
         "logs": field_of(
             GraphQLNonNull(types.named("LogLine")),
             _IDENTITY,
-            "Every line that the steps of an execution print and log, until it has ended.\n\n"
-            "As `GET /v1/executions/{id}/logs/live`, with the permission `executions:read`.",
+            "Every line that the steps of an execution print and log, until it ends.\n\nEquivalent to `GET "
+            "/v1/executions/{id}/logs/live`. Requires the permission `executions:read`.",
             {
                 "execution": execution,
                 "step": GraphQLArgument(GraphQLString, description="Only lines of this step."),
@@ -107,29 +108,33 @@ def _changes(
     ids = GraphQLNonNull(GraphQLList(GraphQLNonNull(GraphQLID)))
     fields = {
         "cursor": field_of(
-            GraphQLNonNull(GraphQLString), FieldResolver("cursor"), "Go on after this, at any node."
+            GraphQLNonNull(GraphQLString), FieldResolver("cursor"), "The cursor to resume from, on any node."
         ),
         "missed": field_of(
             GraphQLNonNull(GraphQLBoolean),
             FieldResolver("missed"),
-            "Changes before this message are not told: ask for what you show again, once.",
+            "Whether changes before this message were missed. If so, query the data that you display again, "
+            "once.",
         ),
         "executions": _changed_objects_field(
-            relations, relations.execution, "executions", "Those that have begun or changed."
+            relations, relations.execution, "executions", "Executions that have started or changed."
         ),
         "deadLetters": _changed_objects_field(
-            relations, relations.dead_letter, "dead_letters", "Those that are new or have changed."
+            relations, relations.dead_letter, "dead_letters", "Dead letters that are new or have changed."
         ),
-        "deadLettersGone": field_of(ids, FieldResolver("dead_letters_gone"), "Those that wait no more."),
+        "deadLettersGone": field_of(
+            ids, FieldResolver("dead_letters_gone"), "Dead letters that are no longer waiting."
+        ),
         "workflows": _changed_objects_field(
-            relations, relations.workflow, "workflows", "Those whose versions or labels have changed."
+            relations, relations.workflow, "workflows", "Workflows whose versions or labels have changed."
         ),
-        "workflowsGone": field_of(ids, FieldResolver("workflows_gone"), "Those that were deleted."),
+        "workflowsGone": field_of(ids, FieldResolver("workflows_gone"), "Workflows that were deleted."),
     }
     for name, operation in POLLED_FIELDS.items():
         fields[name] = _polled_field(name, operations[operation].field())
     description = (
-        "The newest state of everything that has changed since the message before; never older than `cursor`."
+        "The latest state of everything that has changed since the previous message. Never older than "
+        "`cursor`."
     )
     return types.object("Changes", fields, description)
 
@@ -159,6 +164,6 @@ def _polled_field(name: str, listed: GraphQLField) -> GraphQLField:
         return (yield from listed.extensions["how"].read(None, context)) if name in batch["looks"] else None
 
     description = (
-        "All of them, when something that is selected has changed; else null. It needs `cluster:read`."
+        "The complete list if any selected field has changed; otherwise null. Requires `cluster:read`."
     )
     return field_of(listed.type, FieldResolver(read=read), description)

@@ -65,7 +65,8 @@ def mutation(types: GraphqlTypeRegistry, operations: Mapping[str, ApiOperation])
                 )
             ),
             fork.arguments(_EXCLUDED_FROM_FORECAST),
-            "What `forkExecution` would keep and run; nothing is started.",
+            "The results that `forkExecution` would reuse and the steps that it would run. Nothing is "
+            "started.",
         ),
     }
 
@@ -76,11 +77,14 @@ def _past_state_field(
     """Return a `moment` field with typed `at` and `path` arguments, like the other fields. The URL has strings."""
     arguments = operation.arguments(("seq", "path", *without)) | {
         "at": GraphQLArgument(
-            LONG, description="The `seq` of an event. Without it, the last that can be shown.", out_name="seq"
+            LONG,
+            description="The `seq` of an event. Defaults to the last event that can be shown.",
+            out_name="seq",
         ),
         "path": GraphQLArgument(
             GraphQLList(GraphQLNonNull(GraphQLInt)),
-            description="A round of a loop; empty: outside all loops. Without it, that of the event.",
+            description="A loop iteration, or empty for outside all loops. Defaults to the event's "
+            "iteration.",
             out_name="path",
         ),
     }

@@ -194,7 +194,7 @@ class GraphqlTypeRegistry:
         if schema.get("default") not in (None, "", False, [], {}):
             default = schema["default"]
             shown = names.constant(default) if isinstance(kind, GraphQLEnumType) else str(default).lower()
-            description = f"{description or ''} Without it: {shown}.".strip()
+            description = f"{description or ''} Default: {shown}.".strip()
         made = GraphQLArgument(
             _non_null_if(kind, is_required and _is_non_null(schema)),
             description=description,
@@ -347,14 +347,14 @@ def _map_of(entries: list[Json]) -> Json:
     for entry in entries:
         if entry["name"] in found:
             raise GraphqlFailure(
-                "invalid_value", f"the name {entry['name'][:100]!r} is given twice", "Give it once."
+                "invalid_value", f"the name {entry['name'][:100]!r} is given twice", "Provide it only once."
             )
         found[entry["name"]] = entry["value"]
     return found
 
 
 def _deprecation_reason(schema: Json) -> str | None:
-    return "It goes with the next release." if schema.get("deprecated") else None
+    return "It will be removed in the next release." if schema.get("deprecated") else None
 
 
 def _description(schema: Json, others: Collection[str]) -> str | None:

@@ -71,7 +71,7 @@ class ImportBuilder:
         The first workflow is the main one. `keys` are top-level fields, such as `name` and `inputs`.
         """
         if len(self.imported.workflows) >= WORKFLOWS_MAX:
-            raise NotImportable(f"it would make more than {WORKFLOWS_MAX:,} workflows: import it in parts")
+            raise NotImportable(f"it would create more than {WORKFLOWS_MAX:,} workflows: import it in parts")
         flow = FlowBuilder(self, self._workflow_ids.new(name_hint), keys)
         self.imported.workflows[flow.id] = flow.tree
         return flow
@@ -130,8 +130,8 @@ class FlowBuilder:
         self.builder.steps_count += 1
         if len(self.steps) >= STEPS_MAX or self.builder.steps_count > TOTAL_STEPS_MAX:
             raise NotImportable(
-                f"it would make more than {STEPS_MAX:,} steps in a workflow, or {TOTAL_STEPS_MAX:,} in all: "
-                "import it in parts"
+                f"it would create more than {STEPS_MAX:,} steps in a workflow, or {TOTAL_STEPS_MAX:,} in "
+                "total: import it in parts"
             )
         step = self.steps[step_id] = {"id": step_id, "type": type, "data": data or {}, **keys}
         self.tree["nodes"].append(step)

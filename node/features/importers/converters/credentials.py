@@ -138,7 +138,7 @@ def _find_named_credentials(parsed: Any) -> dict[str, str]:
 
 
 def _too_many() -> NotImportable:
-    return NotImportable(f"it has more than {CREDENTIALS_MAX:,} keys written out: import it in parts")
+    return NotImportable(f"it has more than {CREDENTIALS_MAX:,} hard-coded keys: import it in parts")
 
 
 def _find_credentials(text: str, *, is_url: bool, requests_only: bool) -> Iterator[tuple[int, int, str]]:
@@ -239,7 +239,7 @@ class _CredentialScrubber:
                 pass
             self.names[key] = name
             self.to_make.append(
-                ImportPrerequisite("secret", name, f"What the file has as {kind[:60]} at {owner}.")
+                ImportPrerequisite("secret", name, f"The value that the file has as {kind[:60]} at {owner}.")
             )
         return self.names[key]
 
@@ -308,20 +308,19 @@ class _CredentialScrubber:
             )
         if read := ", ".join(self._referenced.get(id(step), ())):
             patcher.report_difference(
-                step["id"], f"A key that was written out is a secret to be set: {read}."
+                step["id"], f"A hard-coded key was replaced with a secret that you must set: {read}."
             )
         names = self._redacted.get(id(step), {})
         only_shows = step["type"] in _DISPLAY_ONLY_TYPES or (
             step["type"] == "set" and names.keys() <= in_requests
         )
         if names and only_shows:
-            patcher.report_difference(
-                step["id"], f"It shows [secret {next(iter(names))}] in the place of a key."
-            )
+            patcher.report_difference(step["id"], f"It shows [secret {next(iter(names))}] instead of a key.")
         elif names:
             patcher.fail_before(
                 step,
-                f"It has a key written out where no secret can be read: let a request read {', '.join(names)} instead.",
+                "It has a hard-coded key in a place that cannot read secrets: make a request read "
+                f"{', '.join(names)} instead.",
             )
 
     def redact(self, value: Any, *, by_name: bool = False) -> Any:

@@ -143,7 +143,9 @@ def wire(
     }
     loops = find_cycles(first.to, successors)
     if loops and depth >= LOOP_DEPTH_MAX:
-        raise LoopNestingError(f"It jumps back below {LOOP_DEPTH_MAX} loops, and loops nest no deeper.")
+        raise LoopNestingError(
+            f"It jumps back from inside {LOOP_DEPTH_MAX} nested loops, which is the maximum depth."
+        )
     connector = _StateConnector(flow, states)
     ids = [connector.open(loop, rounds_max) for loop in loops]
     connector.connect(first)

@@ -15,7 +15,7 @@ def missing_parts(parsed: Any, engine: str | None) -> str:
     """Return an error message that names what is missing, or an empty string. `engine` limits it to one format."""
     for name, check in _CHECKS.items():
         if engine in (None, name) and (problem := check(parsed)):
-            return f"it looks like a file of {ENGINES[name]}, but {problem}"
+            return f"it looks like a file from {ENGINES[name]}, but {problem}"
     return ""
 
 

@@ -26,9 +26,9 @@ def import_source(content: bytes, file_name: str = "", engine: str | None = None
     credentials removed. Steps have a position if the file gives one, and the editor lays out the rest.
     """
     if len(content) > SOURCE_BYTES_MAX:
-        raise NotImportable(f"it has more than {SOURCE_BYTES_MAX >> 20} MiB: export fewer workflows at once")
+        raise NotImportable(f"it is larger than {SOURCE_BYTES_MAX >> 20} MiB: export fewer workflows at once")
     if engine is not None and engine not in ENGINES:
-        raise NotImportable(f"there is no engine {engine[:40]!r}; there are {', '.join(ENGINES)}")
+        raise NotImportable(f"unknown engine {engine[:40]!r}; the supported engines are {', '.join(ENGINES)}")
     name = PurePosixPath(file_name.replace("\\", "/")).name
     try:
         engine, parsed = _detect_and_parse(decode_text(content), name.lower(), engine)
@@ -39,7 +39,7 @@ def import_source(content: bytes, file_name: str = "", engine: str | None = None
             parsed, _SUFFIXES.sub("", name[-200:]) or "imported"
         )
         if not imported.workflows:
-            raise NotImportable("there is no workflow in it")
+            raise NotImportable("it contains no workflow")
         imported.workflows = _json_copy(imported.workflows)
         remove_credentials(imported, parsed)
         ensure_loadable(imported)
@@ -48,7 +48,10 @@ def import_source(content: bytes, file_name: str = "", engine: str | None = None
     except (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError) as error:
         # Files are untrusted, and can have shapes that no importer checks for. The original message is left out because
         # it may quote a credential.
-        text = f"a part of it is not as {ENGINES[engine]} writes it ({type(error).__name__}): export it again"
+        text = (
+            f"part of it is not in the format that {ENGINES[engine]} exports ({type(error).__name__}): "
+            "export it again"
+        )
         raise NotImportable(text) from error
     add_required_packages(imported)
     return imported
@@ -82,10 +85,10 @@ def _detect_and_parse(text: str, name: str, engine: str | None) -> tuple[str, An
     try:
         parsed = _json_copy(parsed)
     except (ValueError, RecursionError):
-        raise NotImportable("it has a number that is too big, or is nested too deeply") from None
+        raise NotImportable("it has a number that is too large, or is nested too deeply") from None
     if engine is None and _is_native_workflow(parsed):
         raise NotImportable(
-            "it is a workflow of Thaiyyal and needs no import: open, register or run it as it is"
+            "it is already a Thaiyyal workflow and needs no import: open, register or run it as it is"
         )
     found = engine or next(
         (each for each in ENGINES if _importer(each).recognises(text if each == _AIRFLOW else parsed)), None

@@ -29,11 +29,11 @@ class ImportedConstruct(Struct, frozen=True, omit_defaults=True):
     """
 
     name: str
-    kind: Annotated[str, Doc("Its type, as its engine calls it.")]
+    kind: Annotated[str, Doc("The construct's type in the source engine.")]
     verdict: Verdict
     how: Annotated[str, Doc("What is different, or why it is not carried over.")] = ""
     workflow: str = ""
-    steps: Annotated[tuple[str, ...], Doc("What it has become in `workflow`.")] = ()
+    steps: Annotated[tuple[str, ...], Doc("The ids of the steps that it became in `workflow`.")] = ()
 
 
 class ImportPrerequisite(Struct, frozen=True, omit_defaults=True):
@@ -45,7 +45,7 @@ class ImportPrerequisite(Struct, frozen=True, omit_defaults=True):
     kind: Literal["connection", "secret", "package", "schedule", "trigger", "workflow"]
     name: str
     about: str
-    type: Annotated[str, Doc("Of a connection.")] = ""
+    type: Annotated[str, Doc("The connection type, if the requirement is a connection.")] = ""
 
 
 class ImportResult(Struct):

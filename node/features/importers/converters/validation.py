@@ -40,13 +40,11 @@ def ensure_loadable(imported: ImportResult) -> None:
                     if (found := _STEP_FIELD_PATH.fullmatch(each.path))
                 }
                 if not refused or not rounds_left:
-                    raise NotImportable(
-                        f"it would make a workflow that is refused: {error.text[:500]}"
-                    ) from None
+                    raise NotImportable(f"it would produce an invalid workflow: {error.text[:500]}") from None
             patcher = WorkflowPatcher(imported, workflow_id)
             for index, why in refused.items():
                 patcher.fail_instead(
-                    tree["nodes"][index], f"The step that it would be is refused ({why[:300]})."
+                    tree["nodes"][index], f"The converted step would be invalid ({why[:300]})."
                 )
             patcher.close()
 

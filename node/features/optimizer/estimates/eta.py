@@ -173,7 +173,7 @@ def _or_none(compute: Callable[[], _T | None]) -> _T | None:
         return compute()
     except Exception:
         about = {"event": "coordinator.end_unknown"}
-        log.exception("a prediction cannot be worked out, by a fault of ours", extra=about)
+        log.exception("an ETA could not be computed because of an internal error", extra=about)
         return None
 
 

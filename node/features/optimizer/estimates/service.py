@@ -209,7 +209,9 @@ class DurationFetcher(BackgroundService):
     def _log_problem(self, problem: str) -> None:
         if not self._problem:
             log_fields = {"event": "optimizing.times_unknown", "error": problem}
-            log.warning("usual times cannot be read; expected ends may be missing or old", extra=log_fields)
+            log.warning(
+                "typical durations cannot be read; ETAs may be missing or out of date", extra=log_fields
+            )
         self._problem = problem
 
 

@@ -40,7 +40,7 @@ async def advance(leader: Coordinator, key: str, *, may_start: bool) -> None:
         command = SetAutoMode(key, "", None, why[: lifecycle.TEXT_CHARS])
         await leader.commands.propose(command, size=len(why), caller=Caller(NODE_SUBJECT, tenant, "", ""))
         log_fields = {"event": "optimizing.auto_off", "tenant": tenant, "workflow": id, "why": why}
-        log.warning("suggestions are not tried by themselves any more", extra=log_fields)
+        log.warning("suggestions are no longer tried automatically", extra=log_fields)
     elif caller is not None and may_start and (numbers := next_round(leader, key)):
         experiment = Experiment(
             (numbers,), DEFAULT_TERMS, row.auto.caller, "", True, leader.cluster_clock.now()

@@ -60,9 +60,9 @@ def check_delegation(leader: Coordinator, key: str, stored: Caller, since: float
     """Check whether the user may register and release an unsigned version without anyone's approval."""
     caller = leader.authorizer.refresh_caller(stored)
     if caller is None:
-        return DelegationStatus(None, f"{stored.subject} is let in no more", is_permanent=True)
+        return DelegationStatus(None, f"{stored.subject} no longer has access", is_permanent=True)
     if leader.cluster_clock.now() >= delegation_expires_at(leader, caller, since):
-        text = f"{stored.subject} has asked for it {absent_s_max / 86_400:g} days ago (limit: absent_s_max)"
+        text = f"{stored.subject} enabled it {absent_s_max / 86_400:g} days ago (limit: absent_s_max)"
         return DelegationStatus(None, text, is_permanent=True)
     resource = workflow_of(name_of(key)[1])
     for permission in (Permission.WRITE, Permission.READ):

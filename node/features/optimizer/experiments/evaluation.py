@@ -39,7 +39,7 @@ _METRIC_LABELS: Final = {
     "mean_s": "the mean time",
     "attempts": "attempts",
     "calls": "calls",
-    "cpu_s": "processor seconds",
+    "cpu_s": "CPU seconds",
     "memory_gib_s": "GiB seconds",
     "failed": "failures",
 }
@@ -109,13 +109,13 @@ def evaluate_prediction(
     may_grow = count >= min(SAMPLE_SIZE_MIN, least) and m.new - m.old <= allowed
     if count < required:
         return PredictionVerdict(
-            "", may_grow, f"{required:,} executions of each version, and one has {count:,}"
+            "", may_grow, f"{required:,} executions of each version; one version has only {count:,}"
         )
     if (m.high < 0 and m.old - m.new >= gain) if predicts_gain else m.high <= allowed:
         return PredictionVerdict(KEPT, True, text)
     if predicts_gain and m.low >= -gain:
-        return PredictionVerdict(BROKEN, may_grow, f"it does not bring what was promised: {text}")
-    return PredictionVerdict("", may_grow, f"a clear difference, or none: {text}")
+        return PredictionVerdict(BROKEN, may_grow, f"it does not deliver the predicted improvement: {text}")
+    return PredictionVerdict("", may_grow, f"a conclusive result: {text}")
 
 
 def slowdown_reason(median: ExperimentMeasurement, minimum: int) -> str:

@@ -104,15 +104,15 @@ class ExperimentMonitor:
         if (release := experiment_release(state.workflows[key], experiment)) is None:
             if experiment.release:
                 return "its outcome to be recorded"
-            return "its release to begin" + (f": {self._failed[key][1]}" if key in self._failed else "")
+            return "its release to start" + (f": {self._failed[key][1]}" if key in self._failed else "")
         action, why = verdict_to_propose(state, key, release, now)
         if why == canary_analysis.WAITS_FOR_ANALYTICS:
             last_query = self._last_queries.get(key)
             if key in self._failed:
-                return f"the tables of analytics: {self._failed[key][1]}"
+                return f"the analytics tables: {self._failed[key][1]}"
             if last_query is not None and last_query.release == release.number and last_query.waits_for:
                 return last_query.waits_for
-        return "its next move, which is due" if action else why
+        return "its next transition, which is already due" if action else why
 
     async def advance(self, key: str) -> None:
         """Take the experiment's next action, if one is due. After an error, the next call or leader tries again."""
@@ -151,7 +151,7 @@ class ExperimentMonitor:
         caller, why, _ = check_delegation(leader, key, stored, experiment.asked_at)
         why = why or self._stop_reason(key, experiment)
         if not why and now >= experiment.since + rows.EXPERIMENT_TIMEOUT_S:
-            why = f"its release could not begin in {HISTORY_DAYS} days"
+            why = f"its release could not start within {HISTORY_DAYS} days"
         if not why:
             if self._has_just_failed(key):
                 return
@@ -175,7 +175,7 @@ class ExperimentMonitor:
     def _stop_reason(self, key: str, experiment: Experiment) -> str:
         row = suggestions_row(self._leader.state, key)
         if experiment.is_auto and row.auto is None:
-            return "auto has gone off" + (f": {row.auto_ended}" if row.auto_ended else "")
+            return "auto mode was turned off" + (f": {row.auto_ended}" if row.auto_ended else "")
         suggestions, now = suggestions_in(row, experiment.rounds[0]), self._leader.cluster_clock.now()
         return budget_objection(self._leader.state, key, suggestions, now, or_warned=False)
 
@@ -191,7 +191,7 @@ class ExperimentMonitor:
         if release.share == SHARE_SCALE and experiment.proven:
             return
         if now >= experiment.since + rows.EXPERIMENT_TIMEOUT_S and release.share < SHARE_SCALE:
-            text = f"after {HISTORY_DAYS} days it still waited for {self.waits_for(key, experiment)}"
+            text = f"after {HISTORY_DAYS} days, it was still waiting for {self.waits_for(key, experiment)}"
             await self.end(
                 round_outcomes.end_with_outcome(
                     key, experiment, rows.GAVE_UP, text, action=canary_analysis.ROLL_BACK, continues=True
@@ -294,7 +294,7 @@ class ExperimentMonitor:
         self._failed.pop(key, None)
         is_filling = any(gap.why in CATCHING_UP - {BEHIND} for gap in response.freshness.gaps)
         if is_filling or response.freshness.complete_until < cutoff.at - 1.0:
-            self._cutoffs[key], self._failed[key] = cutoff, (now, "they lack the last executions")
+            self._cutoffs[key], self._failed[key] = cutoff, (now, "the most recent executions are missing")
             return None
         return _evaluate_round(suggestions, response.value, experiment, periods[-1].share)
 
@@ -334,7 +334,7 @@ def _evaluate_round(
 def _promoted_result(number: int, result: SuggestionResult | None) -> SuggestionResult:
     if result is not None and result.outcome == rows.KEPT:
         return result
-    text = "it was made live before its promise was settled"
+    text = "it was made live before its predicted improvement was verified"
     if result is None:
         return SuggestionResult(number, rows.UNPROVEN, text)
     text = f"{text}, and {result.text}" if result.outcome else f"{text}, which needed {result.text}"

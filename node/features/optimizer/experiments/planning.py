@@ -23,11 +23,15 @@ def check_terms(terms: ReleaseTerms) -> None:
     """Raise `RequestInvalid` if the release settings do not suit an experiment."""
     field = text = ""
     if len(terms.shares) < 2:
-        field, text = "steps", "a promise is judged while both versions get starts: name a share below 100"
+        field, text = (
+            "steps",
+            "a prediction can only be verified while both versions receive starts: include a share below 100",
+        )
     elif len(terms.shares) * terms.every_s >= EXPERIMENT_TIMEOUT_S:
         field, text = (
             "every_s",
-            f"{len(terms.shares)} such steps do not end within the {HISTORY_DAYS} days that a try has",
+            f"{len(terms.shares)} steps of this length do not finish within the {HISTORY_DAYS} days allowed "
+            "for an experiment",
         )
     if text:
         raise RequestInvalid(f"{field}: {text}", code="invalid_value", problems=[Problem(field, text)])
@@ -61,7 +65,9 @@ def budget_objection(
             continue
         if or_warned or (status == "used_up" and budget.terms.then != "nothing"):
             how = "used up" if status == "used_up" else "nearly used up"
-            return f"suggestion {spending.number} spends more, and the budget {budget_id(name)} is {how}"
+            return (
+                f"suggestion {spending.number} increases spending, and the budget {budget_id(name)} is {how}"
+            )
     return ""
 
 
@@ -73,22 +79,26 @@ def warnings_of(
     for suggestions, each_s in zip(rounds, times_s, strict=True):
         numbers = ", ".join([str(each.number) for each in suggestions])
         if each_s == math.inf:
-            found.append(f"nothing has started {id} by `live` for a week: {numbers} cannot be proved so")
+            found.append(
+                f"nothing has started {id} through `live` for a week, so {numbers} cannot be verified"
+            )
         elif each_s > EXPERIMENT_TIMEOUT_S:
             found.append(
-                f"at this rate {numbers} would take {each_s / 86_400:,.0f} days, "
-                f"and is turned back after {HISTORY_DAYS}: "
-                "larger shares, as --steps 50%,100%, prove it sooner"
+                f"at this rate, {numbers} would take {each_s / 86_400:,.0f} days, but is rolled back after "
+                f"{HISTORY_DAYS}: larger shares, such as --steps 50%,100%, verify it sooner"
             )
     everything = [each for suggestions in rounds for each in suggestions]
     if why := budget_objection(state, key, everything, state.now, or_warned=True):
         found.append(why)
     found += [
-        f"with {each.number} could differ: {text}" for each in everything for text in each.found.could_differ
+        f"possible difference with suggestion {each.number}: {text}"
+        for each in everything
+        for text in each.found.could_differ
     ]
     if state.workflows[key].applied:
         found.append(
-            f"{id} is applied from a folder: once a change is kept, `apply` stops at it until its file has "
-            f"the change too (`thaiyyal-node workflows optimizations show {id} {everything[0].number} --patch`)"
+            f"{id} is applied from a folder: once a change is adopted, `apply` stops at this workflow until "
+            f"its file contains the change too (`thaiyyal-node workflows optimizations show {id} "
+            f"{everything[0].number} --patch`)"
         )
     return found

@@ -70,7 +70,7 @@ def end_with_blame(
     key: str, experiment: Experiment, blamed: Mapping[int, SuggestionResult]
 ) -> EndExperimentRound:
     """Return a command that rolls back because of the `blamed` suggestions, and reopens the others."""
-    text = f"it was tried together with suggestion {min(blamed)}, which was turned back"
+    text = f"it was tried together with suggestion {min(blamed)}, which was rolled back"
     results = tuple(
         blamed.get(number) or SuggestionResult(number, rows.STOPPED, text) for number in experiment.rounds[0]
     )
@@ -86,7 +86,7 @@ def end_without_blame(
     """
     if len(experiment.rounds[0]) == 1:
         return end_with_outcome(key, experiment, outcome, text, action=action, continues=True)
-    text = f"turned back together with others, and to be tried by itself: {text}"
+    text = f"rolled back together with other suggestions, and will be tried separately: {text}"
     results = tuple(SuggestionResult(number, rows.STOPPED, text) for number in experiment.rounds[0])
     return EndExperimentRound(key, experiment.release, results, action, "", True, alone=True)
 
@@ -111,4 +111,4 @@ def end_after_release(
         )
     if action == canary_analysis.EXPIRE:
         return end_with_outcome(key, experiment, rows.GAVE_UP, why, continues=True)
-    return end_with_outcome(key, experiment, rows.STOPPED, why or "another version has become live", by=by)
+    return end_with_outcome(key, experiment, rows.STOPPED, why or "another version became live", by=by)

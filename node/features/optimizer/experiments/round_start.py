@@ -42,13 +42,13 @@ async def start_round(
     row, live = suggestions_row(leader.state, key), find_registered(leader.state, tenant, id).current
     suggestions = suggestions_in(row, experiment.rounds[0])
     if row.seen.version != live.version:
-        raise Conflict(f"version {live.version} of {id} has become live meanwhile")
+        raise Conflict(f"version {live.version} of {id} became live in the meantime")
     payload = leader.state.definitions[live.plan].payload
     edits = [edit for each in suggestions for edit in each.found.edits]
     try:
         after = await leader.definition_cache.offload(len(payload), lambda: apply_edits(payload, edits))
     except PatchInvalid as error:
-        raise Conflict(f"the change does not fit version {live.version} of {id}: {error}") from None
+        raise Conflict(f"the change does not apply to version {live.version} of {id}: {error}") from None
     reason = _reason(experiment, suggestions)
     staged = await leader.workflows.register(
         workflow_id=id,

@@ -116,8 +116,8 @@ def suggest_outage_backoff(
     )
     lasts = format_number(median(each.most_s for each in faults))
     text = (
-        f"{len(failed):,} used up their attempts in {count_incidents(failed):,} outages, "
-        f"{lasts} s before these ended"
+        f"{len(failed):,} ran out of attempts in {count_incidents(failed):,} outages, {lasts} s before the "
+        "outages ended"
     )
     return context.make_finding(
         f"waits:{step.id}",
@@ -126,9 +126,12 @@ def suggest_outage_backoff(
         prediction,
         _query_evidence(context, step).evidence(text, len(failed)),
         steps=(step.id,),
-        assumes=("outages last as long as they did", "what failed in one completes after it"),
-        could_differ=("executions complete that fail at present",),
-        costs=(f"in an outage an execution waits about {format_number(worst.took_s)} s",),
+        assumes=(
+            "future outages last as long as past ones",
+            "a call that failed during an outage succeeds after it",
+        ),
+        could_differ=("executions that currently fail would complete",),
+        costs=(f"during an outage, an execution waits about {format_number(worst.took_s)} s",),
     )
 
 
@@ -163,8 +166,8 @@ def suggest_longer_backoff(
     took_s = fmean(each.most_s for each in faults)
     later_s = _simulate(new, faults, 1).took_s - took_s
     text = (
-        f"{len(recovered):,} were cured after {format_number(took_s)} "
-        f"s and {format_number(retries)} retries, on average"
+        f"{len(recovered):,} recovered after an average of {format_number(took_s)} s and "
+        f"{format_number(retries)} retries"
     )
     each = saved.per_affected
     return context.make_finding(
@@ -179,9 +182,9 @@ def suggest_longer_backoff(
         ),
         _query_evidence(context, step).evidence(text, len(recovered)),
         steps=(step.id,),
-        assumes=("it is time that cures the fault, and not the number of attempts",),
-        could_differ=("longer faults are outlasted, so executions may complete that fail at present",),
-        costs=(f"a cure comes up to {format_number(later_s)} s later",) if later_s > 0.01 else (),
+        assumes=("recovery depends on elapsed time, not on the number of attempts",),
+        could_differ=("retries outlast longer faults, so executions that currently fail may complete",),
+        costs=(f"recovery takes up to {format_number(later_s)} s longer",) if later_s > 0.01 else (),
     )
 
 
@@ -226,11 +229,10 @@ def suggest_shorter_backoff(
         ),
         _query_evidence(context, step).evidence(f"{len(chains):,} failures; {why}", len(chains)),
         steps=(step.id,),
-        assumes=(f"a fault is mostly over after {duration_literal(new_s)}",),
+        assumes=(f"a fault usually ends within {duration_literal(new_s)}",),
         could_differ=(
-            f"all waits together are up to {format_number(_total_delay_s(new))} s "
-            f"in place of {format_number(_total_delay_s(retry))} s: "
-            "another fault may be outlasted, or not",
+            f"the total backoff is up to {format_number(_total_delay_s(new))} s instead of "
+            f"{format_number(_total_delay_s(retry))} s, which may change whether retries outlast a fault",
         ),
     )
 
@@ -250,15 +252,15 @@ def _short_fault_evidence(chains: Sequence[RetryChain], after_s: float) -> str:
             0
         ] >= 0.6 * usual and first_retry_successes(soon) >= 0.9 * usual * len(soon)
         return (
-            f"{first_retry_successes(soon):,} of {len(soon):,} retries within {duration_literal(after_s)} cured"
-            * is_alike
+            f"{first_retry_successes(soon):,} of {len(soon):,} retries within {duration_literal(after_s)} "
+            "succeeded" * is_alike
         )
     successes = sum(each.next_success_s is not None and each.next_success_s <= after_s for each in chains)
     if wilson(successes, len(chains), Z_90)[0] < 0.7:
         return ""
     return (
-        f"the first retry cured {format_percent(usual)}; {successes:,} times "
-        f"another call went well within {duration_literal(after_s)}"
+        f"the first retry succeeded in {format_percent(usual)} of cases; {successes:,} times, another call "
+        f"succeeded within {duration_literal(after_s)}"
     )
 
 

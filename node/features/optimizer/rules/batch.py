@@ -157,7 +157,7 @@ def _suggest_map(
     has_functions = any("=>" in each.text for id in body for each in graph.expressions(id))
     yield context.make_finding(
         loop.id,
-        f"{loop.id}: all items in one task, by `map`",
+        f"{loop.id}: process all items in one task with `map`",
         edits,
         gain.to_prediction(),
         gain.result.evidence(
@@ -167,13 +167,14 @@ def _suggest_map(
             gain.affected,
         ),
         steps=(loop.id, *body),
-        needs_person="the history would no longer have each item",
-        assumes=("the items stay about as many and as small",),
+        needs_person="the history would no longer record each item",
+        assumes=("the number and size of the items stay about the same",),
         could_differ=(
-            "an error names its element in the text, not as `place` and `item`; a retry computes all items again",
-            *[f"all items together may run {CALLS_MAX:,} bodies of functions"] * has_functions,
+            "an error identifies its element in the message, not in `place` and `item`; a retry recomputes "
+            "all items",
+            *[f"all items together can make at most {CALLS_MAX:,} function calls"] * has_functions,
         ),
-        costs=("one worker does all items of a loop",),
+        costs=("a single worker processes all items of a loop",),
     )
 
 
@@ -225,11 +226,11 @@ def _suggest_merge(
         gain.to_prediction(),
         gain.result.evidence(
             f"in {gain.affected:,} executions they ran {format_number(stats['work_s'])} s and waited "
-            f"{format_number(stats['handed_out_s'])} s for workers; no policy of theirs was ever used",
+            f"{format_number(stats['handed_out_s'])} s for workers; their policies never took effect",
             gain.affected,
         ),
         steps=tuple(steps),
-        needs_person="it takes away policies that somebody has written",
+        needs_person="it removes policies that someone wrote",
         assumes=("workers stay as busy as they were",),
-        could_differ=("they have no time limit and no further attempts of their own",),
+        could_differ=("the steps no longer have their own timeouts or retries",),
     )

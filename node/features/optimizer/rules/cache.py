@@ -159,33 +159,32 @@ def _build_finding(
     text = f"-{spared[0]} to -{spared[1]} % calls, about -{format_number(_saved_s(stats))} s"
     cache_size = memory_text(max(stats["values_at_once"] * stats["largest_bytes"], 1024))
     writes = [id for id, each in graph.steps.items() if each.effect == "write"]
-    python_assumptions = ["the function depends on nothing but its input and data"] if step.python else []
+    python_assumptions = ["the function depends only on its input and data"] if step.python else []
     return context.make_finding(
         step.id,
-        f"{step.id}: keep its answers for 10 min",
+        f"{step.id}: cache its responses for 10 min",
         edits,
         PredictedImprovement("attempts", step.id, before, before * fewest, before * most, share, text),
         result.evidence(
-            f"{calls:,} calls, {stats['different']:,} different; "
-            f"{format_percent(stats['hits'] / calls)} were answered in the "
-            "10 min before",
+            f"{calls:,} calls, {stats['different']:,} distinct; {format_percent(stats['hits'] / calls)} "
+            "repeated a call from the previous 10 min",
             stats["hits"],
         ),
         steps=(step.id, *step.guards),
-        needs_person="only a person knows how old an answer may be",
+        needs_person="a person must decide how stale a response may be",
         assumes=(
-            "questions go on repeating as they did",
+            "requests keep repeating as they did",
             *python_assumptions,
-            f"whoever makes `{step.id}` ask for something else changes the key too",
+            f"anyone who changes the request of `{step.id}` also changes the cache key",
         ),
         could_differ=(
-            f"answers of `{step.id}` up to 10 min old"
-            + (f", also after `{writes[0]}` has written" if writes else ""),
-            f"where the answer is kept `{step.id}` is skipped: it cannot fail, and has no result of its own",
+            f"responses of `{step.id}` can be up to 10 min old"
+            + (f", even after `{writes[0]}` has written" if writes else ""),
+            f"on a cache hit, `{step.id}` is skipped: it cannot fail and has no result of its own",
         ),
         costs=(
-            f"a miss takes about {format_number(_DISPATCHES_PER_MISS * stats['hand_out_s'])} s longer",
-            f"up to {cache_size} of the tenant's cache, which all of its workflows can read and write",
+            f"a cache miss takes about {format_number(_DISPATCHES_PER_MISS * stats['hand_out_s'])} s longer",
+            f"uses up to {cache_size} of the tenant's cache, which all of its workflows can read and write",
         ),
     )
 

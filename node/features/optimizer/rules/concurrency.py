@@ -156,11 +156,10 @@ class _LimitTuner:
                 return None
             caveat = ""
             if load_factor > 1 or highest * value > 1.1 * seen:
-                caveat = (
-                    f"more than {seen} calls at once were {'never seen' if is_flat else 'seen to go worse'}"
-                )
-                caveat += ", and executions that overlap would make more" * limit.is_loop
-            text = caveat or f"times are flat up to {seen} at once"
+                observed = "were never observed" if is_flat else "performed worse"
+                caveat = f"more than {seen} concurrent calls {observed}"
+                caveat += ", and overlapping executions would add more" * limit.is_loop
+            text = caveat or f"latency is flat up to {seen} concurrent calls"
             return self._build_finding(
                 limit,
                 value,
@@ -170,9 +169,9 @@ class _LimitTuner:
                 doubt=caveat,
                 assumes=(
                     *outcome.assumes,
-                    *[f"the service takes more than {seen} calls at once as well"] * bool(caveat),
+                    *[f"the service also handles more than {seen} concurrent calls"] * bool(caveat),
                 ),
-                costs=(f"up to {format_number(value / limit.value)} times as many calls at once",),
+                costs=(f"up to {format_number(value / limit.value)} times as many concurrent calls",),
             )
         return None
 
@@ -199,7 +198,7 @@ class _LimitTuner:
                 then_s = max(value / knee.per_second, latency_at(curve, value))
                 outcome = self._replay(limit, value, 1.0, {step: then_s})
                 extra_assumptions = [
-                    f"with {value} at once each call of {step} takes {format_number(then_s)} s"
+                    f"at a concurrency of {value}, each call of {step} takes {format_number(then_s)} s"
                 ]
                 at_best = latency_at(curve, value) / then_s  # If all calls take the median time.
             prediction = _p95_prediction(outcome, at_best)
@@ -208,14 +207,14 @@ class _LimitTuner:
             if prediction is None:
                 continue
             text = (
-                f"replay of {outcome.executions:,} executions; {format_number(knee.median_s)} s with "
-                f"{format_number(knee.concurrency)} at once, "
-                f"{format_number(usual.median_s)} s with {format_number(usual.concurrency)}"
+                f"replay of {outcome.executions:,} executions; {format_number(knee.median_s)} s at a "
+                f"concurrency of {format_number(knee.concurrency)}, {format_number(usual.median_s)} s at "
+                f"{format_number(usual.concurrency)}"
             )
             assumes = (
                 *outcome.assumes,
                 *extra_assumptions,
-                "the load makes the calls slow, and not slow calls the load",
+                "the load causes the slow calls, not the other way around",
             )
             return self._build_finding(limit, value, prediction, result, text, assumes=assumes)
         return None

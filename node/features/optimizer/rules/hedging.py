@@ -108,7 +108,10 @@ FROM late GROUP BY late.attempts, late.median_s, late.p95_s, late.p99_s""")  # n
             certain_share=_CERTAIN_SHARE,
         ),
         result.evidence(text, slow),
-        assumes=("a second call with the same input is as fast as any other", "a second worker has room"),
+        assumes=(
+            "a second call with the same input is as fast as any other",
+            "a second worker has free capacity",
+        ),
         costs=(f"up to {format_percent(Settings().hedge_share)} more calls",),
         spends_more=True,
     )

@@ -147,21 +147,21 @@ def _suggest_parallel(
     later = ", ".join(f"`{id}`" for id in heads[1:])
     yield context.make_finding(
         heads[1],
-        f"{', '.join(heads)}: at once, not one after the other",
+        f"{', '.join(heads)}: run in parallel instead of in sequence",
         edits,
         gain.to_prediction(),
         gain.result.evidence(
             f"{gain.affected:,} executions waited for {times}; none uses another's result", gain.affected
         ),
         steps=tuple(steps),
-        needs_person="only a person knows whether the order is meant",
+        needs_person="a person must decide whether the order is intentional",
         assumes=(
-            f"nothing outside needs `{heads[0]}` to come first, as a login or a check of rights would",
-            "workers and services take them side by side as fast as in a row",
+            f"no external system needs `{heads[0]}` to run first, as a login or a permission check would",
+            "workers and services handle these steps as fast in parallel as in sequence",
         ),
         could_differ=(
-            f"{later} would also be asked where a step that came before fails",
-            "where several of them fail, the first to do so is named",
+            f"{later} would run even if a step that used to precede it fails",
+            "if several of these steps fail, the first failure is reported",
         ),
-        costs=(f"up to {len(lanes)} of these steps of an execution run at once",),
+        costs=(f"up to {len(lanes)} of these steps run concurrently in each execution",),
     )

@@ -98,11 +98,11 @@ FROM attempts WHERE compared GROUP BY class ORDER BY class""")  # noqa: S608
     if prediction is None:
         return None
     name, others = best["class"], [row for row in rows if row is not best]
-    price = "nodes have no prices, and count as equally dear"
+    price = "nodes have no prices and are assumed to cost the same"
     if is_priced:
         price = (
-            "at today's prices an attempt costs "
-            f"{format_percent(cost(best) / mean_cost if mean_cost else 1)} of what it does"
+            "at current prices, an attempt would cost "
+            f"{format_percent(cost(best) / mean_cost if mean_cost else 1)} of what it costs now"
         )
     return context.make_finding(
         step.id,
@@ -114,8 +114,8 @@ FROM attempts WHERE compared GROUP BY class ORDER BY class""")  # noqa: S608
             f"{format_number(_mean(others, 'ran_s'))} s elsewhere",
             count - best["attempts"],
         ),
-        assumes=(price, "other work leaves these nodes room, and they have the same code as the others"),
-        costs=(f"other steps find less room on nodes with class={name}",),
+        assumes=(price, "these nodes have spare capacity and run the same code as the others"),
+        costs=(f"less capacity remains for other steps on nodes with class={name}",),
     )
 
 

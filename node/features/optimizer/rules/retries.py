@@ -36,16 +36,16 @@ _ATTEMPT_NUMBER_MAX: Final = 50
 _CODE_CHARS_MAX: Final = 200
 """The length at which the analytics tables truncate error codes."""
 _AMBIGUOUS_CODES: Final = {
-    "http_status": "429, 502 and 503, which pass",
-    "http_failed": "a connection that breaks, or a timeout",
+    "http_status": "429, 502 and 503, which are transient",
+    "http_failed": "a broken connection or a timeout",
     "step_failed": "any exception",
     "sub_workflow_failed": "any failure of the other workflow",
-    "timeout": "a service that is slow for a moment",
-    "connection_failed": "a restart of the server",
-    "unavailable": "a restart of the server",
+    "timeout": "a temporarily slow service",
+    "connection_failed": "a server restart",
+    "unavailable": "a server restart",
     "rate_limited": "a short burst",
-    "limit_exceeded": "a slot that is taken for a moment",
-    "outcome_unknown": "a worker that is lost",
+    "limit_exceeded": "a temporarily occupied slot",
+    "outcome_unknown": "a lost worker",
 }
 """Error codes that also cover transient faults, whatever the history shows."""
 
@@ -122,16 +122,17 @@ GROUP BY 1 ORDER BY retries DESC, 1 LIMIT {_CODES_MAX}""")  # noqa: S608
         if not (saved := estimate_gain(context, step.id, saving, "attempts")).is_at_least(_GAIN_MIN):
             continue
         differs = (
-            [f"`{code}` is also {_AMBIGUOUS_CODES[code]}: that is not retried either"]
+            [f"`{code}` also covers {_AMBIGUOUS_CODES[code]}: that would not be retried either"]
             if code in _AMBIGUOUS_CODES
             else []
         )
         if stats["ended_with_another_code"]:
             differs.append(
-                f"{stats['ended_with_another_code']:,} ended with another code, and would end with this"
+                f"{stats['ended_with_another_code']:,} ended with a different error code, and would now end "
+                "with this one"
             )
         if edit.step != step.id:
-            differs.append("codes that have not been seen yet are not retried either")
+            differs.append("error codes that have not occurred yet are not retried either")
         yield context.make_finding(
             f"code:{step.id}:{code}",
             f"{step.id}: do not retry `{code}`",
@@ -139,7 +140,7 @@ GROUP BY 1 ORDER BY retries DESC, 1 LIMIT {_CODES_MAX}""")  # noqa: S608
             saved.to_prediction(
                 "attempts", step.id, format_reduction(saved.per_affected, saved.per_affected, "attempts")
             ),
-            result.evidence(f"{stats['retries']:,} retries, 0 cured", stats["retries"]),
+            result.evidence(f"{stats['retries']:,} retries, 0 succeeded", stats["retries"]),
             steps=(step.id,),
             doubt=next(iter(differs), "") or _weak_evidence_reason(stats["retries"], is_spread=is_spread),
             assumes=(_no_recovery_assumption(stats["failures"]),),
@@ -203,7 +204,7 @@ FROM tries WHERE attempt > 1 AND {CHAIN_ENDED_SQL} GROUP BY 1 ORDER BY 1""")  # 
     if not (saved := estimate_gain(context, step.id, saving, "attempts")).is_at_least(_GAIN_MIN):
         return None
     others = sum(each["ended_with_another_code"] for each in result.rows if each["attempt"] == max_attempts)
-    differs = (f"{others:,} would end with another code than they did",) if others else ()
+    differs = (f"{others:,} would end with a different error code",) if others else ()
     guard = context.outline.guard_of(step, "retry")
     field = (step.id, "policy.retry.max_attempts") if guard is None else (guard.id, "data.max_attempts")
     return context.make_finding(
@@ -213,12 +214,12 @@ FROM tries WHERE attempt > 1 AND {CHAIN_ENDED_SQL} GROUP BY 1 ORDER BY 1""")  # 
         saved.to_prediction(
             "attempts", step.id, format_reduction(saved.per_affected, saved.per_affected, "attempts")
         ),
-        result.evidence(f"{sum(beyond):,} retries after attempt {max_attempts}, 0 cured", sum(beyond)),
+        result.evidence(f"{sum(beyond):,} retries after attempt {max_attempts}, 0 succeeded", sum(beyond)),
         steps=(step.id,),
         doubt=next(iter(differs), "") or _weak_evidence_reason(sum(beyond), is_spread=True),
         assumes=(
             _no_recovery_assumption(beyond[0]),
-            "no outage comes that only the later attempts would outlast",
+            "no outage occurs that only the later attempts would outlast",
         ),
         could_differ=differs,
     )
@@ -226,12 +227,12 @@ FROM tries WHERE attempt > 1 AND {CHAIN_ENDED_SQL} GROUP BY 1 ORDER BY 1""")  # 
 
 def _weak_evidence_reason(retries: int, *, is_spread: bool) -> str:
     if retries < _RETRIES_FOR_AUTO:
-        return "few retries have been seen"
-    return "" if is_spread else "it has failed on few occasions, which may have been outages"
+        return "few retries have been observed"
+    return "" if is_spread else "it failed on only a few occasions, which may have been outages"
 
 
 def _no_recovery_assumption(failures: int) -> str:
     return (
-        "what was never cured will not be: "
-        f"under {format_percent(wilson(0, failures, Z_90)[1])} of such failures are"
+        "failures that never recovered will not recover in the future: fewer than "
+        f"{format_percent(wilson(0, failures, Z_90)[1])} of them do"
     )

@@ -107,9 +107,11 @@ WHERE {context.executions_filter()}""")  # noqa: S608
         text += f"; {stats['out_of_memory']:,} ran out of memory"
     differs = []
     if step.writes and current is not None and new.size.memory < current.size.memory:
-        differs = [f"`{step.step}` writes, and fails where it needs more than {memory_text(new.size.memory)}"]
+        differs = [
+            f"`{step.step}` writes, and would fail if it needs more than {memory_text(new.size.memory)}"
+        ]
     elif current is None or new.memory_max > current.memory_max:
-        differs = [f"`{step.step}` may complete where it ran out of memory"]
+        differs = [f"`{step.step}` may complete where it used to run out of memory"]
     return context.make_finding(
         step.step,
         f"{step.step}: resources {'none' if current is None else _format_resources(current)} "
@@ -120,7 +122,7 @@ WHERE {context.executions_filter()}""")  # noqa: S608
             text,
             stats["out_of_memory"] if prediction.measure in ("failed", "attempts") else stats["attempts"],
         ),
-        assumes=(*advice.why, "inputs stay as large as they were"),
+        assumes=(*advice.why, "inputs stay the same size"),
         could_differ=tuple(differs),
         costs=costs,
         spends_more=bool(costs),
@@ -134,7 +136,7 @@ def _format_resources(resources: Resources) -> str:
 def _extra_costs(current: Resources | None, new: Resources) -> tuple[str, ...]:
     """Describe the additional resources that the change takes from other work."""
     if current is None:
-        return (f"each attempt reserves {_format_resources(new)}, and starts a runner of its own",)
+        return (f"each attempt reserves {_format_resources(new)} and starts its own runner",)
     memory, millicpu = new.size.memory - current.size.memory, new.size.millicpu - current.size.millicpu
     return (
         *([f"each attempt reserves {memory_text(memory)} more"] if memory > 0 else []),
@@ -178,7 +180,7 @@ def _predict(
         and (wasted := stats["out_of_memory"] - stats["failed_by_memory"]) >= _OUT_OF_MEMORY_MIN
     ):
         before, avoided = stats["attempts"] / count, wasted / count
-        text = f"-{format_number(avoided / 2)} to -{format_number(avoided)} attempts an execution"
+        text = f"-{format_number(avoided / 2)} to -{format_number(avoided)} attempts per execution"
         low = (before - avoided) * (1 - _DRIFT / 5)
         return PredictedImprovement(
             "attempts", step.step, before, low, before - avoided / 2, min(avoided, share), text
@@ -211,6 +213,6 @@ def _predict(
 def _reduction(
     measure: OptimizerMetric, step: StepResourceRequest, before: float, low: float, high: float, share: float
 ) -> PredictedImprovement:
-    what = {"memory_gib_s": "reserved memory", "cpu_s": "reserved processors"}.get(measure, "of its time")
+    what = {"memory_gib_s": "reserved memory", "cpu_s": "reserved CPU"}.get(measure, "of its time")
     least, most = (math.floor(100 * (1 - each / before)) for each in (high, low))
     return PredictedImprovement(measure, step.step, before, low, high, share, f"-{least} to -{most} % {what}")

@@ -104,12 +104,12 @@ FROM (SELECT *, lag(hung) OVER (ORDER BY ready_at, execution_id, seq) AS follows
         result.evidence(text, stats["hung"]),
         steps=tuple(dict.fromkeys([step.id, *(edit.step for edit in _edits(context, step, timeout, new_s))])),
         doubt=next(iter(differs), "")
-        or "few attempts have been seen" * is_few
+        or "few attempts have been observed" * is_few
         or "a few attempts took far longer than the others, and the timeout is close to them" * is_close,
         assumes=(
-            f"what has not completed after {duration_literal(new_s)} never "
-            f"will (under {longer} outlast the longest seen)",
-            "inputs and the service stay as they were",
+            f"an attempt that has not completed after {duration_literal(new_s)} never will (fewer than "
+            f"{longer} exceed the longest one observed)",
+            "inputs and the service do not change",
         ),
         could_differ=differs,
     )
@@ -162,11 +162,11 @@ def _could_differ(step: OutlineStep, stats: dict[str, Any], new_s: float) -> tup
     found = []
     if stats["late_with_another_end"]:
         found.append(
-            f"{stats['late_with_another_end']:,} attempts were stopped or failed otherwise after more than "
-            f"{duration_literal(new_s)}, and would time out"
+            f"{stats['late_with_another_end']:,} attempts were stopped or failed with another error after "
+            f"more than {duration_literal(new_s)}, and would time out"
         )
     in_a_row = wilson(stats["hung_in_a_row"], stats["hung"], Z_90)[0]
     is_retried = step.policy.retry is not None and step.policy.retry.max_attempts > 1
     if is_retried and stats["hung_in_a_row"] > 1 and in_a_row > 2 * stats["hung"] / stats["attempts"]:
-        found.append("attempts hang in spells, and the retries would be used up sooner than one is over")
+        found.append("attempts hang in bursts, and the retries would run out before a burst ends")
     return tuple(found)

@@ -35,7 +35,7 @@ def format_seconds(value: float) -> str:
 def missing_data_reason(recording: WorkloadRecording, recorded: WorkflowModel, model: WorkflowModel) -> str:
     """Return why the recorded data is not enough for the changed definition, or an empty string."""
     if model.workflow_limits.unknown not in ((), recorded.workflow_limits.unknown):
-        return "the limit of the workflow goes by a key of its inputs, and inputs are not in the tables"
+        return "the workflow's limit is keyed by its inputs, which are not in the analytics tables"
     for step, segment in model.segment_of.items():
         before = recorded.segment_of.get(step)
         if (
@@ -43,21 +43,23 @@ def missing_data_reason(recording: WorkloadRecording, recorded: WorkflowModel, m
             and step == segment.steps[-1]
             and (not before or before.limits != segment.limits)
         ):
-            return f"the limit of {step} goes by a key of the inputs, and inputs are not in the tables"
+            return f"the limit of {step} is keyed by the inputs, which are not in the analytics tables"
         if step not in recording.visits:
             continue
         if model.steps[step].loops != recorded.steps[step].loops:
-            return f"{step} is in another loop than it was, and it is not known how often it would run"
+            return f"{step} has moved to a different loop, so it is unknown how often it would run"
         if not segment.loop or step != segment.steps[0] or before is None:
             continue
         written = (each.steps[step].data.get("max_concurrency") for each in (recorded, model))
         if len(set(map(repr, written))) > 1 and segment.max_concurrency is None:
-            return f"a template gives max_concurrency of {step}, and values are not in the tables"
+            return (
+                f"max_concurrency of {step} comes from a template, and values are not in the analytics tables"
+            )
         bodies = [[(at.id, at.policy) for at in each.outline.body_of(step)] for each in (recorded, model)]
         if step in recording.summarized_loops and (
             segment.max_concurrency != before.max_concurrency or bodies[0] != bodies[1]
         ):
-            return f"the history has summed up the loop {step}, so its items have no times of their own"
+            return f"the loop {step} is summarized in the history, so its items have no individual durations"
     return ""
 
 
@@ -114,24 +116,33 @@ def definition_assumptions(
         and (before.type, _unsimulated_fields(before.data)) != (after.type, _unsimulated_fields(after.data))
     ]
     if other_data:
-        yield f"{format_step_names(other_data)}: with other data the same times, failures, ports and items as recorded"
+        yield (
+            f"{format_step_names(other_data)}: the changed data leads to the same durations, failures, "
+            "ports and items as recorded"
+        )
     pairs = {step: (before.policy, after.policy) for step, (before, after) in both.items()}
     if steps := [step for step, (before, after) in pairs.items() if before.retry != after.retry]:
         yield (
-            f"{format_step_names(steps)}: an attempt ends as the one of its number did, "
-            "however long the wait before it"
+            f"{format_step_names(steps)}: each attempt ends like the recorded attempt with the same number, "
+            "regardless of the backoff"
         )
     if steps := [step for step, (before, after) in pairs.items() if after.hedge and not before.hedge]:
-        yield f"{format_step_names(steps)}: a second worker is as quick as any attempt, however slow the first is"
+        yield (
+            f"{format_step_names(steps)}: a hedged attempt is as fast as any other attempt, however slow "
+            "the first one is"
+        )
     if steps := [step for step, (before, after) in pairs.items() if before.hedge and not after.hedge]:
-        yield f"{format_step_names(steps)}: as quick without a hedge, since what the slower worker took is not recorded"
+        yield (
+            f"{format_step_names(steps)}: just as fast without hedging, because the slower attempt's "
+            "duration is not recorded"
+        )
     moved = [
         step
         for step, (before, after) in pairs.items()
         if (before.queue, before.labels, before.resources) != (after.queue, after.labels, after.resources)
     ]
     if moved:
-        yield f"{format_step_names(moved)}: as quick on other nodes, or with other resources"
+        yield f"{format_step_names(moved)}: just as fast on other nodes or with other resources"
 
 
 def service_assumptions(
@@ -144,7 +155,7 @@ def service_assumptions(
             and (most := concurrency_quantile(calls[step], 0.9)) > 1.1 * service.concurrency + 0.5
         ):
             yield (
-                f"{step}: as quick with {most:.0f} calls at once; in these executions it had up to "
+                f"{step}: just as fast with {most:.0f} concurrent calls; these executions had up to "
                 f"{service.concurrency:.0f}"
             )
 

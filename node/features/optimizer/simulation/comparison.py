@@ -140,7 +140,7 @@ class WhatIfSimulation:
                 self._check_baseline(outcome)
                 return self._predict(outcome, scenario, model)
         except _NoPrediction as error:
-            return replace(outcome, verdict=error.verdict, text=f"No answer: {error.why}.")
+            return replace(outcome, verdict=error.verdict, text=f"No prediction: {error.why}.")
 
     @cached_property
     def _workers(self) -> RecordedWorkers:
@@ -180,13 +180,15 @@ class WhatIfSimulation:
             return
         needed = math.ceil(EXECUTIONS_MIN / min(scenario.rate, 1.0))
         if total < needed:
-            why = f"{count} executions of this version can be replayed, and it takes {needed}; ask about a longer time"
+            why = (
+                f"{count} executions of this version can be replayed, but {needed} are required; choose a "
+                "longer period"
+            )
         else:
             why = (
-                f"{count} of the {total:,} executions of this version can be replayed, "
-                f"and it takes {needed}: the others "
-                "were cancelled, retried or forked, or have too many attempts, or too much other work beside them "
-                "(limits: replayed_attempts_max, attempts_beside_max)"
+                f"{count} of the {total:,} executions of this version can be replayed, but {needed} are "
+                "required: the others were canceled, retried or forked, or have too many attempts, or too "
+                "much concurrent work (limits: replayed_attempts_max, attempts_beside_max)"
             )
         raise _NoPrediction("too_few", why)
 
@@ -196,11 +198,12 @@ class WhatIfSimulation:
         if abs(outcome.off) > BASELINE_ERROR_MAX:
             raise _NoPrediction(
                 "unlike",
-                f"the replay of what really happened gives a p95 of {format_seconds(outcome.replayed.p95_s)}, and "
-                f"{format_seconds(outcome.recorded.p95_s)} were recorded: {abs(outcome.off) * 100:.0f} % off, where "
-                f"{BASELINE_ERROR_MAX * 100:.0f} % are allowed. "
-                "Something that the tables do not show has decided, such as a busy "
-                "leader, a paused queue, a quota, or work that has not ended yet; try another period",
+                "simulating the unchanged workflow gives a p95 of "
+                f"{format_seconds(outcome.replayed.p95_s)}, but the recorded p95 is "
+                f"{format_seconds(outcome.recorded.p95_s)}: an error of {abs(outcome.off) * 100:.0f} %, "
+                f"where {BASELINE_ERROR_MAX * 100:.0f} % is allowed. The cause is something that the "
+                "analytics tables do not show, such as a busy leader, a paused queue, a quota, or "
+                "unfinished work; try another period",
             )
 
     def _predict(
@@ -215,7 +218,9 @@ class WhatIfSimulation:
         reached = new.attempts.without_times - base.attempts.without_times
         if lacking := [step for step in reached if caveats.takes_time(model, step)]:
             raise _NoPrediction(
-                "unknown", f"there are no times of {format_step_names(lacking)}, which never ran, and would"
+                "unknown",
+                f"there are no recorded durations for {format_step_names(lacking)}, which never ran but "
+                "would run now",
             )
         for step, service in self._services.items() if new is not base else ():
             if new.calls.get(step) and (
@@ -247,14 +252,16 @@ class WhatIfSimulation:
         try:
             runs = simulator.replay([(at, recording.records[which]) for at, which in arrivals])
         except SimulationTooLarge as error:
-            raise _NoPrediction("unknown", f"that is more than {error}; ask about a shorter time") from None
+            raise _NoPrediction(
+                "unknown", f"the simulation would exceed {error}; choose a shorter period"
+            ) from None
         if any(math.isinf(run.ended) for run in runs):
             ours = [
                 task.ready for task in background_load.cluster.unassigned if task.ready.execution.number >= 0
             ]
             steps = format_step_names({each.program.last_steps[each.attempt.segment] for each in ours})
-            why = f"none of these workers has the queue, the labels or the resources that {steps} asks for"
-            raise _NoPrediction("unknown", why if steps else "some executions would wait for ever")
+            why = f"none of these workers has the queue, the labels or the resources that {steps} requires"
+            raise _NoPrediction("unknown", why if steps else "some executions would wait forever")
         ended = [
             ExecutionSample(run.accepted, run.ended - run.accepted, run.has_failed, run.attempts, which)
             for run, (_, which) in zip(runs, arrivals, strict=True)
@@ -265,33 +272,42 @@ class WhatIfSimulation:
         self, scenario: WhatIfScenario, model: WorkflowModel, new: _ReplayResult
     ) -> Iterator[str]:
         if scenario.slots is not None or scenario.workers is not None or scenario.rate > 1:
-            yield "each slot is as quick as the recorded ones, and the leader keeps up"
+            yield "each slot is as fast as the recorded ones, and the leader keeps up"
         if scenario.slots is None and not all(worker.is_known for worker in self._workers.last):
-            yield "a node has no more slots than it was seen to use"
+            yield "a node has no more slots than it was observed to use"
         if self._background.others:
-            yield "other work comes as it came, and takes as long"
+            yield "other work arrives and runs as recorded"
         if model is not self._recorded:
             yield from caveats.definition_assumptions(self._recording, self._recorded, model)
         yield from caveats.service_assumptions(self._services, new.calls)
         if slower := [step for step, each in self._services.items() if each.curve and self._follows_curves]:
-            yield f"{format_step_names(slower)}: slower with more calls at once, as was recorded"
+            yield f"{format_step_names(slower)}: slower with more concurrent calls, as recorded"
         if self._recording.summarized_loops:
             yield (
-                f"{format_step_names(self._recording.summarized_loops)}: "
-                "all items take the same time, as the history has summed them up"
+                f"{format_step_names(self._recording.summarized_loops)}: all items take the same time, "
+                "because the history only has a summary of them"
             )
         if keyed := [
             step
             for step, segment in model.segment_of.items()
             if segment.limits.unknown and step == segment.steps[-1]
         ]:
-            yield f"{format_step_names(keyed)}: waits for its limit as long as it did, since keys are not recorded"
+            yield (
+                f"{format_step_names(keyed)}: waits for its limit as long as recorded, because keys are not "
+                "recorded"
+            )
         if model.workflow_limits.unknown:
-            yield "executions wait for their limit as long as they did, since keys are not recorded"
+            yield (
+                "executions wait for their limit as long as they originally did, because keys are not "
+                "recorded"
+            )
         for steps, text in (
-            (new.attempts.without_times, "no time, having never run"),
-            (new.attempts.never_retried, "further attempts fail as the last did, since none was recorded"),
-            (new.attempts.hung, "what its timeout has ended would have gone on hanging"),
+            (new.attempts.without_times, "assumed to take no time, because it never ran"),
+            (
+                new.attempts.never_retried,
+                "additional attempts fail like the last one, because none were recorded",
+            ),
+            (new.attempts.hung, "attempts that timed out would have continued to hang"),
         ):
             if steps:
                 yield f"{format_step_names(steps)}: {text}"
@@ -311,11 +327,11 @@ def _summary_text(
     if outcome.executions < outcome.executions_all:
         which = f"{'the last ' * is_cut}{outcome.executions:,} of {outcome.executions_all:,} executions"
     text = f"p95 {format_seconds(outcome.recorded.p95_s)} -> {format_seconds(p95.low)} to {format_seconds(p95.high)}"
-    text += f", by a replay of {which}."
+    text += f", based on a replay of {which}."
     if abs(failed[1] - failed[0]) >= 0.0005:
-        text += f" {failed[1] * 100:.1f} % would fail, in place of {failed[0] * 100:.1f} %."
+        text += f" {failed[1] * 100:.1f} % would fail, instead of {failed[0] * 100:.1f} %."
     if _falls_behind(ended) and not _falls_behind(before):
-        text += " It would not keep up: the longer this load lasts, the longer executions take."
+        text += " The cluster would not keep up: the longer this load lasts, the longer executions take."
     return text
 
 

@@ -92,8 +92,8 @@ class SimulationStatistics(Struct, frozen=True):
     p95_s: Seconds
     p99_s: Seconds
     mean_s: Seconds
-    failed: Annotated[float, Doc("The share of executions, from 0 to 1.")]
-    attempts: Annotated[float, Doc("Of steps, for each execution.")]
+    failed: Annotated[float, Doc("The fraction of executions that fail, from 0 to 1.")]
+    attempts: Annotated[float, Doc("Step attempts per execution.")]
 
 
 @schema_name("WhatIfRange")
@@ -101,7 +101,7 @@ class PredictionRange(Struct, frozen=True):
     """A predicted value with its 90% interval."""
 
     likely: float
-    low: Annotated[float, Doc("It is from `low` to `high` in 90 of 100 cases.")]
+    low: Annotated[float, Doc("Lower bound of the 90% confidence interval, from `low` to `high`.")]
     high: float
 
 

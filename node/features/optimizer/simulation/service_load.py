@@ -89,8 +89,8 @@ class ServiceProfile:
         if needed <= _TOLERANCE * load_factor * seen + 3:
             return ""
         return (
-            f"{self.step} was never above {_format_rate(seen / window_s)} calls a second, and would get "
-            f"{_format_rate(needed / window_s)}"
+            f"{self.step} never exceeded {_format_rate(seen / window_s)} calls per second, but would "
+            f"receive {_format_rate(needed / window_s)}"
         )
 
     def excess_concurrency_reason(
@@ -105,11 +105,11 @@ class ServiceProfile:
                 if (then_s := statistics.median(as_many)) <= _TOLERANCE * self.median_s:
                     return ""
                 return (
-                    f"{self.step} took {then_s / self.median_s:.1f} times as long when it had {needed:.0f} calls at "
-                    "once, which was not among these executions"
+                    f"{self.step} took {then_s / self.median_s:.1f} times as long with {needed:.0f} "
+                    "concurrent calls, a load that these executions did not include"
                 )
             seen = max(seen, _observed_concurrency([load for load, _ in timed]))
-            return f"{self.step} never had more than {seen:.0f} calls at once, and would have {needed:.0f}"
+            return f"{self.step} never had more than {seen:.0f} concurrent calls, but would have {needed:.0f}"
         return ""
 
 

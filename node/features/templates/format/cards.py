@@ -69,14 +69,17 @@ def build_card(template: Template) -> TemplateCard:
     _check_metadata(template)
     check_readme(name, template.readme)
     if not steps_in(template.workflow):
-        raise TemplateInvalid(f"{name}/workflow.json has no steps: a workflow lists them under `nodes`")
+        raise TemplateInvalid(f"{name}/workflow.json has no steps: list them under `nodes`")
     parameters_of(template)
     needs = workflow_requirements(template.workflow, about.schedule)
     named = [*needs.packages, *needs.secrets, *needs.clients, *needs.python, *needs.workflows, *needs.systems]
     named += [each.name for each in needs.connections]
     if len(named) > needs_max or any(len(each) > 2 * _NAME_CHARS_MAX for each in named):
-        text = f"{name}/workflow.json needs more than {needs_max} things, or names one by over 200 characters"
-        raise TemplateInvalid(f"{text} (limit: needs_max): divide it")
+        text = (
+            f"{name}/workflow.json has more than {needs_max} requirements, or one whose name is over 200 "
+            "characters"
+        )
+        raise TemplateInvalid(f"{text} (limit: needs_max): split the workflow")
     tags = tuple(dict.fromkeys(tag.strip().lower() for tag in about.tags))
     return TemplateCard(
         *(name, about.title, about.description, about.version, template.hash, tags, about.licence),
@@ -105,21 +108,23 @@ def check_readme(name: str, text: str) -> None:
             if token.type in ("html_block", "html_inline"):
                 line = block.map[0] + 1 if block.map else 1
                 raise TemplateInvalid(
-                    f"{name}/README.md has HTML from line {line} on, {token.content.strip()[:40]!r}: write Markdown, "
-                    "or put it between backticks"
+                    f"{name}/README.md contains HTML at line {line}, {token.content.strip()[:40]!r}: use "
+                    "Markdown, or put the HTML in backticks"
                 )
 
 
 def _check_metadata(template: Template) -> None:
     about, file = template.about, f"{template.name}/template.json"
     if not about.title.strip():
-        raise TemplateInvalid(f"{file}: its title is empty")
+        raise TemplateInvalid(f"{file}: the title is empty")
     for field, limit in _CHARS_MAX.items():
         if len(getattr(about, field)) > limit:
-            raise TemplateInvalid(f"{file}: `{field}` may have {limit} characters; say more in README.md")
+            raise TemplateInvalid(
+                f"{file}: `{field}` can have at most {limit} characters; put the details in README.md"
+            )
     if len(about.tags) > tags_max or not all(0 < len(tag.strip()) <= _TAG_CHARS_MAX for tag in about.tags):
         raise TemplateInvalid(
-            f"{file}: it may have {tags_max} tags, each of 1 to {_TAG_CHARS_MAX} characters"
+            f"{file}: a template can have at most {tags_max} tags, each of 1 to {_TAG_CHARS_MAX} characters"
         )
 
 

@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec import Struct
 
-REBUILD_INDEX_HINT: Final = "whoever keeps it runs `thaiyyal-node templates catalogues index` again"
+REBUILD_INDEX_HINT: Final = "its maintainer must run `thaiyyal-node templates catalogues index` again"
 
 
 class CatalogueEdition(Struct, frozen=True, array_like=True):
@@ -31,14 +31,17 @@ def replacement_problem(new: CatalogueEdition, current: CatalogueEdition) -> str
         return ""
     if new.name != current.name:
         return (
-            f"this is the catalogue {new.name!r}, and the one in use is {current.name!r}; if that is meant, remove the "
-            "catalogue and add it again"
+            f"this is the catalogue {new.name!r}, but the one in use is {current.name!r}; if this is "
+            "intended, remove the catalogue and add it again"
         )
     if new.number < current.number:
-        return f"its number is {new.number}, and {current.number} is in use: an old state is not taken again"
+        return (
+            f"its edition number is {new.number}, but {current.number} is already in use: older editions "
+            "are not accepted"
+        )
     if new.number == current.number and new.digest != current.digest:
         return (
-            f"number {new.number} is in use with other content; "
-            f"every change needs a higher one: {REBUILD_INDEX_HINT}"
+            f"edition number {new.number} is already in use with different content, and every change needs "
+            f"a higher number: {REBUILD_INDEX_HINT}"
         )
     return ""

@@ -70,7 +70,8 @@ def read_index(content: bytes) -> CatalogueIndex:
         raise CatalogueRefused(f"{INDEX} cannot be read ({str(error)[:200]}): {REBUILD_INDEX_HINT}") from None
     if index.format != FORMAT:
         raise CatalogueRefused(
-            f"{INDEX} has the format {index.format}, and this version reads {FORMAT}: upgrade"
+            f"{INDEX} has format {index.format}, but this version reads format {FORMAT}: upgrade Thaiyyal "
+            "Node"
         )
     check_paths(index.files)
     return index
@@ -94,7 +95,7 @@ def check_not_expired(index: CatalogueIndex, now: float) -> None:
     """Raise `CatalogueRefused` if the index has expired."""
     if index.expires.timestamp() <= now:
         when = index.expires.isoformat(timespec="seconds")
-        raise CatalogueRefused(f"its index has expired on {when}: {REBUILD_INDEX_HINT}")
+        raise CatalogueRefused(f"its index expired on {when}: {REBUILD_INDEX_HINT}")
 
 
 def check_paths(paths: Collection[str]) -> None:
@@ -103,34 +104,39 @@ def check_paths(paths: Collection[str]) -> None:
     Also enforces the limits on the number of files, wheels and templates. Raises `CatalogueRefused`.
     """
     if len(paths) > files_max:
-        raise CatalogueRefused(f"it has {len(paths):,} files, and may have {files_max:,} (limit: files_max)")
+        raise CatalogueRefused(
+            f"it has {len(paths):,} files, but the maximum is {files_max:,} (limit: files_max)"
+        )
     spelled: dict[str, str] = {}
     for path in paths:
         parts = path.split("/")
         is_plain = path.isprintable() and not any(map(_INVALID_PATH_PART.search, parts))
         if len(path) > path_chars_max or len(parts) < 2 or not is_plain:
             raise CatalogueRefused(
-                f"{path[:path_chars_max]!r} is no path of a catalogue: it is FOLDER/FILE with up to {path_chars_max} "
-                "characters, without `..`, `\\`, `:` and names that begin with a dot"
+                f"{path[:path_chars_max]!r} is not a valid catalogue path: use FOLDER/FILE with up to "
+                f"{path_chars_max} characters, without `..`, `\\`, `:` or names that start with a dot"
             )
         for depth in range(1, len(parts) + 1):
             prefix = "/".join(parts[:depth])
             other = spelled.setdefault(unicodedata.normalize("NFC", prefix).casefold(), prefix)
             if other != prefix:
                 raise CatalogueRefused(
-                    f"{other} and {prefix} differ only in case, and some disks keep one: rename one"
+                    f"{other} and {prefix} differ only in case, which some file systems cannot distinguish: "
+                    "rename one of them"
                 )
     wheels = [path for path in paths if is_package_file(path)]
     if deeper := next((path for path in wheels if path.count("/") > 1), ""):
-        raise CatalogueRefused(f"{deeper} lies in a folder below {PACKAGES}/: put it directly there")
+        raise CatalogueRefused(
+            f"{deeper} is in a subfolder of {PACKAGES}/: move it directly into that folder"
+        )
     if len(wheels) > wheels_max:
         raise CatalogueRefused(
-            f"{PACKAGES}/ has {len(wheels)} files, and may have {wheels_max} (limit: wheels_max)"
+            f"{PACKAGES}/ has {len(wheels)} files, but the maximum is {wheels_max} (limit: wheels_max)"
         )
     count = len({path.partition("/")[0] for path in paths} - {PACKAGES})
     if count > templates_max:
         raise CatalogueRefused(
-            f"it has {count:,} templates, and may have {templates_max:,} (limit: templates_max)"
+            f"it has {count:,} templates, but the maximum is {templates_max:,} (limit: templates_max)"
         )
 
 
@@ -148,7 +154,7 @@ def bytes_max_of(path: str) -> int:
 def file_too_large_error(path: str) -> CatalogueRefused:
     """Return the error for a file that exceeds `bytes_max_of`."""
     return CatalogueRefused(
-        f"{path} has more than {bytes_max_of(path):,} bytes, which is the limit of such a file"
+        f"{path} is larger than {bytes_max_of(path):,} bytes, the limit for this kind of file"
     )
 
 
@@ -169,12 +175,13 @@ class CatalogueSizeCounter:
             self.template_bytes += size
         if self.template_bytes > catalogue_bytes_max:
             text = (
-                f"its templates have more than {catalogue_bytes_max // _MIB} MiB (limit: catalogue_bytes_max)"
+                f"its templates total more than {catalogue_bytes_max // _MIB} MiB (limit: "
+                "catalogue_bytes_max)"
             )
-            raise CatalogueRefused(f"{text}: divide it")
+            raise CatalogueRefused(f"{text}: split the catalogue")
         if self.package_bytes > wheels_bytes_max:
             text = f"{PACKAGES}/ has more than {wheels_bytes_max // _MIB} MiB (limit: wheels_bytes_max)"
-            raise CatalogueRefused(f"{text}: divide it")
+            raise CatalogueRefused(f"{text}: split the catalogue")
 
 
 def check_file(path: str, content: bytes, digest: str) -> None:
@@ -184,12 +191,10 @@ def check_file(path: str, content: bytes, digest: str) -> None:
     if any(hashlib.sha256(each).hexdigest() == digest for each in line_ending_variants(content)):
         raise line_endings_error(path)
     if content.startswith(b"version https://git-lfs."):
-        raise CatalogueRefused(
-            f"{path} is a pointer of Git LFS, which is not followed: commit the file itself"
-        )
+        raise CatalogueRefused(f"{path} is a Git LFS pointer, which is not supported: commit the file itself")
     raise CatalogueRefused(
-        f"{path} does not match its SHA-256 in {INDEX}: it was changed after sealing. "
-        f"If that is meant, {REBUILD_INDEX_HINT}"
+        f"{path} does not match its SHA-256 in {INDEX}: it was changed after the index was built. If this "
+        f"is intended, {REBUILD_INDEX_HINT}"
     )
 
 
@@ -202,6 +207,7 @@ def line_ending_variants(content: bytes) -> tuple[bytes, bytes]:
 def line_endings_error(path: str) -> CatalogueRefused:
     """Return the error for a file that would match if it had its original line endings."""
     return CatalogueRefused(
-        f"the line ends of {path} were converted after sealing (CRLF and LF), as Git does by core.autocrlf: put "
-        "`* -text` into .gitattributes, run `git add --renormalize .`, and seal again"
+        f"the line endings of {path} were converted between CRLF and LF after the index was built, as Git "
+        "does with core.autocrlf: add `* -text` to .gitattributes, run `git add --renormalize .`, and build "
+        "the index again"
     )

@@ -114,7 +114,8 @@ def merge_template_update(
     ours = {key: value for key, value in parse_tree(payload).items() if key != KEY}
     if not all(map(is_graph, (base, ours, theirs))):
         raise TemplateUpdateError(
-            "steps are matched by their ids, and some have none, or the same; make it anew"
+            "steps are matched by id, but some ids are missing or duplicated; create the workflow from the "
+            "template again"
         )
     tree, conflicts = _merge_with_choices(base, ours, theirs, choices)
     new_origin = parse_tree(
@@ -162,7 +163,7 @@ def _merge_with_choices(
     found = settled | {choice.key: choice for choice, _ in left if choice.key not in settled}
     for key in choices.keys() - found.keys() - {ALL}:
         raise TemplateUpdateError(
-            f"there is no conflict {key[:200]}; there are: {', '.join(found) or 'none'}"
+            f"unknown conflict {key[:200]}; the conflicts are: {', '.join(found) or 'none'}"
         )
     return tree, list(found.values())
 

@@ -28,7 +28,7 @@ class OriginInvalid(WorkflowError):
     """The `_template` key cannot be read because it was edited by hand."""
 
     def __init__(self, reason: object) -> None:
-        advice = "Take it from an earlier version (`thaiyyal-node workflows show ID@VERSION`)"
+        advice = "Copy it from an earlier version (`thaiyyal-node workflows show ID@VERSION`)"
         super().__init__(f"`{KEY}` of the workflow cannot be read: {reason}. {advice}")
 
 

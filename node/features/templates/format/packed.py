@@ -103,7 +103,7 @@ def available_prerequisites(
 
 def _read_card(name: str, files: Mapping[str, bytes]) -> TemplateCard:
     if sum(map(len, files.values())) > template_bytes_max:
-        text = f"the files of {name} have more than {template_bytes_max:,} bytes (limit: template_bytes_max)"
+        text = f"the files of {name} total more than {template_bytes_max:,} bytes (limit: template_bytes_max)"
         raise TemplateInvalid(f"{text}: make its samples smaller")
     try:
         template = read_template(name, files)
@@ -113,9 +113,7 @@ def _read_card(name: str, files: Mapping[str, bytes]) -> TemplateCard:
     except (RecursionError, TypeError, ValueError, LookupError, AttributeError, OverflowError) as error:
         # The workflow has not been validated, so any field may have any type.
         text = f"{name} cannot be read ({type(error).__name__})"
-        raise TemplateInvalid(
-            f"{text}: see what `thaiyyal-node validate` says of its workflow.json"
-        ) from None
+        raise TemplateInvalid(f"{text}: run `thaiyyal-node validate` on its workflow.json") from None
     return card
 
 

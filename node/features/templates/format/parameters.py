@@ -147,11 +147,17 @@ def validate_answers(parameters: list[TemplateParameter], answers: Mapping[str, 
     """
     by_name, problems = {each.name: each for each in parameters}, {}
     if len(json.dumps(answers)) > ANSWERS_BYTES_MAX:
-        raise AnswersInvalid({"answers": "they have more than 256 KiB; give big values as inputs of a run"})
+        raise AnswersInvalid(
+            {"answers": "the answers total more than 256 KiB; pass large values as execution inputs instead"}
+        )
     for name, value in answers.items():
         if name not in by_name:
             close = get_close_matches(name[:64], by_name, 1)
-            there = f"did you mean {close[0]}?" if close else f"it has {', '.join(by_name) or 'none'}"
+            there = (
+                f"did you mean {close[0]}?"
+                if close
+                else f"its parameters are: {', '.join(by_name) or 'none'}"
+            )
             problems[name[:64]] = f"the template has no such parameter; {there}"
         elif problem := _problem_with(by_name[name], value):
             problems[name] = problem
@@ -212,16 +218,21 @@ def _parse_parameter(
     name: str, written: Tree, document: Tree, steps: Mapping[str, int], claimed: _ClaimedTargets
 ) -> TemplateParameter:
     if not _NAME.fullmatch(name):
-        raise ValueError("a name begins with a small letter, and has up to 64 of these, digits, `-` and `_`")
+        raise ValueError(
+            "a name must start with a lowercase letter and have up to 64 lowercase letters, digits, `-` and "
+            "`_`"
+        )
     at = [written.get("at")] if isinstance(written.get("at"), str) else written.get("at")
     if (
         not isinstance(at, list)
         or not 0 < len(at) <= TARGETS_MAX
         or not all(type(each) is str for each in at)
     ):
-        raise ValueError(f'`at` must be a place such as "write.path", or an array of up to {TARGETS_MAX}')
+        raise ValueError(
+            f'`at` must be a location such as "write.path", or an array of up to {TARGETS_MAX} locations'
+        )
     if "default" in written:
-        raise ValueError("its default is what the workflow has at its place; take `default` out")
+        raise ValueError("its default is the workflow's value at its location; remove `default`")
     required = written.get("required")
     schema = {key: each for key, each in written.items() if key != "at"}
     if type(required) is bool:  # an array would be JSON Schema's own `required` keyword
@@ -231,11 +242,12 @@ def _parse_parameter(
     for text, target in zip(at, targets, strict=True):
         if target.is_executable and schema.get("format") not in _EXECUTABLE_FORMATS:
             raise ValueError(
-                f"what stands at {text} is run. Let it read an input, and name `inputs.NAME`; or say that the answer "
-                'is meant to be run: "format": "expression", or "code"'
+                f"the value at {text} is executed. Make it read an input and point the parameter at "
+                '`inputs.NAME`, or declare that the parameter is meant to be executed with "format": '
+                '"expression" or "code"'
             )
         if other := claimed.claim(target.path, name):
-            raise ValueError(f"{text} is, or overlaps, a place of the parameter {other}")
+            raise ValueError(f"{text} is the same as, or overlaps, a location of the parameter {other}")
     holder, key = value_at(document, targets[0].path[:-1]), targets[0].path[-1]
     value = holder.get(key, UNSET) if isinstance(holder, dict) else holder[key]
     return TemplateParameter(
@@ -254,7 +266,7 @@ def _parse_parameter(
 def _resolve_target(at: str, document: Tree, steps: Mapping[str, int]) -> _Target:
     """Resolve a dotted target such as `STEP.FIELD`. Raises `ValueError`."""
     if at.count(".") >= _DEPTH_MAX:
-        raise ValueError(f"{at[:200]} lies more than {_DEPTH_MAX} levels deep")
+        raise ValueError(f"{at[:200]} is nested more than {_DEPTH_MAX} levels deep")
     workflow, (word, _, rest) = document["workflow"], at.partition(".")
     inputs = workflow.get("inputs")
     if word == "inputs" and isinstance(inputs, dict) and isinstance(inputs.get(rest), dict):
@@ -272,7 +284,8 @@ def _resolve_target(at: str, document: Tree, steps: Mapping[str, int]) -> _Targe
         if rest.startswith("policy.") and (path := path_in(step, rest)):
             return _Target((*head, *path), is_executable=_has_key(path[1:]))
     raise ValueError(
-        f"nothing stands at {at[:200]}: a place is STEP.FIELD, inputs.NAME or schedule.FIELD, and has a value"
+        f"there is no value at {at[:200]}: a location must be STEP.FIELD, inputs.NAME or schedule.FIELD, "
+        "and must have a value"
     )
 
 
@@ -349,7 +362,10 @@ def value_at(value: Any, path: Path) -> Any:
 def _reject_remote_refs(schema: Any) -> None:
     for key, each in schema.items() if isinstance(schema, dict) else enumerate(schema):
         if key in ("$ref", "$dynamicRef") and isinstance(each, str) and not each.startswith("#"):
-            raise ValueError(f"{key} leads to {each[:200]}, and nothing is fetched: write that schema out")
+            raise ValueError(
+                f"{key} refers to {each[:200]}, but external schemas are not fetched: write that schema "
+                "inline"
+            )
         if isinstance(each, dict | list):
             _reject_remote_refs(each)
 
@@ -369,15 +385,17 @@ def _problem_with(parameter: TemplateParameter, value: Any) -> str:
         )
         error = best_match(validator.iter_errors(value))
     except SchemaError as wrong:
-        return f"its schema is no JSON Schema: {wrong.message[:300]}"
+        return f"its schema is not valid JSON Schema: {wrong.message[:300]}"
     except MemoryError:
         raise
     except Exception:  # a $ref can point to anything, and the resulting errors have no common base class
-        return "its schema is no JSON Schema: a $ref leads to none or in a circle, or a pattern is wrong"
+        return (
+            "its schema is not valid JSON Schema: a $ref is unresolved or circular, or a pattern is invalid"
+        )
     if error is not None:
         return "".join(f"at {key}: " for key in list(error.absolute_path)[-1:]) + str(error.message[:300])
     if parameter.connection and (type(value) is not str or not value or "{{" in value):
-        return "it has to be the name of a connection"
+        return "it must be the name of a connection"
     return ""
 
 

@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from node.features.templates.format.template import Tree
 from node.language.packages.descriptions import PackageDescription
-from node.language.packages.pins import custom_step_types_in
+from node.language.packages.pins import BUNDLED_INTEGRATIONS, custom_step_types_in
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.expressions.templates import expression_spans
@@ -22,10 +22,7 @@ from node.language.v2.step_types import SHAPES
 from node.language.versions.calls import find_sub_workflow_calls
 
 FIRST_PARTY_PREFIX: Final = "thaiyyal-"
-FIRST_PARTY_SYSTEMS: Final = frozenset(
-    {"graphql", "javascript", "jq", "jsonata", "kafka", "llm", "mail", "mqtt", "mysql", "postgres"}
-    | {"rabbitmq", "redis", "s3", "slack", "sqlite", "ssh", "tables", "teams"}
-)
+FIRST_PARTY_SYSTEMS: Final = BUNDLED_INTEGRATIONS
 """Step types named `SYSTEM.…` belong to the package `thaiyyal-SYSTEM`."""
 
 

@@ -70,7 +70,7 @@ def read_template(name: str, files: Mapping[str, bytes]) -> Template:
     """Parse a template from its files, keyed by their paths in its folder. Raises `TemplateInvalid`."""
     if not NAME.fullmatch(name):
         raise TemplateInvalid(
-            f"{name!r} is no name of a template: it has up to 64 small letters, digits, `-` and `_`"
+            f"{name!r} is not a valid template name: use up to 64 lowercase letters, digits, `-` and `_`"
         )
     try:
         about = msgspec.convert(_read_object(name, files, "template.json"), TemplateMetadata)
@@ -97,9 +97,9 @@ def template_hash(digests: Mapping[str, str]) -> str:
 
 def _read_text(name: str, files: Mapping[str, bytes], path: str) -> str:
     if path not in files:
-        raise TemplateInvalid(f"{name}/{path} is missing: every template has one")
+        raise TemplateInvalid(f"{name}/{path} is missing: every template must have one")
     if len(files[path]) > FILE_BYTES_MAX:
-        raise TemplateInvalid(f"{name}/{path} has {len(files[path]):,} bytes; a file may have 1 MiB")
+        raise TemplateInvalid(f"{name}/{path} has {len(files[path]):,} bytes; the maximum is 1 MiB")
     try:
         return decode_text(files[path])
     except SourceInvalid as error:
@@ -112,5 +112,5 @@ def _read_object(name: str, files: Mapping[str, bytes], path: str) -> Tree:
     except SourceInvalid as error:
         raise TemplateInvalid(f"{name}/{path}: {error}") from None
     if not isinstance(value, dict):
-        raise TemplateInvalid(f"{name}/{path} is no object: it has to begin with {{")
+        raise TemplateInvalid(f"{name}/{path} is not an object: it must start with {{")
     return value

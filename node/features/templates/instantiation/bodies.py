@@ -8,7 +8,9 @@ from msgspec import Meta, Struct
 
 from node.api.requests.bodies import ReasonText, WorkflowId
 
-_Answers = Annotated[dict[str, Any], Meta(max_length=100, description="By the names of parameters.")]
+_Answers = Annotated[
+    dict[str, Any], Meta(max_length=100, description="Parameter values, keyed by parameter name.")
+]
 _Hash = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}$(?!\n)")]
 _Version = Annotated[int, Meta(ge=0, le=1 << 53)]
 

@@ -33,7 +33,7 @@ async def call_route(call: Call, method: str, path: str, body: bytes = b"") -> R
     with acting_as(call.caller):  # restores the caller afterwards
         reply = await call.server.dispatch_inner(inner)
     if not isinstance(reply, Reply):
-        raise Unavailable("the connection has ended")
+        raise Unavailable("the connection was closed")
     return reply
 
 
@@ -74,7 +74,7 @@ async def find_missing_requirements(
     if needs.secrets and (listed := await get_resource(call, "secrets")):
         names = {each["name"] for each in msgspec.json.decode(listed["secrets"])}
         missing += [
-            MissingRequirement("secret", name, f"there is no secret {name}")
+            MissingRequirement("secret", name, f"the secret {name} does not exist")
             for name in needs.secrets
             if name not in names
         ]

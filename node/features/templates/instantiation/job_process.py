@@ -61,14 +61,14 @@ def run_template_job(job: TemplateJob) -> TemplateJobResult:
         return TemplateJobRejected(str(error))
     except (MemoryError, RecursionError):
         return TemplateJobRejected(
-            "the template and its values are too big, or nested too deeply, to be computed with"
+            "the template and its values are too large or too deeply nested to process"
         )
 
 
 def _prepare_sample_run(job: TemplateJob, template: Template, answers: Tree) -> TemplateJobResult:
     name = next(iter(template.samples), "") if job.sample is None else job.sample
     if name not in template.samples:
-        there = f"it has {', '.join(template.samples)}" if template.samples else "it has none"
+        there = f"its samples are: {', '.join(template.samples)}" if template.samples else "it has no samples"
         text = f"{template.name} has no such sample; {there}"
         return TemplateJobRejected(text, [("sample", text)])
     made = with_workflow_id(

@@ -31,7 +31,7 @@ class TemplateJobRunner:
     def __init__(self) -> None:
         self._lock = asyncio.Lock()
         self._helper = SupervisedHelper("node.features.templates.instantiation.job_process")
-        self._limit = JobLimit(jobs_max, jobs_of_caller_max, "templates", "wait to be filled in")
+        self._limit = JobLimit(jobs_max, jobs_of_caller_max, "templates", "are waiting to be instantiated")
         self._idle_ticks = 0
 
     async def run_job(self, job: TemplateJob, *, who: str) -> TemplateJobResult:
@@ -59,11 +59,14 @@ async def _exchange(process: HelperProcess, job: TemplateJob) -> TemplateJobResu
             await process.send(encode_frame(job))
             received = await process.receive(message_bytes_max, what="the workflow")
     except TimeoutError:
-        text = f"the schemas and samples of the template take more than {job_s_max:g} s (limit: job_s_max)"
+        text = (
+            f"checking the template's schemas and samples took more than {job_s_max:g} s (limit: job_s_max)"
+        )
         raise TooLarge(text) from None
     except (EOFError, ConnectionError):
         text = (
-            "the process that fills in templates has ended; ask again, and see the node's log if it stays so"
+            "the process that instantiates templates exited; try again, and check the node's log if the "
+            "problem persists"
         )
         raise Unavailable(text) from None
     result: TemplateJobResult = msgspec.msgpack.decode(received, type=TemplateJobResult)

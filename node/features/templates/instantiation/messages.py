@@ -44,7 +44,7 @@ class MissingRequirement(Struct, frozen=True):
     kind: Literal["connection", "package", "secret", "python", "workflow"]
     name: str
     why: str
-    type: Annotated[str, Doc("Of a connection.")] = ""
+    type: Annotated[str, Doc("The connection type, if the requirement is a connection.")] = ""
 
 
 class PreparedSampleRun(Struct, frozen=True, tag=True):

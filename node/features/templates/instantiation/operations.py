@@ -143,15 +143,20 @@ async def update_workflow(call: Call, fields: TemplateUpdateBody) -> AnyReply:
     if fields.dry_run or built.is_current:
         return Reply(as_json(response))
     if fields.if_version not in (None, view.version):
-        text = f"{view.id} is at version {view.version}, not {fields.if_version}: somebody has changed it"
-        raise Conflict(f"{text}. Look at the update again")
+        text = (
+            f"{view.id} is at version {view.version}, not {fields.if_version}: somebody else has changed it"
+        )
+        raise Conflict(f"{text}. Review the update again")
     _check_complete(built, () if fields.despite_lacks else missing)
     if built.open:
-        advice = 'Give `choices`: "mine" or "template", by the keys of the conflicts.'
+        advice = 'Provide `choices`, which maps each conflict\'s key to "mine" or "template".'
         raise _conflict_error("you and the template have both changed", built.open, advice)
     if built.failed and not fields.despite_samples:
-        advice = "Give `results` for steps of your own, or `despite_samples` if you mean it to differ."
-        raise _conflict_error("the result does not pass", built.failed, advice)
+        advice = (
+            "Provide `results` for the steps that you added, or set `despite_samples` if the difference is "
+            "intended."
+        )
+        raise _conflict_error("the updated workflow fails its samples", built.failed, advice)
     reason = f"updated to {_versioned_name(source)}{', despite its samples' * bool(built.failed)}"
     registration = {
         "name": view.name,
@@ -188,22 +193,28 @@ async def _template_of(call: Call) -> GalleryTemplate:
 
 def _check_offered(source: GalleryTemplate, hash: str | None) -> None:
     if why := source.entry.withdrawn:
-        advice = "Take another one: `thaiyyal-node templates list`. What is made from it goes on as it is."
-        text = f"{source.catalogue}/{source.entry.name} is withdrawn: {why}"
+        advice = (
+            "Find another template: `thaiyyal-node templates list`. Workflows created from this one are not "
+            "affected."
+        )
+        text = f"{source.catalogue}/{source.entry.name} was withdrawn: {why}"
         raise ApiError("conflict", text, what_to_do=advice)
     if hash not in (None, source.entry.hash):
         raise Conflict(
-            f"the template has changed meanwhile, and is {_versioned_name(source)}: look at it again"
+            f"the template has changed in the meantime and is now {_versioned_name(source)}: review it again"
         )
 
 
 def _check_complete(built: BuiltWorkflow, missing: Sequence[MissingRequirement]) -> None:
     if built.unanswered:
         problems = [Problem(f"answers.{name}", "is required") for name in built.unanswered]
-        raise RequestInvalid(f"the template needs answers: {', '.join(built.unanswered)}", problems=problems)
+        raise RequestInvalid(
+            f"the template requires values for these parameters: {', '.join(built.unanswered)}",
+            problems=problems,
+        )
     if missing:
-        advice = "Make what lacks, or give `despite_lacks`: its executions fail until it is there."
-        raise _conflict_error("the workflow could not run", [each.why for each in missing], advice)
+        advice = "Create what is missing, or set `despite_lacks`; executions will fail until it exists."
+        raise _conflict_error("the workflow would not be able to run", [each.why for each in missing], advice)
 
 
 def _conflict_error(what: str, things: Sequence[str], advice: str) -> ApiError:

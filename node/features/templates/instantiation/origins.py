@@ -30,7 +30,7 @@ async def workflow_with_origin(call: Call) -> tuple[WorkflowView, TemplateOrigin
     except OriginInvalid as error:
         raise RequestInvalid(str(error)) from None
     if origin is None:
-        raise NotFound(f"{view.id} is made from no template: its definition has no `_template`")
+        raise NotFound(f"{view.id} was not created from a template: its definition has no `_template`")
     return view, origin
 
 

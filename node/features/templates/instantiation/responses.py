@@ -40,14 +40,17 @@ class MadeWorkflow(Struct, frozen=True):
     version: Count
     origin: OriginView
     state: Literal["current", "newer", "withdrawn", "gone"]
-    newest: Annotated[TemplateEdition | None, Doc("What the catalogue has; null: it is gone.")]
+    newest: Annotated[
+        TemplateEdition | None,
+        Doc("The template's current edition in the catalogue; null if it was removed."),
+    ]
     withdrawn: Annotated[NullIfEmpty[str], Doc("Why.")]
 
 
 class MadeWorkflowPage(Struct, frozen=True):
     """One page of the workflows that were created from templates."""
 
-    items: Annotated[list[MadeWorkflow], Doc("Without answers.")]
+    items: Annotated[list[MadeWorkflow], Doc("The workflows, without their parameter values.")]
     cursor: str | None
 
 
@@ -61,21 +64,30 @@ class WorkflowFields(TypedDict):
     """A workflow that was built from a template."""
 
     id: str
-    workflow: Annotated[Any, Doc("What is, or would be, registered.")]
-    needs: Annotated[Any, Doc("As a template has them, with the answers.")]
-    lacks: Annotated[list[MissingRequirement], Doc("The needs that are not met.")]
-    unanswered: Annotated[list[str], Doc("Required parameters without an answer.")]
+    workflow: Annotated[Any, Doc("The definition that was registered, or would be.")]
+    needs: Annotated[
+        Any, Doc("The requirements, in the same form as a template's, with the parameter values applied.")
+    ]
+    lacks: Annotated[list[MissingRequirement], Doc("The requirements that are not met.")]
+    unanswered: Annotated[list[str], Doc("Required parameters that have no value.")]
 
 
 class _Registration(TypedDict):
-    registered: Annotated[Annotated[Raw, Ref("Workflow")] | None, Doc("Null: nothing was.")]
+    registered: Annotated[
+        Annotated[Raw, Ref("Workflow")] | None,
+        Doc("The registered workflow; null if nothing was registered."),
+    ]
 
 
 class TemplateUse(WorkflowFields, _Registration):
     """The result of creating a workflow from a template."""
 
-    schedule: Annotated[Any, Doc("What starts it, for `putSchedule`; null: nothing is suggested.")]
-    existing_version: Annotated[Count | None, Doc("Of a workflow that had this id before.")]
+    schedule: Annotated[
+        Any, Doc("The suggested trigger, in the format of `putSchedule`; null if there is none.")
+    ]
+    existing_version: Annotated[
+        Count | None, Doc("The version of an existing workflow with this id, if any.")
+    ]
 
 
 @schema_name("TemplateChange")
@@ -111,8 +123,8 @@ class SampleResult(TypedDict):
 _Versions = TypedDict(
     "_Versions",
     {
-        "version": Annotated[Count, Doc("Of the workflow, before.")],
-        "before": Annotated[Any, Doc("The workflow as it stood.")],
+        "version": Annotated[Count, Doc("The workflow's version before the update.")],
+        "before": Annotated[Any, Doc("The workflow before the update.")],
         "from": TemplateEdition,
         "to": TemplateEdition,
     },
@@ -122,11 +134,18 @@ _Versions = TypedDict(
 class TemplateUpdate(WorkflowFields, _Registration, _Versions):
     """The result of merging a template's changes into a workflow."""
 
-    is_current: Annotated[bool, Doc("There is nothing to be done.")]
-    template_changes: Annotated[list[TemplateChange], Doc("From the template then to that of now.")]
-    own_changes: Annotated[list[TemplateChange], Doc("From the template then to the workflow.")]
-    conflicts: Annotated[list[MergeConflict], Doc("`choices` go by their keys.")]
+    is_current: Annotated[bool, Doc("Whether the workflow is already up to date.")]
+    template_changes: Annotated[
+        list[TemplateChange], Doc("Changes from the original template to the current template.")
+    ]
+    own_changes: Annotated[list[TemplateChange], Doc("Changes from the original template to the workflow.")]
+    conflicts: Annotated[list[MergeConflict], Doc("Merge conflicts. Use their keys in `choices`.")]
     added: Annotated[list[Any], Doc("New parameters.")]
-    vanished: Annotated[list[str], Doc("Parameters that have gone; their answers count as own changes.")]
-    schedule: Annotated[Any, Doc("What the template suggests, if that has changed; else null.")]
-    samples: Annotated[list[SampleResult], Doc("None while a conflict or a parameter is open.")]
+    vanished: Annotated[
+        list[str], Doc("Parameters that were removed. Their values count as your own changes.")
+    ]
+    schedule: Annotated[Any, Doc("The template's suggested trigger if it has changed; otherwise null.")]
+    samples: Annotated[
+        list[SampleResult],
+        Doc("Sample results. Empty while a conflict is unresolved or a parameter has no value."),
+    ]

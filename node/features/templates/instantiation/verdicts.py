@@ -62,7 +62,11 @@ def _explain_failure(outcome: SampleVerdict, template: Template, plain: Tree, sa
         )
         and all(each in with_answers.differences for each in outcome.differences)
     )
-    return MergeVerdict(True, f"by your answers: {why}") if is_by_answers else MergeVerdict(False, why)
+    return (
+        MergeVerdict(True, f"because of your parameter values: {why}")
+        if is_by_answers
+        else MergeVerdict(False, why)
+    )
 
 
 def _end_state(outcome: SampleVerdict) -> tuple[str, object, object]:

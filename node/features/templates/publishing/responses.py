@@ -12,7 +12,7 @@ from node.json_fields import Count, Doc, schema_name
 class SecretMatch(Struct, frozen=True):
     """The position of a vault value in one of the texts."""
 
-    text: Annotated[Count, Doc("Its place among the texts.")]
+    text: Annotated[Count, Doc("The index of the text that contains the match.")]
     start: Count
     end: Count
     kind: Literal["secret", "connection"]
@@ -23,8 +23,14 @@ class FoundSecrets(Struct, frozen=True):
     """The result of a search for secrets."""
 
     found: list[SecretMatch]
-    more: Annotated[bool, Doc("There are more than are listed.")]
-    passed_over: Annotated[Count, Doc("Linked or short ones, and what the caller may not set.")]
+    more: Annotated[bool, Doc("Whether there are more matches than are listed.")]
+    passed_over: Annotated[
+        Count,
+        Doc(
+            "Number of secrets not searched for: linked secrets, short ones, and those that the caller may "
+            "not set."
+        ),
+    ]
 
 
 class WithheldValue(TypedDict):
@@ -41,8 +47,11 @@ class ExecutionSampleView(TypedDict):
     id: str
     workflow_id: str
     status: str
-    sample: Annotated[dict[str, Any], Doc("`now`, `inputs` and `results`; it expects nothing yet.")]
-    withheld: Annotated[
-        list[WithheldValue], Doc("Where the sample has null for a value that is marked, or gone.")
+    sample: Annotated[
+        dict[str, Any], Doc("The sample's `now`, `inputs` and `results`. It has no expectations yet.")
     ]
-    steps: Annotated[list[str], Doc("Those that ran.")]
+    withheld: Annotated[
+        list[WithheldValue],
+        Doc("Locations where the sample has null because the value is classified or no longer available."),
+    ]
+    steps: Annotated[list[str], Doc("The steps that ran.")]

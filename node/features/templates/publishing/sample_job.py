@@ -32,19 +32,22 @@ class BuildExecutionSample(RecordingJob[bytes], frozen=True, tag="DrawSample"):
         x, definition = timeline.record, timeline.definition
         if x.status not in ("completed", "failed"):
             raise Conflict(
-                f"execution {self.id} is {x.status or 'not at its end'}: take one that has completed or failed"
+                f"execution {self.id} is {x.status or 'still running'}: use one that has completed or failed"
             )
         if not (timeline.last and definition.payload) or timeline.exact_until is not None:
-            text = f"execution {self.id} has no whole recording, of which a sample is made: run the workflow again"
+            text = (
+                f"execution {self.id} has no complete recording to create a sample from: run the workflow "
+                "again"
+            )
             raise NotRecorded(text, last_event=timeline.last, exact_until=timeline.exact_until)
         tree = parse_workflow_json(definition.payload)
         if TEST_RUN_KEY in tree:
-            raise Conflict(f"execution {self.id} is a trial: take one whose steps have really run")
+            raise Conflict(f"execution {self.id} is a test run: use an execution whose steps actually ran")
         try:
             plan = load_with_placeholders(tree).plan
         except LoadError as error:
             raise Conflict(
-                f"the definition of execution {self.id} does not load here: {error.text}"
+                f"the definition of execution {self.id} cannot be loaded on this node: {error.text}"
             ) from None
         results = {(each.step, each.path): each.value for each in timeline.results if each.value}
         view = view_of(x, definition.plan, nobody_runs, steps=True)
@@ -63,7 +66,7 @@ class BuildExecutionSample(RecordingJob[bytes], frozen=True, tag="DrawSample"):
             withheld.append({"place": ".".join(map(str, path)), "mask": holder[path[-1]]})
             holder[path[-1]] = None
         if len(codec.encode(sample)) > FILE_BYTES_MAX:
-            raise TooLarge(f"a sample of execution {self.id} would have more than 1 MiB: take a smaller one")
+            raise TooLarge(f"a sample of execution {self.id} would exceed 1 MiB: use a smaller execution")
         steps = sorted({run.id for run in runs})
         return reading.encrypt(
             ExecutionSampleView(

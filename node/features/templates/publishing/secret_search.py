@@ -42,12 +42,13 @@ async def search_for_secrets(call: Call, texts: Sequence[str]) -> FoundSecrets:
     """
     if sum(map(len, texts)) > searched_chars_max:
         raise TooLarge(
-            f"the texts may have {searched_chars_max:,} characters (limit: searched_chars_max): send fewer"
+            f"the texts can total at most {searched_chars_max:,} characters (limit: searched_chars_max): "
+            "send fewer"
         )
     searches = call.server.singleton(ActiveSecretSearches)
     if searches.count >= searches_max:
         raise Overloaded(
-            "others have texts searched for secrets here; ask again in a moment", limit="searches_max"
+            "this node is busy with other searches for secrets; try again in a moment", limit="searches_max"
         )
     searches.count += 1
     try:

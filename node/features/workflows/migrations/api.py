@@ -40,7 +40,7 @@ from node.json_fields import (
 from thaiyyal.api.workflows.names import parse_pin
 
 TAG: Final = "migrations"
-TAG_ABOUT: Final = "Live executions move to another version of their workflow"
+TAG_ABOUT: Final = "Migrate running executions to another version of their workflow"
 
 migration_named_max: Final = 1000
 """The most executions that a request may list by ID."""
@@ -75,7 +75,7 @@ _Groups = Annotated[list[MigrationFindingGroup], Convert(_largest_first)]
 class MigrationResponse(Struct, frozen=True, kw_only=True):
     """A migration and its progress."""
 
-    id: Annotated[NullIfEmpty[str], Doc("null: a dry run.")]
+    id: Annotated[NullIfEmpty[str], Doc("Null for a dry run.")]
     workflow_id: str
     from_version: Count | None
     to_version: Count
@@ -84,14 +84,22 @@ class MigrationResponse(Struct, frozen=True, kw_only=True):
     reason: str
     started_at: Timestamp
     ended_at: NullIfEmpty[Timestamp]
-    outcome: Annotated[str, Doc("Why it was stopped.")]
+    outcome: Annotated[str, Doc("Why the migration was stopped.")]
     total: Count
-    moved: Annotated[Count, Doc("In a dry run: could move.")]
+    moved: Annotated[Count, Doc("Executions migrated. In a dry run, those that could be migrated.")]
     refused: Count
-    ended: Annotated[Count, Doc("By themselves, before they could move.")]
-    held: Annotated[Count, Doc("Wait for a step under way; in a dry run part of `moved`.")]
-    refusals: Annotated[_Groups, Doc(f"Largest first. Reasons: {', '.join(REFUSALS)}.")]
-    effects: Annotated[_Groups, Doc(f"Of those that move: {', '.join(EFFECTS)}.")]
+    ended: Annotated[Count, Doc("Executions that ended before they could be migrated.")]
+    held: Annotated[
+        Count, Doc("Executions waiting for a running step to end. A dry run also counts them in `moved`.")
+    ]
+    refusals: Annotated[
+        _Groups,
+        Doc(
+            "Executions that cannot be migrated, grouped by reason, largest group first. Reasons: "
+            f"{', '.join(REFUSALS)}."
+        ),
+    ]
+    effects: Annotated[_Groups, Doc(f"Side effects on the migrated executions: {', '.join(EFFECTS)}.")]
 
 
 @Route(
@@ -174,7 +182,7 @@ async def stop_migration(call: Call) -> MigrationResponse:
 
 def _request(call: Call, body: MigrationBody) -> q.MigrationRequest:
     if body.from_ is None and body.executions is None:
-        message = "say which executions move: `from`, a version, or `executions`, their ids"
+        message = "specify the executions to migrate: a version in `from`, or their ids in `executions`"
         raise ApiError("missing_field", message, problems=[Problem("from", message)])
     try:
         to = parse_pin(body.to) if isinstance(body.to, str) else body.to

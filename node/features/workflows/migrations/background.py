@@ -98,10 +98,10 @@ class Migrator(BackgroundService):
         try:
             command = await self._queues[key].next_command(row)
         except Exception:  # Otherwise the error would crash every leader in turn.
-            log.exception(
-                "a migration cannot go on", extra={"event": "migrations.failed", "migration": row.id}
+            log.exception("a migration failed", extra={"event": "migrations.failed", "migration": row.id})
+            command = EndMigration(
+                key[0], row.workflow_id, row.id, "an unexpected error occurred; see the leader's log"
             )
-            command = EndMigration(key[0], row.workflow_id, row.id, "an error, which the leader has logged")
         if command is None:
             return False
         await _propose(leader, command)

@@ -80,7 +80,7 @@ class MigrationPreparer:
             return error.message
         for compiled, stored in zip((old, new), both, strict=True):
             if _numbering(compiled.control) != _numbering(stored.plan):
-                return "its step types are others than those of the node that registered it"
+                return "its step types differ from those of the node that registered it"
         diff = await asyncio.to_thread(_diff, old, new)
         return _CompiledPair(VersionPair(definition.program, self._new.program, diff), old.bind, new.bind)
 

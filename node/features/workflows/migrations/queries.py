@@ -203,7 +203,7 @@ async def _plan_migration(leader: Coordinator, id: str, request: MigrationReques
     workflow = state.workflows[key_of(tenant, name)]
     if len(sides := workflow.versions_for(request.to)) != 1:
         points = f"versions {sides[0].version} and {sides[1].version}" if sides else "no version"
-        raise Conflict(f"{name}@{request.to or 'live'} points to {points}: name the version by its number")
+        raise Conflict(f"{name}@{request.to or 'live'} points to {points}: specify the version by its number")
     if request.from_version == version.version:
         raise RequestInvalid(f"`from` and `to` are both version {version.version}")
     if request.from_version is not None and request.from_version > workflow.versions[-1].version:

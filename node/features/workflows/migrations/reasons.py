@@ -36,33 +36,39 @@ class CannotMigrate(Exception):
 
 
 REFUSALS: Final = {
-    "language": "the new version has another language level",
-    "step_before": "{other} would have to run before {step}, which has begun",
-    "step_gone": "{step} has begun, and the new version does not have it in that place",
-    "type_changed": "{step} has begun, and has another type in the new version",
-    "not_reached": "{step} has begun, and the new version would skip it",
-    "loop_changed": "{step} is in the middle of its rounds, and it or a step inside it has changed",
-    "outcome_unknown": "it is not known whether {step} took effect: resolve or redrive it, or let the migration "
-    "send it again under the same key (--resend-unknown)",
-    "child_writes": "{step} has changed, and a second child could repeat what the first one writes: migrate the child",
-    "wait_ended": "{step} has changed, and its wait has just ended: migrate again when it has its result",
-    "failure_unhandled": "{step} has failed, and nothing takes its failure in the new version",
-    "port_unknown": "the result of {step} is sealed or large, so it is not known whether it takes the port {other}",
-    "state_not_kept": "{step} has changed shared state that was not kept, and {other} uses that state",
-    "signal_kept": "a signal has come early, and could decide {step} past its new rules",
-    "inputs": "its inputs do not fit the new version: {other}",
-    "default_unseen": "the new default of the input {other} would be missing in `context`, which is filled already",
-    "policy_key": "the policy key {other} cannot be computed: the inputs are sealed, or give none",
-    "marks": "the new version marks data otherwise ({other}), and a migration seals and unseals nothing",
-    "ending": "it is ending",
+    "language": "the new version uses a different language version",
+    "step_before": "{other} would have to run before {step}, which has already started",
+    "step_gone": "{step} has already started, but the new version does not have it in the same place",
+    "type_changed": "{step} has already started, but has a different type in the new version",
+    "not_reached": "{step} has already started, but the new version would skip it",
+    "loop_changed": "{step} is still iterating, and it or a step inside it has changed",
+    "outcome_unknown": "it is unknown whether {step} took effect: resolve or redrive it, or let the "
+    "migration resend it with the same idempotency key (--resend-unknown)",
+    "child_writes": "{step} has changed, and a second child execution could repeat the writes of the first: "
+    "migrate the child instead",
+    "wait_ended": "{step} has changed, and its wait has just ended: migrate again once it has a result",
+    "failure_unhandled": "{step} has failed, and the new version does not handle the failure",
+    "port_unknown": "the result of {step} is encrypted or too large, so it is unknown whether it takes the "
+    "port {other}",
+    "state_not_kept": "{step} changed shared state that was not stored, and {other} uses that state",
+    "signal_kept": "a signal arrived early and could decide {step} without following its new rules",
+    "inputs": "its inputs are not valid for the new version: {other}",
+    "default_unseen": "the new default of the input {other} would be missing from `context`, which is "
+    "already populated",
+    "policy_key": "the policy key {other} cannot be computed: the inputs are encrypted or do not produce a "
+    "key",
+    "marks": "the new version classifies data differently ({other}), and a migration does not encrypt or "
+    "decrypt data",
+    "ending": "the execution is already ending",
     "history_full": "its history is full (limit journal_max)",
-    "still_running": "{step} ran for longer than the migration waits: migrate again, or wait longer (--hold-for)",
+    "still_running": "{step} was still running when the migration stopped waiting: migrate again, or wait "
+    "longer (--hold-for)",
     "not_compiled": "the leader cannot compile one of the two versions: {other}",
-    "others": "further reasons",
+    "others": "other reasons",
 }
 EFFECTS: Final = {
-    "begins_anew": "{step} has changed, and begins anew",
-    "redriven": "the dead letter of {step} runs again",
-    "letter_stays": "the dead letter of {step} stays, since running it again may repeat writes: see what it has "
-    "written, then redrive or resolve it",
+    "begins_anew": "{step} has changed and restarts",
+    "redriven": "the dead letter of {step} is redriven",
+    "letter_stays": "the dead letter of {step} remains, because running it again may repeat writes: check "
+    "what it wrote, then redrive or resolve it",
 }

@@ -59,7 +59,7 @@ class MigrationFindingGroup(Struct, array_like=True):
 
     finding: Flattened[MigrationFinding]
     count: Count
-    executions: Annotated[list[str], Doc("The first five.")]
+    executions: Annotated[list[str], Doc("The first five executions in the group.")]
 
 
 class MigrationCounts(Struct, array_like=True):
@@ -199,10 +199,15 @@ class CreateMigration(Command, frozen=True, tag=320):
         own = [row for (tenant, _), row in rows.items() if tenant == self.tenant]
         running = {row.workflow_id: row.id for row in own if row.status == RUNNING}
         if new.workflow_id in running:
-            text = f"migration {running[new.workflow_id]} of {new.workflow_id} runs: wait for it, or stop it"
+            text = (
+                f"migration {running[new.workflow_id]} of {new.workflow_id} is still running: wait for it "
+                "to end, or stop it"
+            )
             raise Refusal("conflict", text)
         if len(running) >= migrations_running_max:
-            raise Refusal("overloaded", f"{len(running)} migrations run", "migrations_running_max")
+            raise Refusal(
+                "overloaded", f"{len(running)} migrations are already running", "migrations_running_max"
+            )
         if len(own) >= migrations_retained_max:
             del rows[self.tenant, min([(row.ended_at, row.id) for row in own if row.status != RUNNING])[1]]
         rows[self.tenant, new.id] = replace(new, started_at=t.now)

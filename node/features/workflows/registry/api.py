@@ -179,10 +179,10 @@ def _resolve_unsigned(fields: RegisterBody) -> RegisterBody:
     if not fields.workflow:
         raise _missing("workflow", "is required")
     if fields.signers:
-        raise invalid_value("signers", "go with `file` and `signatures`, which prove them")
+        raise invalid_value("signers", "can only be used with `file` and `signatures`, which verify them")
     workflow_id = fields.id or _id_from(fields.name) or _id_from(_payload_id(bytes(fields.workflow)))
     if not workflow_id:
-        raise _missing("id", "give `id` or `name`: the workflow is called by it later")
+        raise _missing("id", "provide `id` or `name`, which identifies the workflow later")
     return replace(fields, id=workflow_id)
 
 
@@ -192,19 +192,23 @@ async def _resolve_signed(call: Call, fields: RegisterBody) -> RegisterBody:
     Raises `ApiError` or `RequestInvalid`.
     """
     if not fields.file:
-        raise _missing("file", "signatures are of the very bytes of a file: send these, in base64")
+        raise _missing(
+            "file", "is required with `signatures`: send the exact bytes of the signed file, in base64"
+        )
     if not fields.signatures:
-        raise _missing("signatures", "go with `file`; a workflow without any is sent as `workflow`")
+        raise _missing("signatures", "are required with `file`; send an unsigned workflow as `workflow`")
     check_level(call)
     signers = await call.call_leader(VerifySignatures(fields.file, fields.signatures))
     signed = await call.server.bodies.decode(len(fields.file), lambda: parse_signed_file(fields.file))
     await check_depth(signed.payload, call.node.settings.json_depth_max - 1)
     if fields.id not in (None, signed.workflow_id):
-        raise invalid_value("id", f"what was signed is the workflow {signed.workflow_id}, not {fields.id}")
+        raise invalid_value(
+            "id", f"the signed file defines the workflow {signed.workflow_id}, not {fields.id}"
+        )
     if fields.workflow and bytes(fields.workflow) != signed.payload:
-        raise invalid_value("workflow", "is not what `file` says: leave it out")
+        raise invalid_value("workflow", "does not match `file`: omit it")
     if fields.signers and set(fields.signers) != set(signers):
-        raise invalid_value("signers", f"the signatures are those of {', '.join(signers)}")
+        raise invalid_value("signers", f"does not match the signatures, which are from {', '.join(signers)}")
     return replace(fields, id=signed.workflow_id, workflow=Raw(signed.payload), signers=signers)
 
 
@@ -278,8 +282,8 @@ async def get_workflow(call: Call) -> WorkflowResponse:
 async def versions(
     call: Call,
     *,
-    limit: Annotated[int, Meta(ge=1, le=100), Doc("Versions of a page.")] = 20,
-    before: Annotated[int, Meta(ge=1), Doc("Only lower versions.")] = EXACT_INTEGER_MAX,
+    limit: Annotated[int, Meta(ge=1, le=100), Doc("Maximum number of versions per page.")] = 20,
+    before: Annotated[int, Meta(ge=1), Doc("Return only versions lower than this one.")] = EXACT_INTEGER_MAX,
 ) -> WorkflowVersions:
     """List the versions of a workflow, newest first.
 
@@ -321,7 +325,7 @@ async def delete(call: Call) -> None:
 async def rename_steps(call: Call, body: RenameBody) -> AnyReply:
     """Rename steps or inputs in a definition and in its expressions. Nothing is stored."""
     if not body.steps and not body.inputs:
-        raise invalid_value("steps", "give new names by their old ones, here or in `inputs`")
+        raise invalid_value("steps", "provide a map from old names to new names, here or in `inputs`")
     return Reply(await asyncio.to_thread(_rename_in_payload, bytes(body.workflow), body.steps, body.inputs))
 
 
@@ -332,7 +336,7 @@ def _rename_in_payload(payload: bytes, names: dict[str, str], inputs: dict[str, 
         tree = json.loads(text, parse_float=Decimal, parse_int=Decimal)
     except InvalidOperation:
         raise invalid_value(
-            "workflow", "a number in it has an exponent of over 18 digits; write it as a text"
+            "workflow", "contains a number whose exponent has more than 18 digits; write it as a string"
         ) from None
     if not isinstance(tree, dict):
         raise invalid_value("workflow", "must be an object")
@@ -341,12 +345,14 @@ def _rename_in_payload(payload: bytes, names: dict[str, str], inputs: dict[str, 
     taken = {id for id in ids if isinstance(id, str)} - names.keys()
     for old, new in names.items():
         if new in taken:
-            raise invalid_value("steps", f"{old!r} cannot be called {new!r}: another step has this id")
+            raise invalid_value("steps", f"{old!r} cannot be renamed to {new!r}: another step has this id")
         taken.add(new)
     taken = set(tree["inputs"] if isinstance(tree.get("inputs"), dict) else ()) - inputs.keys()
     for old, new in inputs.items():
         if new in taken:
-            raise invalid_value("inputs", f"{old!r} cannot be called {new!r}: another input has this name")
+            raise invalid_value(
+                "inputs", f"{old!r} cannot be renamed to {new!r}: another input has this name"
+            )
         taken.add(new)
     workflow, left = with_steps_renamed(tree, names) if names else (tree, [])
     if inputs:

@@ -112,7 +112,7 @@ def _check_approved(leader: Coordinator) -> None:
     if leader.authorizer.highest_grantable_role(caller)[1] != math.inf:
         rules.append(GRANTS_RULE)
     if missing := [rule for rule in rules if rule not in caller.agreed]:
-        text = f"others have to agree before a signing key is added ({format_policy_names(missing)})"
+        text = f"adding a signing key requires four-eyes approval ({format_policy_names(missing)})"
         raise AgreementNeeded(text, rules=missing, thing=str(TENANT))
 
 
@@ -185,7 +185,10 @@ async def _signers_of(leader: Coordinator, file: bytes, texts: Sequence[str]) ->
         key_fingerprint = fingerprint(signature.key.blob)
         if signature.namespace != NAMESPACE.encode():
             namespace = signature.namespace[:100].decode(errors="replace")
-            text = f"it is for the namespace {namespace!r}, not for workflows: sign with `-n {NAMESPACE}`"
+            text = (
+                f"the signature is for the namespace {namespace!r}, not for workflows: sign with `-n "
+                f"{NAMESPACE}`"
+            )
             raise _signature_error("signature_namespace", path, text)
         if key_fingerprint not in names:
             raise _signature_error(
@@ -196,12 +199,12 @@ async def _signers_of(leader: Coordinator, file: bytes, texts: Sequence[str]) ->
             why = (
                 f"when it was signed, {how}"
                 if how
-                else "it was changed since, or the signature is of another file"
+                else "it was changed after signing, or the signature belongs to another file"
             )
             raise _signature_error(
                 "signature_mismatch",
                 path,
-                f"this file is not what {names[key_fingerprint]} has signed: {why}",
+                f"this file differs from the one that {names[key_fingerprint]} signed: {why}",
             )
         found.add(names[key_fingerprint])
     return tuple(sorted(found))
@@ -218,7 +221,9 @@ def _parse_signatures(texts: Sequence[str]) -> list[tuple[str, SshSignature]]:
             raise _signature_error("signature_unusable", path, str(error)) from None
         if len(found) > signatures_max:
             raise _signature_error(
-                "signature_unusable", path, f"there are too many (limit: signatures_max={signatures_max})"
+                "signature_unusable",
+                path,
+                f"there are too many signatures (limit: signatures_max={signatures_max})",
             )
     return found
 
@@ -232,10 +237,8 @@ def _unknown_key_message(leader: Coordinator, tenant: str, key_fingerprint: str)
                 leader.authorizer.verdict(replace(caller, tenant=other), Permission.ACCESS, TENANT).answer
                 != "no"
             ):
-                return (
-                    f"its key is that of {name} in tenant {other}, and counts for nothing in tenant {tenant}"
-                )
-    return f"its key, {key_fingerprint}, is nobody's in tenant {tenant}"
+                return f"its key belongs to {name} in tenant {other} and is not valid in tenant {tenant}"
+    return f"its key, {key_fingerprint}, does not belong to any signer in tenant {tenant}"
 
 
 def _signature_error(code: str, path: str, message: str) -> RequestInvalid:

@@ -34,20 +34,20 @@ class WorkflowResponse(Struct, frozen=True, kw_only=True):
     hash: str
     created_at: Timestamp
     steps_total: Count
-    signers: Annotated[OmitIfNone[tuple[str, ...]], Doc("Who has signed this version.")] = None
+    signers: Annotated[OmitIfNone[tuple[str, ...]], Doc("The signers of this version.")] = None
     workflow: Annotated[
-        OmitIfNone[Raw], Doc("The payload as it was sent; only in the answer to one workflow.")
+        OmitIfNone[Raw], Doc("The payload as it was sent. Included only when a single workflow is requested.")
     ] = None
     packages: Annotated[
         OmitIfEmpty[dict[str, str]],
-        Doc("The versions that it keeps, which `workflow` has too; not in lists."),
+        Doc("The pinned package versions, which are also in `workflow`. Omitted in lists."),
     ]
     standing: Flattened[VersionStatus | None]
     compatibility: OmitIfNone[Compatibility] = None
     warnings: Annotated[
         OmitIfEmpty[tuple[str, ...]],
         Doc(
-            "Warnings of a registration: steps whose `resources` no node has, concurrency keys that other "
+            "Registration warnings: steps whose `resources` no node provides, concurrency keys that other "
             "workflows may share, and strings that expressions use as numbers."
         ),
     ]
@@ -80,4 +80,6 @@ class RenamedSteps(Struct, frozen=True, kw_only=True):
     """A definition with renamed steps and inputs."""
 
     workflow: Annotated[Any, Doc("The payload with the new ids.")]
-    left: Annotated[list[RenameProblem], Doc("Expressions that may still have an old id, and why.")]
+    left: Annotated[
+        list[RenameProblem], Doc("Expressions that may still contain an old id, each with the reason.")
+    ]

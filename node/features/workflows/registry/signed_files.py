@@ -33,19 +33,19 @@ def parse_signed_file(file: bytes) -> SignedWorkflow:
     except SourceInvalid as error:
         raise _invalid(f"the signed file: {error}") from None
     if not isinstance(source.value, dict):
-        raise _invalid("the signed file is no workflow, which is an object in JSON or YAML")
+        raise _invalid("the signed file is not a workflow: expected a JSON or YAML object")
     id = source.value.get("workflow_id")
     if id in (None, ""):
         raise _invalid(
-            "the signed file has no `workflow_id`, and so could be registered as any workflow: "
-            "write its id into it, and sign it again"
+            "the signed file has no `workflow_id`, so it could be registered as any workflow: add the id "
+            "and sign the file again"
         )
     try:
         msgspec.convert(id, WorkflowId)
     except (msgspec.ValidationError, UnicodeEncodeError):
         raise _invalid(
-            f"the `workflow_id` of the signed file, {repr(id)[:100]}, is no id, a text of up to 200 letters, digits "
-            "and `-._~:`; change it, and sign it again"
+            f"the `workflow_id` of the signed file, {repr(id)[:100]}, is invalid: use up to 200 letters, "
+            "digits and `-._~:`, and sign the file again"
         ) from None
     return SignedWorkflow(id, without_lone_surrogates(source.json.strip().encode()))
 
@@ -84,21 +84,25 @@ def _earlier_forms(file: bytes) -> Iterator[tuple[bytes, list[str]]]:
         return
     lines = text.replace("\r\n", "\n").replace("\r", "\n")
     ends = {
-        lines: "its line ends were LF (git's core.autocrlf changes them; `-text` in .gitattributes stops that)",
+        lines: "its line endings were LF (git's core.autocrlf changes them; `-text` in .gitattributes "
+        "prevents that)",
         lines.replace("\n", "\r\n"): (
-            "its line ends were CRLF (git's core.autocrlf changes them; `-text` in .gitattributes stops that)"
+            "its line endings were CRLF (git's core.autocrlf changes them; `-text` in .gitattributes "
+            "prevents that)"
         ),
     } | {text: ""}
     is_utf8 = encoding == "utf-8"
     codings = {
         (b"", "utf-8"): "it had no byte-order mark" if is_utf8 else "it was UTF-8",
-        (codecs.BOM_UTF8, "utf-8"): "it had a byte-order mark" if is_utf8 else "it was UTF-8 with a mark",
+        (codecs.BOM_UTF8, "utf-8"): "it had a byte-order mark"
+        if is_utf8
+        else "it was UTF-8 with a byte-order mark",
     } | {(file[:bom_length], encoding): ""}
     for (whole, line_end_change), ((bom, name), encoding_change) in product(ends.items(), codings.items()):
         end = "\r\n" if "\r\n" in whole else "\n"
         bare = whole.rstrip("\r\n")
         lasts = dict.fromkeys(
-            (bare, bare + end, whole + end), "it had another number of line breaks at its end"
+            (bare, bare + end, whole + end), "it had a different number of trailing line breaks"
         )
         for earlier, trailing_change in (lasts | {whole: ""}).items():
             if changes := [each for each in (line_end_change, encoding_change, trailing_change) if each]:

@@ -40,8 +40,8 @@ def check_level(call: Call) -> None:
     """Raise `Conflict` if the feature level is too low, because an older leader does not know these requests."""
     if call.node.level() < SIGNED_WORKFLOWS_LEVEL:
         raise Conflict(
-            f"signed workflows need feature level {SIGNED_WORKFLOWS_LEVEL} of the cluster: "
-            "upgrade the nodes that `status` names first"
+            f"signed workflows require cluster feature level {SIGNED_WORKFLOWS_LEVEL}: first upgrade the "
+            "nodes that `status` lists"
         )
 
 
@@ -99,12 +99,17 @@ async def remove_key(
     call: Call,
     *,
     chosen: Annotated[
-        str | None, JsonName("fingerprint"), Doc("Only this key, `SHA256:…`; without it all of this name.")
+        str | None,
+        JsonName("fingerprint"),
+        Doc(
+            "Remove only the key with this fingerprint (`SHA256:…`). By default, all of the signer's keys "
+            "are removed."
+        ),
     ] = None,
 ) -> None:
     """Remove a signing key. Versions that are already registered are not affected."""
     if chosen is not None and not _FINGERPRINT.fullmatch(chosen):
-        raise invalid_query("fingerprint", "must be SHA256: and 43 characters, with + written as %2B")
+        raise invalid_query("fingerprint", "must be SHA256: followed by 43 characters, with + written as %2B")
     check_level(call)
     await call.call_leader(RemoveSigningKeyMutation(call.caller.tenant, _name(call), chosen or ""))
 
@@ -113,6 +118,6 @@ def _name(call: Call) -> str:
     name = call.parameters["name"]
     if not _NAME.fullmatch(name):
         raise invalid_value(
-            "name", "has up to 100 letters, digits and `._@+-`, and begins with a letter or digit"
+            "name", "must have up to 100 letters, digits and `._@+-`, and start with a letter or digit"
         )
     return name

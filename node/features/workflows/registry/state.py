@@ -18,7 +18,7 @@ from node.json_fields import Doc, JsonName, Timestamp
 class SigningKey(Struct, array_like=True, frozen=True, gc=False):
     """A public key. Only its fingerprint is stored, because each signature contains the key."""
 
-    fingerprint: Annotated[str, Doc("As `ssh-keygen -l` shows it.")]
+    fingerprint: Annotated[str, Doc("The key's fingerprint, as shown by `ssh-keygen -l`.")]
     key_type: Annotated[str, JsonName("type")]
     comment: str
     added_at: Timestamp
@@ -66,14 +66,16 @@ class AddSigningKey(Command, frozen=True, tag=173):
                 return key
             if key.fingerprint == self.fingerprint:
                 raise Refusal(
-                    "conflict", f"this key is that of {name}, and one key is one signer: remove it there"
+                    "conflict",
+                    f"this key already belongs to {name}, and a key can have only one signer: remove it "
+                    "from that signer first",
                 )
         if len(keys) >= limits.keys_per_tenant_max:
-            text = f"this tenant has {len(keys)} signing keys; remove some"
+            text = f"this tenant already has {len(keys)} signing keys; remove some"
             raise Refusal("overloaded", text, limit="signers.keys_per_tenant_max")
         known = signers.get((self.tenant, self.name))
         if known is None and len(signers) >= limits.signers_max:
-            text = f"the tenants of this cluster have {len(signers)} signers; remove some"
+            text = f"the tenants of this cluster already have {len(signers)} signers; remove some"
             raise Refusal("overloaded", text, limit="signers.signers_max")
         known = known or Signer((), 0, context.now)
         key = SigningKey(self.fingerprint, self.key_type, self.comment, context.now, self.by)
@@ -97,7 +99,8 @@ class RemoveSigningKey(Command, frozen=True, tag=174):
         known = signers.get((self.tenant, self.name))
         if known is None:
             raise Refusal(
-                "not_found", f"{self.name!r} has no signing key; `thaiyyal-node access keys list` has all"
+                "not_found",
+                f"{self.name!r} has no signing key; `thaiyyal-node access keys list` lists all keys",
             )
         left = tuple(key for key in known.keys if self.fingerprint not in ("", key.fingerprint))
         if left == known.keys:

@@ -37,7 +37,7 @@ from node.json_fields import Doc
 from thaiyyal.api.workflows.names import LABEL_PATTERN, LABEL_RULE, LIVE
 
 TAG: Final = "releases"
-TAG_ABOUT: Final = "Which version of a workflow starts: labels, releases step by step, rollbacks"
+TAG_ABOUT: Final = "Control which version of a workflow starts: labels, canary releases and rollbacks"
 
 _READ_PROBLEMS: Final = (400, 404, 409, 503)
 PreconditionNumber = Annotated[int, Meta(ge=0, le=1 << 53)]
@@ -47,7 +47,10 @@ class _MoveBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     reason: ReasonText = ""
     if_version: Annotated[
         PreconditionNumber | None,
-        Meta(description="Only while the label is there; in a release: at its new version. 0: not set."),
+        Meta(
+            description="Apply only if the label points to this version (during a canary release, the new "
+            "version). 0 means that the label is not set."
+        ),
     ] = None
 
 
@@ -136,13 +139,15 @@ async def put_label(call: Call, body: LabelBody) -> WorkflowLabels:
 async def delete_label(
     call: Call,
     *,
-    force: Annotated[BooleanFlag, Doc("Also while workflows or schedules start by it.")] = False,
-    if_version: Annotated[int | None, Meta(ge=1), Doc("Only while it points there.")] = None,
-    reason: Annotated[str, Doc("For its move.")] = "",
+    force: Annotated[BooleanFlag, Doc("Delete the label even if workflows or schedules use it.")] = False,
+    if_version: Annotated[
+        int | None, Meta(ge=1), Doc("Delete the label only if it points to this version.")
+    ] = None,
+    reason: Annotated[str, Doc("The reason to record in the label's history.")] = "",
 ) -> WorkflowLabels:
     """Delete a custom label."""
     if len(reason) > 1000:
-        raise invalid_query("reason", "has at most 1000 characters")
+        raise invalid_query("reason", "must have at most 1000 characters")
     body = _MoveBody(reason=reason, if_version=if_version)
     request = _move_request(call, _custom_label(call), body)
     mutation = q.SetLabelMutation(request, 0, force, call_fingerprint(call, body))
@@ -236,7 +241,9 @@ async def get_use(call: Call) -> WorkflowUse:
 async def check_compatibility(call: Call, body: CompatibilityBody) -> Compatibility:
     """Check which inputs a definition newly requires or removes, and which callers break. Nothing is stored."""
     if bool(body.workflow) == (body.version is not None):
-        raise invalid_value("workflow", "give either `workflow` (a payload) or `version` (a registered one)")
+        raise invalid_value(
+            "workflow", "provide either `workflow` (a payload) or `version` (a registered version)"
+        )
     payload = bytes(body.workflow).decode(errors="replace").encode()
     if payload and not payload.startswith(b"{"):
         raise invalid_value("workflow", "must be an object")
@@ -253,7 +260,7 @@ def _custom_label(call: Call) -> str:
     if not re.fullmatch(LABEL_PATTERN, label):
         raise invalid_value("label", LABEL_RULE)
     if label == LIVE:
-        raise invalid_value("label", "live is moved by register, release and rollback")
+        raise invalid_value("label", "the live label can only be moved by register, release and rollback")
     return label
 
 

@@ -138,7 +138,7 @@ async def _propose_verdict(
     )
     log.log(
         logging.INFO if action in (canary_analysis.GROW, canary_analysis.COMPLETE) else logging.WARNING,
-        "a release was judged",
+        "canary analysis reached a verdict",
         extra={
             "event": f"releases.{action}",
             "tenant": tenant,

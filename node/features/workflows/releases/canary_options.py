@@ -34,11 +34,13 @@ def parse_canary_options(
     """Validate and convert canary options, or raise `ApiError`. `steps` are percentages; 100 follows the last."""
     shares = [round(step * 100) for step in steps]
     if any(one >= other for one, other in pairwise(shares)):
-        raise invalid_value("steps", "each share is higher than the one before, as in 5, 25, 100")
+        raise invalid_value("steps", "each percentage must be higher than the previous one, as in 5, 25, 100")
     if SHARE_SCALE not in shares:
         shares.append(SHARE_SCALE)
     if len(shares) > release_steps_max:
-        raise invalid_value("steps", f"are at most {release_steps_max}, with the last one, which is 100")
+        raise invalid_value(
+            "steps", f"must have at most {release_steps_max} entries, including the last one, which is 100"
+        )
     if len(shares) * every_s > s_max:
         days = len(shares) * every_s / 86_400
         raise invalid_value(
@@ -46,6 +48,7 @@ def parse_canary_options(
         )
     if by_key and not _KEY.fullmatch(by_key):
         raise invalid_value(
-            "by_key", 'is an input, as in inputs.customer, inputs.order.shop or inputs["customer-id"]'
+            "by_key",
+            'must name an input, such as inputs.customer, inputs.order.shop or inputs["customer-id"]',
         )
     return ReleaseTerms(tuple(shares), every_s, judged_min, by_key or "")

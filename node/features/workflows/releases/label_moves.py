@@ -140,8 +140,8 @@ def _check_subjects(leader: Coordinator, command: BeginRelease, workflow: Stored
     ]
     if new is not None and not set(new.subjects) <= set(old.subjects if old is not None else ()):
         raise Conflict(
-            f"{command.id}@{command.version} has a new `subject`, which all starts have to name during a release, "
-            "whatever their version: go on with --force (`force`) if they do"
+            f"{command.id}@{command.version} has a new `subject`, which every start must provide during a "
+            "release, regardless of its version: if they all do, continue with --force (`force`)"
         )
 
 
@@ -157,8 +157,9 @@ async def _check_key(leader: Coordinator, command: BeginRelease) -> None:
     name = split_input_path(command.terms.by_key)[0]
     if declared and name not in declared:
         raise Conflict(
-            f"{command.id} declares no input {name!r} to draw by, but {', '.join(sorted(declared))[:500]}: go on with "
-            "--force (`force`) if its starts have it all the same"
+            f"{command.id} does not declare the input {name!r} that the traffic is split by (it declares "
+            f"{', '.join(sorted(declared))[:500]}): if its starts provide it anyway, continue with --force "
+            "(`force`)"
         )
 
 

@@ -187,8 +187,8 @@ class RollBackMutation(Mutation[LabelsView], frozen=True, tag=304):
         )
         if is_rolled_back and self.asked.seen_at is None and move.workflow.release_of(command.label) is None:
             raise Conflict(
-                f"{command.id}@{command.label} has gone back to version {command.seen_at} already: to leave that "
-                f"too, say --from {command.seen_at} (`if_version`)"
+                f"{command.id}@{command.label} was already rolled back to version {command.seen_at}: to "
+                f"roll back further, pass --from {command.seen_at} (`if_version`)"
             )
         return await _commit_move(leader, move, command)
 
@@ -207,7 +207,7 @@ def _view(leader: Coordinator, workflow_id: str, workflow: StoredWorkflow) -> La
         old, waits_for = canary_analysis.baseline_tally(release, during), ""
         if not release.ended_at:
             action, why = verdict_to_propose(leader.state, key, release, leader.cluster_clock.now())
-            waits_for = "its next move, which is due" if action else why
+            waits_for = "its next transition, which is already due" if action else why
         view = ReleaseView(release, old, new, old.judged - during.judged, waits_for)
     return LabelsView(
         workflow_id,

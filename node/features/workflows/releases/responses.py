@@ -49,10 +49,10 @@ class ReleaseSide(Struct, frozen=True, kw_only=True):
     slow: Count
     refused: Count
     under_way: Count
-    earlier: Annotated[Count, Doc("Of the judged ones: from before the release.")]
+    earlier: Annotated[Count, Doc("How many of the evaluated executions are from before the release.")]
     interval: Annotated[
         tuple[Annotated[float, Rounded(6)], ...],
-        Doc("Wilson's, 95 %, of `bad` among `judged` and `under_way`; 0 to 1."),
+        Doc("The 95% Wilson interval of `bad` among `judged` and `under_way`, from 0 to 1."),
     ]
 
 
@@ -63,8 +63,10 @@ class ReleaseResponse(Struct, frozen=True, kw_only=True):
     name: str
     label: str
     status: Literal["running", "held", "completed", "turned_back", "rolled_back", "expired", "gave_way"]
-    steps: Annotated[tuple[_Share, ...], Doc("Shares of the new version.")]
-    step: Annotated[Count, Doc("Place in `steps`, from 0.")]
+    steps: Annotated[
+        tuple[_Share, ...], Doc("The new version's share of starts at each step of the release.")
+    ]
+    step: Annotated[Count, Doc("The current index in `steps`, starting at 0.")]
     share: _Share
     every_s: Seconds
     min: Count
@@ -72,13 +74,13 @@ class ReleaseResponse(Struct, frozen=True, kw_only=True):
     started_at: Timestamp
     started_by: str
     reason: str
-    next_at: Annotated[Timestamp | None, Doc("When the time of this step is over.")]
+    next_at: Annotated[Timestamp | None, Doc("When the current step's duration ends.")]
     ended_at: NullIfEmpty[Timestamp]
     slow_after_s: Annotated[
         NullIfEmpty[float],
         Doc(
-            "An execution with more active time (duration without declared waits) is too slow. Null until an "
-            "execution of the old version has completed."
+            "Executions with more active time than this (duration excluding declared waits) count as too "
+            "slow. Null until an execution of the old version has completed."
         ),
     ]
     waits_for: str
@@ -96,15 +98,15 @@ class LabelMoveResponse(Struct, frozen=True, kw_only=True):
     action: Annotated[
         str,
         Doc(
-            "register, apply, label, unlabel, release, grow, hold, resume, complete, rollback, turn_back, "
-            "expire, give_way."
+            "One of: register, apply, label, unlabel, release, grow, hold, resume, complete, rollback, "
+            "turn_back, expire, give_way."
         ),
     ]
     from_version: NullIfEmpty[Count]
     to_version: NullIfEmpty[Count]
     share: _Share
     at: Timestamp
-    by: Annotated[str, Doc("Empty: the cluster itself.")]
+    by: Annotated[str, Doc("Who moved the label. Empty if the cluster did so automatically.")]
     reason: str
 
 
@@ -123,10 +125,15 @@ class WorkflowLabels(Struct, frozen=True, kw_only=True):
     newest_version: Count
     labels: Annotated[
         list[LabelResponse],
-        Doc("During a release `version` is the old one. `before`: where a rollback leads."),
+        Doc(
+            "During a canary release, `version` is the old version. `before` is the version that a rollback "
+            "returns to."
+        ),
     ]
-    release: Annotated[ReleaseResponse | None, Doc("Under way, or the last.")]
-    moves: Annotated[list[LabelMoveResponse], Doc("The last hundred, newest first.")]
+    release: Annotated[
+        ReleaseResponse | None, Doc("The running canary release, or else the most recent one.")
+    ]
+    moves: Annotated[list[LabelMoveResponse], Doc("The last 100 label changes, newest first.")]
     compatibility: OmitIfNone[Compatibility] = None
 
 
@@ -141,19 +148,21 @@ class NodeLabelUse(Struct, frozen=True, kw_only=True):
     """A set of node labels, and the versions that need it."""
 
     labels: dict[str, str]
-    versions: Annotated[list[Count], Doc("That ask for them.")]
+    versions: Annotated[list[Count], Doc("The versions that require these node labels.")]
     executions: Count
-    starts: Annotated[bool, Doc("A label points to one of the versions.")]
-    nodes: Annotated[Count, Doc("That have them, and take work.")]
-    region: Annotated[OmitIfNone[str], Doc("Where they require one.")] = None
+    starts: Annotated[bool, Doc("Whether a workflow label points to one of the versions.")]
+    nodes: Annotated[Count, Doc("Number of nodes that have these labels and accept work.")]
+    region: Annotated[OmitIfNone[str], Doc("The region that the tasks require, if any.")] = None
     prefer: Undocumented[OmitIfNone[list[str]]] = None
 
 
 class WorkflowUse(Struct, frozen=True, kw_only=True):
     """The versions and node labels that a workflow still uses."""
 
-    versions: Annotated[list[VersionUse], Doc("Those with live executions.")]
-    node_labels: Annotated[list[NodeLabelUse], Doc("What live executions and new starts need of nodes.")]
+    versions: Annotated[list[VersionUse], Doc("Versions that have running executions.")]
+    node_labels: Annotated[
+        list[NodeLabelUse], Doc("The node labels that running executions and new starts require.")
+    ]
 
 
 def use_response(use: WorkflowNodeUsage) -> WorkflowUse:

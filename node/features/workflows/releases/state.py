@@ -72,8 +72,8 @@ class LabelCommand(Command, frozen=True):
         if found != self.seen_at:
             places = [f"at version {each}" if each else "not set" for each in (found, self.seen_at)]
             text = (
-                f"{self.id}@{self.label} is {places[0]}, and was expected {places[1]}: it has moved, look "
-                f"at it again"
+                f"{self.id}@{self.label} is {places[0]}, but was expected to be {places[1]}: it has "
+                "changed, so check it again"
             )
             raise Refusal("conflict", text)
 
@@ -90,7 +90,7 @@ class LabelCommand(Command, frozen=True):
         """Raise `Refusal` if the workflow would have too many labels. One is always reserved for `live`."""
         if len({*workflow.effective_labels, LIVE, self.label}) > labels_max:
             raise Refusal(
-                "conflict", f"{self.id} has no room for a label (limit: labels_max={labels_max}): delete one"
+                "conflict", f"{self.id} has too many labels (limit: labels_max={labels_max}): delete one"
             )
 
 
@@ -145,14 +145,14 @@ class BeginRelease(LabelCommand, frozen=True, tag=302):
         self.check_label_limit(workflow)
         if self.seen_at == self.version:
             text = (
-                f"{self.id}@{self.label} is at version {self.version} already: register with --hold "
-                f"(`hold`) what is to be released"
+                f"{self.id}@{self.label} is already at version {self.version}: register the version that "
+                "you want to release with --stage (`hold`)"
             )
             raise Refusal("conflict", text)
         if not self.seen_at and len(self.terms.shares) > 1:
             text = (
-                f"{self.id}@{self.label} is not set, so no version would take the other starts: release "
-                f"it without steps"
+                f"{self.id}@{self.label} is not set, so no version would receive the remaining starts: "
+                "release it without canary steps"
             )
             raise Refusal("conflict", text)
 
@@ -200,12 +200,13 @@ class SteerRelease(LabelCommand, frozen=True, tag=303):
 
     def check(self, workflow: StoredWorkflow) -> None:
         if workflow.release_of(self.label) is None:
-            raise Refusal("conflict", f"no release of {self.id} is under way")
+            raise Refusal("conflict", f"{self.id} has no running canary release")
         super().check(workflow)
         is_late = any(each.number > self.seen_move and each.label == self.label for each in workflow.moves)
         if is_late and not self.hold:
             raise Refusal(
-                "conflict", f"the release of {self.id}@{self.seen_at} has moved meanwhile: look at it again"
+                "conflict",
+                f"the release of {self.id}@{self.seen_at} has changed in the meantime: check it again",
             )
 
     def move(self, context: ApplyContext, workflow: StoredWorkflow) -> None:
@@ -234,8 +235,8 @@ class RollBack(LabelCommand, frozen=True, tag=304):
         super().check(workflow)
         if workflow.release_of(self.label) is None and not workflow.effective_labels[self.label].before:
             text = (
-                f"{self.id}@{self.label} is at version {self.seen_at}, and has none to go back to: "
-                f"release the one that you want"
+                f"{self.id}@{self.label} is at version {self.seen_at} and has no earlier version to roll "
+                "back to: release the version that you want"
             )
             raise Refusal("conflict", text)
 
@@ -267,7 +268,7 @@ class ApplyCanaryVerdict(Command, frozen=True, tag=305):
         release = _running(context.state, self.workflow, self.number)
         action, why = canary_analysis.verdict_in(context.state, self.workflow, release, context.now)
         if action != self.action:
-            raise Refusal("conflict", "the counts of the release are others by now")
+            raise Refusal("conflict", "the release's counts have changed in the meantime")
         if action in (canary_analysis.GROW, canary_analysis.COMPLETE):
             release_progress.advance_release(context, self.workflow, release, MoveAuthor(reason=why))
         else:
@@ -365,6 +366,6 @@ class CountRefusedStart(InternalCommand, frozen=True, tag=309):
 def release_running_message(workflow_id: str, release: CanaryRelease) -> str:
     """Return the error for moving a label during its canary release."""
     return (
-        f"the release of {workflow_id}@{release.new} is under way ({release.share / 100:g} % of {release.label}): wait "
-        "for its end, bring it there (`workflows resume-release`), or roll it back"
+        f"the canary release of {workflow_id}@{release.new} is still running ({release.share / 100:g} % of "
+        f"{release.label}): wait for it to end, resume it (`workflows resume-release`), or roll it back"
     )

@@ -67,21 +67,30 @@ class ValidationReport(Struct, kw_only=True):
     valid: bool
     error: NullIfEmpty[str]
     problems: list[_ProblemItem]
-    warnings: Annotated[list[ReportedFinding], Doc("What runs, and hardly does what was meant.")]
+    warnings: Annotated[
+        list[ReportedFinding], Doc("Definitions that are valid but probably do not do what was intended.")
+    ]
     steps_total: Count
     packages: Annotated[
         OmitIfEmpty[dict[str, str]],
-        Doc("The versions that it would be registered with now, if it has steps of packages."),
+        Doc(
+            "The package versions that registering the workflow now would pin, if it uses steps from "
+            "packages."
+        ),
     ]
-    runs: Annotated[OmitIfNone[bool], Doc("With `cluster`: it is valid, and has no obstacle.")] = None
-    obstacles: Annotated[
-        OmitIfNone[list[_ProblemItem]], Doc("With `cluster`: what keeps it from running at present.")
+    runs: Annotated[
+        OmitIfNone[bool],
+        Doc("With `cluster`: whether the workflow is valid and nothing prevents it from running."),
     ] = None
-    unchecked: Annotated[OmitIfNone[list[_ProblemItem]], Doc("With `cluster`: what could not be told.")] = (
-        None
-    )
+    obstacles: Annotated[
+        OmitIfNone[list[_ProblemItem]],
+        Doc("With `cluster`: problems that currently prevent the workflow from running."),
+    ] = None
+    unchecked: Annotated[
+        OmitIfNone[list[_ProblemItem]], Doc("With `cluster`: checks that could not be performed.")
+    ] = None
     workflow: Annotated[
-        Raw | UnsetType | None, Doc("Of a text of YAML: the JSON that it means; null when it cannot be read.")
+        Raw | UnsetType | None, Doc("For YAML input: the equivalent JSON, or null if it cannot be parsed.")
     ] = UNSET
 
 

@@ -61,9 +61,9 @@ async def run_preflight(call: Call, payload: bytes) -> PreflightResult:
     except ThaiyyalError as error:
         result, _ = await asyncio.to_thread(_check_definition, call, payload, {})
         if isinstance(error, Unavailable | NotLeader):
-            advice = "`thaiyyal-node doctor` says why."
+            advice = "`thaiyyal-node doctor` shows the reason."
             result.obstacles.append(
-                ValidationFinding("", "no leader answers at present", "unavailable", advice)
+                ValidationFinding("", "no leader is currently responding", "unavailable", advice)
             )
         else:
             result.unchecked.append(
@@ -78,7 +78,7 @@ async def run_preflight(call: Call, payload: bytes) -> PreflightResult:
         result.obstacles.insert(0, _refusal_finding("", error))
     if cluster.is_full:
         result.obstacles.insert(
-            0, ValidationFinding("", "the cluster's disk is full", "storage_full", "Free some space.")
+            0, ValidationFinding("", "the cluster's disk is full", "storage_full", "Free some disk space.")
         )
     del result.obstacles[problems_max:], result.unchecked[problems_max:]
     return result
@@ -126,7 +126,10 @@ class _Preflight:
                     name in self._remote_step_types
                     and plan.definition.step_types.get(name) is self._remote_step_types[name]
                 ):
-                    text = f"the fields of {name} are not checked: the node that was asked has not loaded it"
+                    text = (
+                        f"the fields of {name} are not checked, because the node that handled this request "
+                        "has not loaded it"
+                    )
                     result.unchecked.append(
                         ValidationFinding(f"nodes[{step.index}].type", text, "module_elsewhere")
                     )
@@ -141,7 +144,10 @@ class _Preflight:
         name, location = static_workflow_id(str(data["workflow_id"])), f"{path}.workflow_id"
         if name is None:
             if needs_permission:
-                text = "its name is computed: rules must let you start every workflow that it may be"
+                text = (
+                    "the workflow name is computed at run time: your policies must allow you to start every "
+                    "workflow that it can resolve to"
+                )
                 result.unchecked.append(ValidationFinding(location, text, "name_computed"))
             return
         refusal = (
@@ -168,11 +174,14 @@ class _Preflight:
                 text, location, advice = (
                     f"{name} has no {'version' if isinstance(pin, int) else 'label'} {pin}",
                     location if data.get("version") is None else f"{path}.version",
-                    "Name one that it has.",
+                    "Use one that exists.",
                 )
             else:
-                hidden = ", or it is not for you to see" if self._call.caller.asks else ""
-                text, advice = f"no workflow {name[:200]} is registered{hidden}", "Save one under this id."
+                hidden = ", or you do not have permission to see it" if self._call.caller.asks else ""
+                text, advice = (
+                    f"no workflow {name[:200]} is registered{hidden}",
+                    "Register a workflow with this id.",
+                )
             result.obstacles.append(ValidationFinding(location, text, "workflow_missing", advice))
         elif isinstance(found, ThaiyyalError):
             result.unchecked.append(
@@ -200,7 +209,7 @@ class _Preflight:
         if key in self._children:
             return self._children[key]
         if len(self._children) >= children_max:
-            return ThaiyyalError(f"a check looks into {children_max} workflows")
+            return ThaiyyalError(f"a check covers at most {children_max} workflows")
         self._children[key] = None
         try:
             view = await self._call.call_leader(GetWorkflow(name, version))
@@ -251,12 +260,14 @@ def _input_findings(path: str, given: Any, name: str, child: Definition) -> Iter
         value = given.get(spec.name)
         if spec.name not in given and spec.required and not spec.has_default:
             yield ValidationFinding(
-                path, f"{name} requires the input {spec.name}", "inputs_invalid", "Give it here."
+                path, f"{name} requires the input {spec.name}", "inputs_invalid", "Provide it here."
             )
         elif type(value) in (str, int, float, bool) and not has_template(value):
             refusal = describe_mismatch(spec, value)
             if refusal:
-                yield ValidationFinding(f"{path}.{spec.name}", f"for {name} it {refusal}", "inputs_invalid")
+                yield ValidationFinding(
+                    f"{path}.{spec.name}", f"for {name}, this input {refusal}", "inputs_invalid"
+                )
 
 
 def _step_at(path: str, plan: Plan | None) -> str:
@@ -273,9 +284,9 @@ async def _refusal(call: Call, permission: Permission, resource: PolicyResource)
 
 
 def _refusal_finding(path: str, error: Forbidden) -> ValidationFinding:
-    advice = "Ask an admin, or have somebody start it who may."
+    advice = "Ask an admin for permission, or have an authorized user start it."
     if isinstance(error, AgreementNeeded):
-        advice = "A start waits until they have agreed."
+        advice = "A start waits until it has been approved."
     elif isinstance(error, LoginTooOld):
-        advice = "Log in afresh."
+        advice = "Log in again."
     return ValidationFinding(path, error.message, error.code, advice)

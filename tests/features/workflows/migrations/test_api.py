@@ -159,7 +159,7 @@ async def test_a_migration_suspends_100_executions_at_a_time_and_a_stop_releases
     await until(lambda: sum(x.is_migrating for x in live(node)) >= 100)
     with pytest.raises(ApiError, check=transcribed(begun.id, "w")):
         await client.migrations.start("w", from_version=1, to=3)
-    assert "is to migrate" in str(await client.why(live(node)[0].id))
+    assert "waiting to migrate" in str(await client.why(live(node)[0].id))
     assert (await client.migrations.get("w", begun.id)).held == 100
     await client.terminate(live(node)[0].id)
     await until(lambda: live(node)[99].is_migrating)

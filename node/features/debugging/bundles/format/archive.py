@@ -40,7 +40,7 @@ _CORRUPTION_ERRORS: Final = (
     OverflowError,
     NotImplementedError,
 )
-_RESEND_HINT: Final = "have it sent or exported again"
+_RESEND_HINT: Final = "transfer or export it again"
 
 
 def build_zip(files: Mapping[str, bytes], *, to: bytes = b"") -> bytes:
@@ -112,18 +112,20 @@ class BundleArchive:
         """Check that every file has a name that bundles use."""
         for name in self._members:
             if not _KNOWN_FILE.fullmatch(name):
-                raise BundleInvalid(f"it has a file {quoted(name)}, which no bundle has: take that out")
+                raise BundleInvalid(f"it contains the unexpected file {quoted(name)}: remove that file")
 
     def read(self, name: str) -> bytes:
         """Return the content of one file."""
         member = self._members.get(name)
         if member is None:
-            raise BundleInvalid(f"it lacks the file {quoted(name)}")
+            raise BundleInvalid(f"it is missing the file {quoted(name)}")
         if member.flag_bits & _ENCRYPTED:
-            raise BundleInvalid("this ZIP has a password: unzip it, and zip its files again without one")
+            raise BundleInvalid(
+                "this ZIP is password-protected: unzip it, and zip its files again without a password"
+            )
         if member.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
             method = zipfile.compressor_names.get(member.compress_type, "an unknown method")  # type: ignore[attr-defined]
-            raise BundleInvalid(f"{name} is compressed by {method}: zip the files again, by deflate")
+            raise BundleInvalid(f"{name} is compressed with {method}: zip the files again with deflate")
         if member.file_size > self._left:
             raise _too_big()
         content = io.BytesIO()
@@ -134,7 +136,7 @@ class BundleArchive:
                     content.write(piece)
         except _CORRUPTION_ERRORS:
             raise BundleInvalid(
-                f"{name} in it is damaged: it is not what the ZIP says of it; {_RESEND_HINT}"
+                f"its file {name} is damaged and does not match the ZIP's metadata; {_RESEND_HINT}"
             ) from None
         return content.getvalue()
 
@@ -161,24 +163,26 @@ def _members_of(members: list[zipfile.ZipInfo]) -> dict[str, zipfile.ZipInfo]:
     for member in members:
         name = member.orig_filename.replace("\\", "/").removeprefix("./")
         if name.startswith("/") or ".." in name.split("/"):
-            raise BundleInvalid(f"it has a file {quoted(name)}, whose name leads out of its folder")
+            raise BundleInvalid(f"it contains a file {quoted(name)} whose path leads outside its folder")
         if not name or name.endswith("/") or _DESKTOP_METADATA.search(name):
             continue
         if name in found:
-            raise BundleInvalid(f"it has the file {quoted(name)} twice")
+            raise BundleInvalid(f"it contains the file {quoted(name)} twice")
         found[name] = member
     if VERSIONS in found:
         return found
     folders = [name.removesuffix(VERSIONS) for name in found if name.endswith("/" + VERSIONS)]
     if len(folders) > 1:
-        raise BundleInvalid(f"this ZIP has the files of {len(folders)} bundles: zip each by itself")
+        raise BundleInvalid(f"this ZIP contains {len(folders)} bundles: zip each one separately")
     if not folders:
         inner = next((name for name in found if name.lower().endswith((".tnx", ".age"))), None)
-        hint = "" if inner is None else f"; unzip it, and give {quoted(inner)}"
-        raise BundleInvalid(f"this ZIP is no bundle: it has no {VERSIONS}{hint}")
+        hint = "" if inner is None else f"; unzip it, and pass {quoted(inner)}"
+        raise BundleInvalid(f"this ZIP is not a debug bundle: it has no {VERSIONS}{hint}")
     for name in found:
         if not name.startswith(folders[0]):
-            raise BundleInvalid(f"it has a file {quoted(name)} beside the bundle's folder: take that out")
+            raise BundleInvalid(
+                f"it contains a file {quoted(name)} outside the bundle's folder: remove that file"
+            )
     return {name.removeprefix(folders[0]): member for name, member in found.items()}
 
 
@@ -186,18 +190,24 @@ def _explain_invalid_zip(data: bytes) -> str:
     if not data:
         return f"it is empty; {_RESEND_HINT}"
     if data.startswith(b"PK"):
-        return f"this ZIP is cut short or damaged; {_RESEND_HINT}, as a binary file"
+        return f"this ZIP is truncated or damaged; {_RESEND_HINT}, as a binary file"
     if data.startswith(b"version https://git-lfs"):
-        return "this is a pointer of Git LFS, and not the file: run `git lfs pull`"
+        return "this is a Git LFS pointer, not the file itself: run `git lfs pull`"
     if data.startswith(b"\x1f\x8b"):
-        return "this is a gzip file, and a bundle is a ZIP: unpack it first"
+        return "this is a gzip file, but a debug bundle is a ZIP: unpack it first"
     if data.startswith((b"\xff\xfeP\0K\0", b"\xef\xbb\xbfPK")):
-        return f"this ZIP was saved as text, as by `>` in PowerShell; {_RESEND_HINT}, straight into a file"
-    return "this is no bundle, which is a ZIP that `thaiyyal-node debug inspect ID --export FILE` makes"
+        return (
+            f"this ZIP was saved as text, for example by `>` in PowerShell; {_RESEND_HINT}, directly into a "
+            "file"
+        )
+    return (
+        "this is not a debug bundle, which is a ZIP file that `thaiyyal-node debug inspect ID --export "
+        "FILE` creates"
+    )
 
 
 def _too_big() -> BundleInvalid:
-    return BundleInvalid(f"unpacked it has more than {limits.unpacked_bytes_max} bytes (unpacked_bytes_max)")
+    return BundleInvalid(f"it unpacks to more than {limits.unpacked_bytes_max} bytes (unpacked_bytes_max)")
 
 
 def _too_many() -> BundleInvalid:

@@ -124,14 +124,14 @@ class _ExecutionTree:
         while waiting:
             child, why = waiting.popleft(), ""
             if len(self.sources) >= executions_max:
-                why = f"a bundle has {executions_max} executions at most (executions_max)"
+                why = f"a bundle can contain at most {executions_max} executions (executions_max)"
             elif self._size >= sources_bytes_max:
-                why = f"the others have {sources_bytes_max} bytes (sources_bytes_max)"
+                why = f"the other executions already take {sources_bytes_max} bytes (sources_bytes_max)"
             else:
                 try:
                     waiting += self._add(child)
                 except (NotFound, Forbidden):
-                    why = "it is not kept any more, or you may not read it"
+                    why = "it is no longer stored, or you do not have permission to read it"
                 except NotRecorded:
                     why = "it has no recording"
             if why and len(self.left_out) < left_out_max:
@@ -207,8 +207,8 @@ class _Decryptor(RecordingVisitor):
         self._size += len(self._known[encoded])
         if self._size > opened_bytes_max:
             raise TooLarge(
-                f"with its big values the execution has over {opened_bytes_max} bytes (opened_bytes_max): "
-                "look at it in the cluster, by its id"
+                f"including its large values, the execution exceeds {opened_bytes_max} bytes "
+                "(opened_bytes_max): inspect it in the cluster by its id"
             )
         return self._known[encoded]
 
@@ -235,10 +235,10 @@ def _strip_environment(
 
 def _not_recorded(record: Execution) -> NotRecorded:
     if not record.recording:
-        why = "it began before the cluster recorded executions, or before a restore"
+        why = "it started before the cluster recorded executions, or before a restore"
     else:
         why = (
-            "that is not kept any more (recordings_keep_s, recordings_bytes_max, a restore or a resealing), "
-            "or began over recordings_execution_bytes_max"
+            "the recording is no longer stored (recordings_keep_s, recordings_bytes_max, a restore or a "
+            "re-encryption), or exceeded recordings_execution_bytes_max from the start"
         )
     return NotRecorded(f"execution {record.id} has no recording: {why}")

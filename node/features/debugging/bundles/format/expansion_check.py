@@ -41,9 +41,9 @@ class ExpansionCounter:
             *(move.count for move in moves if isinstance(move, m.JournaledReports)),
         ]
         if min(implicit_reports) < 0 or sum(implicit_reports) > len(record.journal):
-            return "its recording counts reports that its events lack"
+            return "its recording counts reports that are missing from its events"
         if any(isinstance(move, m.PlainStart) for move in moves[1:]):
-            return "its recording begins twice"
+            return "its recording has two starts"
         for move in moves:
             if isinstance(move, m.PlainStart | m.RecordSnapshot | m.RulesChanged):
                 self.level = max(self.level, move.rules.level)
@@ -53,18 +53,18 @@ class ExpansionCounter:
         """Count the events. A journal entry refers to a task, and produces an event for each of its steps."""
         ids, steps = plan.step_ids, [at for segment in plan.segments for at in segment.steps]
         if len(steps) > len(ids) or not all(0 <= at < len(ids) for at in steps):
-            return "the tasks of its plan have steps that the workflow lacks"
+            return "the tasks in its plan contain steps that are not in the workflow"
         sizes = [(len(each.steps), sum([len(ids[at]) for at in each.steps])) for each in plan.segments]
         for entry in record.journal:
             count, size = len(entry.steps or ()) or 1, 0
             if entry.steps is None and entry.segment >= 0:
                 if entry.segment >= len(sizes):
-                    return f"its events name the task {entry.segment}, which its plan lacks"
+                    return f"its events refer to the task {entry.segment}, which is not in its plan"
                 count, size = sizes[entry.segment]
             self._events += count
             self._event_bytes += size + count * len(entry.path) * _INDEX_BYTES
         if self._events > limits.events_max:
-            return f"its history names steps more than {limits.events_max} times (events_max)"
+            return f"its history refers to steps more than {limits.events_max} times (events_max)"
         if self._event_bytes > limits.unpacked_bytes_max:
             return f"its history would have more than {limits.unpacked_bytes_max} bytes (unpacked_bytes_max)"
         return None
@@ -75,12 +75,15 @@ class ExpansionCounter:
             return None
         self._rounds += sum([len(spawn.items) for _, spawn in spawns])
         if self._rounds > limits.rounds_max:
-            return f"its loops have more than {limits.rounds_max} rounds (rounds_max)"
+            return f"its loops have more than {limits.rounds_max} iterations (rounds_max)"
         tasks = Counter(segment.scope for segment in plan.segments)
         bodies = {segment.index: tasks[segment.body] for segment in plan.segments if segment.body is not None}
         for segment, spawn in spawns:
             if min(len(spawn.items), spawn.max_concurrency) * bodies.get(segment, 1) > limits.open_tasks_max:
-                return f"a loop of it has more than {limits.open_tasks_max} tasks at once (open_tasks_max)"
+                return (
+                    f"one of its loops has more than {limits.open_tasks_max} concurrent tasks "
+                    "(open_tasks_max)"
+                )
         return None
 
 

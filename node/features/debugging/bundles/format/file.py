@@ -108,7 +108,7 @@ def unpack_bundle(data: bytes) -> DebugBundle:
     try:
         return _Unpacker(BundleArchive(data)).bundle()
     except RecursionError:
-        raise BundleInvalid("its JSON is nested more deeply than any value may be") from None
+        raise BundleInvalid("its JSON is nested too deeply") from None
     except MemoryError:
         raise BundleInvalid("there is not enough memory to open it") from None
 
@@ -221,13 +221,13 @@ class _Unpacker:
             id, source = self._execution(_folder(number))
             if id in sources or (id == versions.execution) != (number == 0):
                 raise BundleInvalid(
-                    f"{_folder(number)}recording.json is of the wrong execution, {quoted(id)}"
+                    f"{_folder(number)}recording.json belongs to the wrong execution, {quoted(id)}"
                 )
             sources[id] = source
         self._check_level(self._counts.level, versions.release)
         logs = self._read_logs() if _LOGS in self._unread else {}
         if self._unread:
-            raise BundleInvalid(f"nothing in it refers to its file {min(self._unread)}: take that out")
+            raise BundleInvalid(f"nothing in it refers to its file {min(self._unread)}: remove that file")
         return DebugBundle(
             id=versions.execution,
             sources=sources,
@@ -245,10 +245,10 @@ class _Unpacker:
         """Read the manifest. The format number is checked first, because a later format may change everything else."""
         document = json_text.parse_document(VERSIONS, self._content(VERSIONS), self._memory)
         if type(document) is not dict or type(format := document.get("format")) is not int or format < 1:
-            raise BundleInvalid(f"this ZIP is no bundle: its {VERSIONS} has no number of a `format`")
+            raise BundleInvalid(f"this ZIP is not a debug bundle: its {VERSIONS} has no `format` number")
         release = document.get("release")
         if format > FORMAT:
-            known = f"format {str(format)[:20]}, and this release opens formats up to {FORMAT}"
+            known = f"format {str(format)[:20]}, but this release supports formats up to {FORMAT}"
             raise BundleInvalid(f"{_made_by(release)} in {known}: {_UPGRADE}")
         if type(level := document.get("feature_level")) is int:
             self._check_level(level, release)
@@ -260,7 +260,7 @@ class _Unpacker:
             raise BundleInvalid(f"{VERSIONS}: {error}") from None
         if unknown := versions.language.settings.keys() - Settings.__dataclass_fields__.keys():
             raise BundleInvalid(
-                f"{VERSIONS}: a setting {quoted(min(unknown))} is not known; {_maybe_newer(versions.release)}"
+                f"{VERSIONS}: unknown setting {quoted(min(unknown))}; {_maybe_newer(versions.release)}"
             )
         return versions
 
@@ -272,8 +272,8 @@ class _Unpacker:
 
     def _check_level(self, level: int, release: Any) -> None:
         if level > LEVEL:
-            known = f"feature level {str(level)[:20]}, and this release speaks levels up to {LEVEL}"
-            raise BundleInvalid(f"{_made_by(release)} of an execution at {known}: {_UPGRADE}")
+            known = f"feature level {str(level)[:20]}, but this release supports feature levels up to {LEVEL}"
+            raise BundleInvalid(f"{_made_by(release)} from an execution at {known}: {_UPGRADE}")
 
     def _execution(self, folder: str) -> tuple[str, RecordingSource]:
         """Read one execution in stages, so that at most two copies of its values are in memory."""
@@ -300,7 +300,7 @@ class _Unpacker:
         moves = self._read(name, "moves", _MOVES.read, recording.moves)
         record = self._read(name, "record", _RECORD.read, recording.record | {"journal": []})
         if record.id != recording.id:
-            raise BundleInvalid(f"{name}: its record is of another execution")
+            raise BundleInvalid(f"{name}: its record belongs to another execution")
         events = self._document(of_events)
         for entry in events if type(events) is list else ():
             if type(entry) is dict:
@@ -326,7 +326,7 @@ class _Unpacker:
         except JsonMismatch as mismatch:
             advice = f"; {_maybe_newer(self._versions.release)}" if mismatch.may_be_newer else ""
             if name in self._edited:
-                advice = "; somebody has changed this file since it was made"
+                advice = "; this file was edited after it was created"
             where = f" at {place}{mismatch.place[:200]}" if place or mismatch.place else ""
             raise BundleInvalid(f"{name}{where}: {mismatch.problem}{advice}") from None
 
@@ -336,7 +336,7 @@ class _Unpacker:
             self._check_checksum(name, json_text.checksum_of(document))
         except OverflowError:
             raise BundleInvalid(
-                f'{name}: a whole number beyond 64 bits is written {{"$whole": "…"}}'
+                f'{name}: an integer beyond 64 bits must be written as {{"$whole": "…"}}'
             ) from None
         return document
 
@@ -344,7 +344,7 @@ class _Unpacker:
         if name is None:
             return b""
         if type(name) is not str or not name.startswith("definition"):
-            raise BundleInvalid("a recording in it does not name the file of its definition")
+            raise BundleInvalid("one of its recordings does not name its definition file")
         if name not in self._definitions:
             checksum = self._versions.checksums.get(name)
             payload = json_text.parse_definition(
@@ -364,8 +364,8 @@ class _Unpacker:
 
 
 def _made_by(release: Any) -> str:
-    return f"it was made by release {release[:40]}" if type(release) is str else "it was made"
+    return f"it was created by release {release[:40]}" if type(release) is str else "it was created"
 
 
 def _maybe_newer(release: str) -> str:
-    return f"{_made_by(release)}: if that is later than this one, {_UPGRADE}"
+    return f"{_made_by(release)}: if that release is newer than this one, {_UPGRADE}"

@@ -31,7 +31,7 @@ class ExportBundleJob(RecordingJob[ExportedBundleFile], frozen=True, tag="MakeBu
     """Exports an execution. `values` names the real values, as returned by `parse_selectors`."""
 
     is_bulk = True
-    advice = "export one of its children, or look at it in the cluster, by its id"
+    advice = "export one of its child executions, or inspect it in the cluster by its id"
     values: tuple[str, ...]
 
     def execute(self, reader: RecordingReader) -> ExportedBundleFile:

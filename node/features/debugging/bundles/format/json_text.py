@@ -97,7 +97,7 @@ def parse_document(name: str, content: bytes, memory: ParseMemoryBudget) -> Any:
     except msgspec.DecodeError as error:
         reason, _, at = str(error).removeprefix("JSON is malformed: ").partition(" (byte ")
         line = f", line {text.count(10, 0, int(at[:-1])) + 1}" if at[:-1].isdigit() else ""
-        raise BundleInvalid(f"{name}{line}: this is no JSON: {reason}") from None
+        raise BundleInvalid(f"{name}{line}: invalid JSON: {reason}") from None
 
 
 def _utf8(name: str, content: bytes) -> bytes:
@@ -134,9 +134,9 @@ def parse_definition(
         compact = msgspec.json.format(text, indent=-1)
     except (msgspec.DecodeError, ValueError):
         parse_document(name, text, memory)
-        raise BundleInvalid(f"{name}: this is no JSON") from None
+        raise BundleInvalid(f"{name}: invalid JSON") from None
     if len(compact) > body_bytes_max:
-        raise BundleInvalid(f"{name} has more than the {body_bytes_max} bytes that a workflow may have")
+        raise BundleInvalid(f"{name} exceeds the {body_bytes_max} bytes allowed for a workflow")
     for payload in _compact_variants(compact):
         if crc32(payload) == checksum:
             return payload

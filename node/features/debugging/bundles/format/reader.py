@@ -101,10 +101,10 @@ class BundleRecordingReader:
 
 def inconsistency_message(id: str) -> str:
     """Return the error message for a well-formed bundle whose parts contradict each other."""
-    return f"the record, plan and events of execution {quoted(id)} in this bundle do not fit together"
+    return f"the record, plan and events of execution {quoted(id)} in this bundle are inconsistent"
 
 
 def timeline_timeout_error() -> TooLarge:
     """Return the error for timelines that exceeded their time limit."""
     bound = f"{limits.timelines_s_max:g} s (timelines_s_max)"
-    return TooLarge(f"the moments of this bundle could not be computed within {bound}")
+    return TooLarge(f"the past states in this bundle could not be computed within {bound}")

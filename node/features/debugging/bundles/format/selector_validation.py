@@ -95,11 +95,9 @@ def _no_match_error(
         hint = f"did you mean {' or '.join(format_selector((*at, each)) for each in suggestions)}?"
     elif fields:
         more = ", …" if len(fields) > _SUGGESTIONS_MAX else ""
-        hint = (
-            f"there are {', '.join(format_selector((*at, each)) for each in fields[:_SUGGESTIONS_MAX])}{more}"
-        )
+        hint = f"available: {', '.join(format_selector((*at, each)) for each in fields[:_SUGGESTIONS_MAX])}{more}"
     elif length:
-        hint = f"{format_selector(at)} is a list, up to {format_selector((*at, length - 1))}"
+        hint = f"{format_selector(at)} is a list whose last element is {format_selector((*at, length - 1))}"
     else:
-        hint = f"{format_selector(at)} has no parts, or is masked for you"
+        hint = f"{format_selector(at)} has no fields or elements, or is masked for you"
     return RequestInvalid(f"values: {name} matches nothing; {hint}")

@@ -34,7 +34,7 @@ _NUMBERED: Final = re.compile(r"(-?[0-9]{1,18})(?: .*)?", re.DOTALL)
 _NO_DEFAULT: Final = object()
 _TYPE_NAMES: Final = {
     bool: "true or false",
-    int: "a whole number",
+    int: "an integer",
     float: "a number",
     str: "a text",
     list: "a list",
@@ -149,7 +149,7 @@ def _struct(kind: types.StructType, known: dict[Any, JsonConverter]) -> JsonConv
         fields: dict[str, Any] = nulls.copy()
         for name, value in plain.items():
             if name not in readers:
-                raise JsonMismatch(f"a field {quoted(name)} is not known", may_be_newer=True)
+                raise JsonMismatch(f"unknown field {quoted(name)}", may_be_newer=True)
             try:
                 fields[name] = readers[name](value)
             except JsonMismatch as mismatch:
@@ -215,9 +215,9 @@ def _one_of(converters: dict[str, JsonConverter]) -> JsonConverter:
             raise _type_mismatch(dict, plain)
         name = plain.pop(KIND, None)
         if type(name) is not str:
-            raise JsonMismatch(f"`{KIND}` does not say what it is")
+            raise JsonMismatch(f"`{KIND}` does not specify a known kind")
         if name not in converters:
-            raise JsonMismatch(f"{quoted(name)} is not known", may_be_newer=True)
+            raise JsonMismatch(f"{quoted(name)} is unknown", may_be_newer=True)
         return converters[name].read(plain)
 
     return JsonConverter(write, read)
@@ -254,7 +254,7 @@ def _tuple(items: list[JsonConverter]) -> JsonConverter:
 
     def read(plain: Any) -> tuple[Any, ...]:
         if type(plain) is not list or len(plain) != len(items):
-            raise JsonMismatch(f"a list of {len(items)} is expected")
+            raise JsonMismatch(f"expected a list of {len(items)} items")
         return _read_each(readers, plain)
 
     return JsonConverter(_identity if all(each.write is _identity for each in items) else write, read)
@@ -278,7 +278,7 @@ def _object(value: JsonConverter, *, is_numbered: bool) -> JsonConverter:
 def _number_in(name: str) -> int:
     found = _NUMBERED.fullmatch(name)
     if found is None:
-        raise JsonMismatch("this name does not begin with a number")
+        raise JsonMismatch("this name does not start with a number")
     return int(found[1])
 
 
@@ -298,7 +298,7 @@ def _plain(kind: type) -> JsonConverter:
 
 
 def _type_mismatch(kind: type, plain: Any) -> JsonMismatch:
-    return JsonMismatch(f"{_TYPE_NAMES[kind]} is expected, and this is {_TYPE_NAMES[type(plain)]}")
+    return JsonMismatch(f"expected {_TYPE_NAMES[kind]}, got {_TYPE_NAMES[type(plain)]}")
 
 
 def _write_float(number: float) -> Any:
@@ -327,7 +327,7 @@ def _hex() -> JsonConverter:
         try:
             return bytes.fromhex(plain)
         except (ValueError, TypeError):
-            raise JsonMismatch("hexadecimal digits are expected") from None
+            raise JsonMismatch("expected hexadecimal digits") from None
 
     return JsonConverter(lambda data: data.hex(), read)
 
@@ -349,7 +349,7 @@ def _enum_by_name(kind: type[IntEnum]) -> JsonConverter:
         if type(plain) is not str:
             raise _type_mismatch(str, plain)
         if plain not in numbers:
-            raise JsonMismatch(f"{quoted(plain)} is not known", may_be_newer=True)
+            raise JsonMismatch(f"{quoted(plain)} is unknown", may_be_newer=True)
         return numbers[plain]
 
     return JsonConverter(names.__getitem__, read)

@@ -76,7 +76,7 @@ def value_to_json(value: Value) -> Any:
         fields = {}
         for name, each in value.items():
             if type(name) is not str:
-                raise CodecError("the name of a field is no text")
+                raise CodecError("a field name is not a string")
             fields[name] = value_to_json(each)
         return {"$object": fields} if _tag_of(fields) else fields
     if kind is list:
@@ -101,7 +101,7 @@ def json_to_value(plain: Any) -> Value:
     tag = _tag_of(plain)
     if tag is not None:
         if tag not in _READERS:
-            raise CodecError(f"{tag[:40]} is no kind of value")
+            raise CodecError(f"{tag[:40]} is not a known kind of value")
         kind, reader = _READERS[tag]
         plain = plain[tag]
         try:
@@ -112,7 +112,7 @@ def json_to_value(plain: Any) -> Value:
         except CodecError:
             raise
         except (ValueError, KeyError):
-            raise CodecError(f"what stands behind {tag} is not of that kind") from None
+            raise CodecError(f"the value under {tag} is not of that kind") from None
     return _read_within(plain, plain.items())
 
 
@@ -125,7 +125,7 @@ def _read_within(plain: Any, parts: Iterable[tuple[Any, Any]]) -> Value:
 
 def _within_encoded(convert: Callable[[Any], Any], what: Any) -> Any:
     if _encoded.get() >= _ENCODED_MAX:
-        raise CodecError(f"more than {_ENCODED_MAX} of $encoded are within each other")
+        raise CodecError(f"$encoded is nested more than {_ENCODED_MAX} levels deep")
     token = _encoded.set(_encoded.get() + 1)
     try:
         return convert(what)

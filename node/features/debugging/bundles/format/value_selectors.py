@@ -30,10 +30,10 @@ def parse_selectors(text: str) -> tuple[str, ...]:
     `RequestInvalid`.
     """
     if len(text) > names_max * name_chars_max:
-        raise _invalid(f"may have {names_max} names of {name_chars_max} characters (names_max)")
+        raise _invalid(f"can have at most {names_max} names of {name_chars_max} characters each (names_max)")
     names = tuple(dict.fromkeys(filter(None, map(str.strip, _ONE.findall(text)))))
     if len(names) > names_max:
-        raise _invalid(f"has {len(names)} names, and may have {names_max} (names_max)")
+        raise _invalid(f"has {len(names)} names, but the maximum is {names_max} (names_max)")
     for name in names:
         if name != ALL:
             parse_selector(name)
@@ -43,7 +43,7 @@ def parse_selectors(text: str) -> tuple[str, ...]:
 def parse_selector(name: str) -> Path:
     """Parse one selector into a path. Raises `RequestInvalid`."""
     if len(name) > name_chars_max:
-        raise _invalid(f"has a name of over {name_chars_max} characters (name_chars_max)")
+        raise _invalid(f"has a name longer than {name_chars_max} characters (name_chars_max)")
     found = _ROOT.match(name)
     path: list[str | int] = [found[0]] if found else []
     while found is not None and found.end() < len(name):
@@ -53,7 +53,9 @@ def parse_selector(name: str) -> Path:
             except ValueError:
                 found = None
     if found is None:
-        raise _invalid(f"has {name!r}; names are like node.price, node.rows[2], inputs.total, or *")
+        raise _invalid(
+            f"contains the invalid name {name!r}; use names like node.price, node.rows[2], inputs.total, or *"
+        )
     return tuple(path)
 
 

@@ -72,7 +72,8 @@ def forecast_of(
     ]
     if old_items:
         lines.append(
-            f"the items of {_join_steps(old_items)} stay as they were, though they come from what is changed"
+            f"the items of {_join_steps(old_items)} are reused, although they come from something that has "
+            "changed"
         )
     most = forecast_items_max
     counts = {
@@ -182,15 +183,13 @@ class _RemainingSteps:
 
 
 def _describe_reused(count: int, stale: list[ReusedResult]) -> str:
-    text = "keeps no result" if not count else f"keeps {count} result{'s' * (count > 1)}"
+    text = "reuses no results" if not count else f"reuses {count} result{'s' * (count > 1)}"
     if not stale:
         return text
     names = dict.fromkeys([name for each in stale for name in each.stale])
     read = [name.removeprefix("inputs.") if name[0] == "i" else f"result of {name[5:]}" for name in names]
     places = _join_steps([(each.step, each.path) for each in stale])
-    return (
-        f"{text}, of which {places} {'has' if len(stale) == 1 else 'have'} read the old {_join_names(read)}"
-    )
+    return f"{text}, of which {places} read the old {_join_names(read)}"
 
 
 def _describe_runs(runs: list[UpcomingStep]) -> str:
@@ -209,8 +208,12 @@ def _describe_runs(runs: list[UpcomingStep]) -> str:
 def _describe_writes(flow: DefinitionGraph, writes: list[RepeatedWrite]) -> str:
     text = ""
     for is_child, one, several in (
-        (False, "is a write that the origin has sent too", "are writes that the origin has sent too"),
-        (True, "starts an execution as the origin has", "start executions as the origin has"),
+        (
+            False,
+            "is a write that the original execution also sent",
+            "are writes that the original execution also sent",
+        ),
+        (True, "starts an execution, as the original did", "start executions, as the original did"),
     ):
         found = [each for each in writes if (flow.steps[each.step].type == _CHILD) == is_child]
         events = [str(each.event) for each in found[:_NAMED_MAX] if each.event is not None]

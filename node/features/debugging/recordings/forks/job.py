@@ -91,7 +91,10 @@ class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
         decisions = _approval_signals(past, flow, self.payload) if is_changed else []
         x.signals = {name: values for name, values in past.signals.items() if name not in decisions} or None
         notes = [describe_changed_steps(options.differences.own)] if options.differences.own else []
-        notes += [f"signal {name} had come early, for something else: it is asked anew" for name in decisions]
+        notes += [
+            f"signal {name} arrived early and was meant for something else: it is requested again"
+            for name in decisions
+        ]
         record, inherited = encode_execution(x), msgspec.msgpack.encode(_inherited(reuse, states))
         return PreparedFork(
             record,
@@ -104,11 +107,15 @@ class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
         count, last = len(timeline.events), timeline.last
         if self.at is not None and not 1 <= self.at <= count:
             raise NoSuchEvent(
-                f"execution {self.id} has the events 1 to {count}, and no {self.at}", last_event=count
+                f"execution {self.id} has events 1 to {count}; there is no event {self.at}", last_event=count
             )
         at = self.at or (_before_step(timeline, (self.step, self.path)) if last else 1)
         if at > last:
-            reach = f"its recording reaches to event {last}" if last else "it has no recording (any more)"
+            reach = (
+                f"its recording ends at event {last}"
+                if last
+                else "it was not recorded, or its recording has been deleted"
+            )
             text = (
                 f"execution {self.id} cannot be forked from {f'event {at}' if last else 'an event'}: {reach}"
             )
@@ -162,7 +169,7 @@ class _GraphCache:
         program = definition.program
         if id(program) not in self._known:
             if not definition.payload:
-                raise Conflict(f"the definition of execution {self._id} is not kept any more")
+                raise Conflict(f"the definition of execution {self._id} is no longer stored")
             self._known[id(program)] = (
                 program,
                 DefinitionGraph(program, self._reader.plan(definition.payload)),
@@ -180,7 +187,8 @@ def _before_step(timeline: Timeline, place: StepInRound) -> int:
             ready = ready or event.seq
     if not ready:
         raise Conflict(
-            f"the history does not tell that {format_step_in_round(place)} began: say the event, with `at`"
+            f"the history does not show that {format_step_in_round(place)} started: specify the event with "
+            "`at`"
         )
     return ready
 
@@ -238,8 +246,8 @@ def _reuse_with_shared_state(
         if lost or (states.writer, ()) in fewer.settled:
             again = f", and computing it would run {format_step_in_round(lost[0])} again" if lost else ""
             raise Conflict(
-                f"step {states.reader} reads the shared state as step {states.writer} has left it; that was not "
-                f"kept{again}: fork from an event before {states.writer}"
+                f"step {states.reader} reads the shared state that step {states.writer} left, which was not "
+                f"stored{again}: fork from an event before {states.writer}"
             )
         reuse = fewer
 
@@ -261,9 +269,9 @@ def _check_given(
         id, known = place[0], reuse.settled.get(place)
         if known is None or known.value is None:
             raise Conflict(
-                f"{format_step_in_round(place)} cannot be given a result: "
-                f"at event {at} it is not reached by what is kept; "
-                "fork from a later event, or give the results of the steps before it too"
+                f"{format_step_in_round(place)} cannot be given a result: at event {at}, the reused results "
+                "do not reach it; fork from a later event, or also provide the results of the steps before "
+                "it"
             )
         body = flow.loop_in(flow.segment_of[id]) if flow.effect_of(id) == "wait" else None
         inside = [id] if body is None else flow.program.steps_in(body)
@@ -272,9 +280,8 @@ def _check_given(
             *past.failed,
         }:
             raise Conflict(
-                f"{format_step_in_round(place)} cannot be given a result: "
-                f"at event {at} what it starts had not ended, and nobody "
-                "knows whose decisions that would pass over; fork from a later event"
+                f"{format_step_in_round(place)} cannot be given a result: at event {at}, the execution that "
+                "it starts had not ended, so approvals could be bypassed; fork from a later event"
             )
 
 

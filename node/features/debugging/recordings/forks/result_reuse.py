@@ -219,9 +219,9 @@ class ResultReuse:
         is_taken = is_satisfied(port, self._reader.decrypt(known.value))
         if self._reader.masked:
             raise Conflict(
-                f"the result of {format_step_in_round(place)} is marked, "
-                f"and you may not see whether it takes the port {port}: fork "
-                "from an event before it, or ask somebody who may"
+                f"the result of {format_step_in_round(place)} is classified, and you do not have permission "
+                f"to see whether it takes the port {port}: fork from an event before it, or ask someone who "
+                "has permission"
             )
         self.settled[place] = replace(known, ports=(known.ports or {}) | {port: is_taken})
         return is_taken

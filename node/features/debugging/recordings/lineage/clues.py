@@ -86,7 +86,10 @@ class InspectorCache:
         """Return the execution's inspector. Raises `NotRecorded`, `TooLarge`, `NotFound` or `Forbidden`."""
         if id not in self._known:
             if len(self._known) >= EXECUTIONS_MAX:
-                raise TooLarge(f"one answer looks into {EXECUTIONS_MAX} executions; ask for this line")
+                raise TooLarge(
+                    f"one request can trace at most {EXECUTIONS_MAX} executions; request the lineage of "
+                    "this line separately"
+                )
             self._known[id] = ExecutionInspector(self.reader, id)
         if not self._known[id].timeline.last:
             raise NotRecorded("it has no recording")

@@ -69,7 +69,7 @@ def as_signal(line: ResolvedClue, timeline: Timeline, result: TimelineResult) ->
         taken = [_consumed_signal(timeline, taken, began, result.turn)]
     taken = taken or [at for at, _ in signals if at > began]  # several decisions were combined
     if not taken:
-        return line.described_as("signal", "a signal that came before this recording begins")
+        return line.described_as("signal", "a signal that arrived before this recording starts")
     sent = dict(signals)
     senders = ", ".join([sent[at].by for at in taken if sent[at].by][:_SENDERS_MAX])
     text = f"signal {sent[taken[-1]].name}" + (f", sent by {senders}" if senders else "")
@@ -127,19 +127,21 @@ def as_given(line: ResolvedClue, timeline: Timeline, result: TimelineResult) -> 
     for event in timeline.events[turn.first - 1 : turn.last]:
         if event.type == "execution_forked" and name in event.detail.get("given", ()):
             return line.described_as(
-                "given", f"given when this was forked from execution {timeline.record.origin}"
+                "given", f"provided when this execution was forked from execution {timeline.record.origin}"
             )
         if (event.step, event.path) != (result.step, result.path):
             continue
         if event.type == "dead_letter_resolved":
             return line.described_as(
-                "given", f"given to resolve dead letter {event.detail.get('dead_letter')}"
+                "given", f"provided to resolve dead letter {event.detail.get('dead_letter')}"
             )
         if event.type == "step_skipped" and event.detail.get("given"):
             by = event.detail.get("by")
             return line.described_as(
-                "given", f"given by {by}, who has skipped the step" if by else "given to skip the step"
+                "given", f"provided by {by}, who skipped the step" if by else "provided to skip the step"
             )
     return (
-        line.described_as("given", "given in place of the step's result") if result.how == "given" else None
+        line.described_as("given", "provided in place of the step's result")
+        if result.how == "given"
+        else None
     )

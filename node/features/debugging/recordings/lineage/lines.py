@@ -37,21 +37,30 @@ class LineageLine(Struct):
 
     parent: Internal[int]  # index of the line that is derived from this one; -1 for the root
     name: ValueName
-    value: Annotated[OmitIfNone[BigValue], Doc("Absent if it is not known, or too big.")]
+    value: Annotated[OmitIfNone[BigValue], Doc("Absent if the value is unknown or too large.")]
     kind: LineageKind
-    text: Annotated[str, Doc("What has made it, for people.")]
+    text: Annotated[str, Doc("A human-readable description of what produced the value.")]
     """The display text: the expression, or `answer of GET /baskets/7`."""
     execution: str
     step: str | None
     path: RoundPath
     event: Count
-    read_as: Annotated[OmitIfEmpty[str], Doc("What the line above calls it, if not `name`.")] = ""
+    read_as: Annotated[
+        OmitIfEmpty[str], Doc("The name that the parent line uses for the value, if it differs from `name`.")
+    ] = ""
     via: Annotated[
-        OmitIfEmpty[tuple[str, ...]], Doc("Steps that have only passed it on, the nearest first.")
+        OmitIfEmpty[tuple[str, ...]], Doc("Steps that only passed the value on, nearest first.")
     ] = ()
-    came: Annotated[OmitIfEmpty[Count | None], Doc("The event of the signal, or of the edit.")] = None
-    more: Annotated[OmitIfEmpty[bool], Doc("`from` is cut short: ask for the origin of this line.")] = False
-    again: Annotated[OmitIfEmpty[bool], Doc("It is unfolded at another line of this answer.")] = False
+    came: Annotated[
+        OmitIfEmpty[Count | None], Doc("The event at which the signal arrived or the edit was made.")
+    ] = None
+    more: Annotated[
+        OmitIfEmpty[bool],
+        Doc("Whether `from` is truncated. Request the lineage of this line to see the rest."),
+    ] = False
+    again: Annotated[
+        OmitIfEmpty[bool], Doc("Whether the value is expanded at another line of this response.")
+    ] = False
 
 
 class ValueLineage(Struct, frozen=True):

@@ -33,14 +33,14 @@ def resolve_read(read: ReadClue, tracer: ResultTracer) -> Clue:
     if root == "input" or (root == "item" and position.round is None):
         sources = inspector.sources(position)
         if not sources:
-            return line_for_read(read).described_as("constant", "no edge has brought anything")
+            return line_for_read(read).described_as("constant", "no edge delivered a value")
         return read._replace(path=("item", *keys) if sources[0] == ITEM else ("node", sources[0], *keys))
     if root in ("item", "index", "loop"):
         return _of_loop(read._replace(path=read.path if root == "loop" else ("loop", *read.path)), tracer)
     if root in ("variables", "context", "inputs") and not keys:
         if root == "inputs" and inspector.timeline.record.parent is None:
             return replace(line_for_read(read), step=None).described_as("input", "")
-        return _of_fields(read, "all that it has")
+        return _of_fields(read, "all of its fields")
     match root:
         case "node":
             return _edited(read, str(keys[0]), keys[1:], tracer) or _of_step(read, str(keys[0]), keys[1:])
@@ -55,9 +55,9 @@ def resolve_read(read: ReadClue, tracer: ResultTracer) -> Clue:
                 "secret", "a secret"
             )
         case "now()" | "link()":
-            what = "the clock" if root == "now()" else "a link that a node has made"
+            what = "the clock" if root == "now()" else "a signed link created by a node"
             return replace(line_for_read(read), value=UNKNOWN).described_as(
-                "runtime", f"{what}; what it gave is not recorded"
+                "runtime", f"{what}; its value is not recorded"
             )
     if root == ROUND:
         return _of_round(inspector, position, int(keys[0]), keys[1:], value, tracer)
@@ -76,7 +76,7 @@ def _of_fields(read: ReadClue, text: str) -> ResolvedClue:
 def _of_step(read: ReadClue, step: str, keys: ValuePath) -> Clue:
     result = read.inspector.result(read.position, step)
     if result is None:
-        return line_for_read(read).described_as("unknown", f"the recording does not tell when {step} has run")
+        return line_for_read(read).described_as("unknown", f"the recording does not show when {step} ran")
     return ResultClue(read.inspector, result, keys, read.value)
 
 
@@ -108,15 +108,13 @@ def _of_state(read: ReadClue, tracer: ResultTracer) -> Clue:
     if writer is None:
         if root == "context":
             return read._replace(path=("inputs", name, *keys))
-        return line_for_read(read).described_as(
-            "unknown", "the step that has set it is not in this recording"
-        )
+        return line_for_read(read).described_as("unknown", "the step that set it is not in this recording")
     written = inspector.decrypt(writer.value)
     for field in (("variables", name), ("constants", name), ("value",)):
         if is_same_value(part_of(written, (*field, *keys)), value):
             return ResultClue(inspector, writer, (*field, *keys), value)
     return line_for_read(read).described_as(
-        "unknown", f"{writer.step} has set it, and has been given another result since"
+        "unknown", f"set by {writer.step}, whose result has since been replaced"
     )
 
 
@@ -134,7 +132,7 @@ def _input(read: ReadClue, tracer: ResultTracer) -> ResolvedClue:
         return tracer.trace_child_input(inspector, line, keys)
     except ThaiyyalError as error:
         return line.described_as(
-            "input", f"given by execution {record.parent.id}, which cannot be looked into: {error}"
+            "input", f"provided by execution {record.parent.id}, which cannot be inspected: {error}"
         )
 
 
@@ -144,12 +142,12 @@ def _of_loop(read: ReadClue, tracer: ResultTracer) -> Clue:
     while round is not None and keys[:1] == ("outer",):
         round, keys = round.outer, keys[1:]
     if round is None:
-        return line_for_read(read).described_as("constant", "there is no loop around")
+        return line_for_read(read).described_as("constant", "there is no enclosing loop")
     if not keys:
-        return _of_fields(read, f"the round of {round.loop}")
+        return _of_fields(read, f"the iteration of {round.loop}")
     if keys[0] == "index":
         return _of_round_itself(read.inspector, round, keys, read.value).described_as(
-            "runtime", "the number of the round"
+            "runtime", "the iteration number"
         )
     edited = _edited(read, ITEM, keys[1:], tracer) if round is read.position.round else None
     return edited or _item(read.inspector, round, keys[1:], read.value, tracer)
@@ -168,9 +166,9 @@ def _item(
     position = _loop_position(inspector, round)
     step = inspector.step(position)
     if step is None:
-        return line.described_as("unknown", f"an item of {round.loop}, whose definition is not kept")
+        return line.described_as("unknown", f"an item of {round.loop}, whose definition is no longer stored")
     if step.type == "approval":
-        return line.described_as("runtime", f"what a reminder of {round.loop} is told")
+        return line.described_as("runtime", f"the data passed to a reminder of {round.loop}")
     if step.type == "while_loop":
         if number == 0:
             return ReadClue(inspector, position, ("input", *keys), value)
@@ -221,8 +219,8 @@ def _of_round(
     failure = tracer.failure_in(inspector, path, loop)
     if value is None and failure is not None:
         return replace(line, came=failure.seq).described_as(
-            "error", f"round {number} has failed at {failure.step}"
+            "error", f"iteration {number} failed at {failure.step}"
         )
     if value is None:
-        return line.described_as("step", f"round {number} has ended without a result")
-    return line.described_as("kept", f"the result of round {number}, which is not in this recording")
+        return line.described_as("step", f"iteration {number} ended without a result")
+    return line.described_as("kept", f"the result of iteration {number}, which is not in this recording")

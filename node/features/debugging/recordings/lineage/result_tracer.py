@@ -50,9 +50,9 @@ _STATE_REFERENCE: Final = re.compile(r"\b(variables?|context|const)\.([A-Za-z_][
 """Matches a shared-state reference in the expressions and templates of language version 1."""
 _CONSTANTS: Final = frozenset({"number", "text_input", "boolean_input", "date_input", "datetime_input"})
 _TEST_RUN_STEPS: Final[dict[str, tuple[LineageKind, str]]] = {
-    GIVEN: ("given", "given to this trial: pinned, or computed before it began"),
-    REUSED: ("kept", "taken by this trial from an earlier execution"),
-    PICK: ("given", "the item that this trial was started for"),
+    GIVEN: ("given", "provided to this test run: pinned, or computed before it started"),
+    REUSED: ("kept", "copied by this test run from an earlier execution"),
+    PICK: ("given", "the item that this test run was started for"),
 }
 
 
@@ -72,7 +72,7 @@ class ResultTracer:
         line = line_for_result(part)
         if not is_same_value(part_of(inspector.decrypt(result.value), keys), value):
             return replace(line, value=UNKNOWN).described_as(
-                "unknown", "what was read is not what the recording has here"
+                "unknown", "the value that was read does not match the recording"
             )
         if result.how in ("given", "kept"):
             return external_sources.as_given(line, inspector.timeline, result) or self._trace_inherited(
@@ -81,7 +81,7 @@ class ResultTracer:
         position = inspector.position_of(result)
         step, plan = inspector.step(position), inspector.plan(position)
         if step is None or plan is None:
-            return line.described_as("unknown", "the definition that it has run by is not kept")
+            return line.described_as("unknown", "the definition that it ran with is no longer stored")
         if step.type in _TEST_RUN_STEPS:
             return line.described_as(*_TEST_RUN_STEPS[step.type])
         if result.how == "caught":
@@ -149,7 +149,10 @@ class ResultTracer:
             return ReadClue(inspector, position, trace.path or (), line.value)
         read, is_same = _first_read(trace), is_same_value(trace.value, line.value)
         if self._inspectors.reader.masked and (not is_same or self._has_mask(read)):
-            text = f"{trace.text or line.text} (of masked values: below is all that the step may have read)"
+            text = (
+                f"{trace.text or line.text} (computed from masked values: everything that the step may have "
+                "read is listed below)"
+            )
             return replace(
                 line, kind="step", text=text, below=reads_of(inspector, position, _may_read(step_context))
             )
@@ -158,18 +161,18 @@ class ResultTracer:
         )
         if unrecorded and trace.path is not None and not trace.selectors:
             if unrecorded == ["secrets"]:
-                return line.described_as("secret", "a secret, which was taken out of the result")
-            return line.described_as("runtime", f"{unrecorded[0]}, as it was then")
+                return line.described_as("secret", "a secret, which was removed from the result")
+            return line.described_as("runtime", f"{unrecorded[0]}, as it was at the time")
         if trace.is_constant and is_same:
             return line.described_as("constant", "")
         text = trace.text or line.text
         if unrecorded and unrecorded != ["secrets"]:
-            text += f" (the value is the recorded one: {unrecorded[0]} gives another each time)"
+            text += f" (recorded value: {unrecorded[0]} returns a different one each time)"
         elif trace.value is UNKNOWN and not unrecorded:
-            text += " (it cannot be evaluated once more in full: it may have read more)"
+            text += " (it cannot be fully re-evaluated, so it may have read more)"
         elif not is_same and not unrecorded and not step_context.step.type.startswith("context_"):
             # context steps convert their values
-            text += " (the value is the recorded one: evaluated once more, this gives another)"
+            text += " (recorded value: re-evaluating gives a different one)"
         is_written = trace.text and any(
             trace.text in each.text or each.text in trace.text for each in _expressions_of(step_context.step)
         )
@@ -213,16 +216,16 @@ class ResultTracer:
             step.type == "cache" and step_context.data["cache_op"] != "set"
         ):
             method, what = external_sources.request_of(step_context) if step.type == "http" else ("GET", "")
-            whose = {"http": f"{method} {what}", "analytics": "the tables of analytics", "cache": "the cache"}
+            whose = {"http": f"{method} {what}", "analytics": "the analytics tables", "cache": "the cache"}
             received = self._input_trace(step_context, with_edges=False)
             below = None if received.is_constant else reads_of(inspector, position, received)
-            text = f"answer of {whose[step.type]}{_attempt_suffix(part)}"
+            text = f"response from {whose[step.type]}{_attempt_suffix(part)}"
             return replace(line, kind="answer", text=text, below=below, is_folded=method in READ_METHODS)
         if step.type == "sub_workflow":
             return self._of_child(part, line, step_context.result)
         if step.type in ("wait_signal", "approval") and field != ("value",):
             if part_of(step_context.result, ("timed_out",)) is True:
-                return line.described_as("runtime", "its time was over before a signal came")
+                return line.described_as("runtime", "it timed out before a signal arrived")
             return external_sources.as_signal(line, inspector.timeline, part.result)
         return None
 
@@ -233,7 +236,8 @@ class ResultTracer:
         assert plan is not None
         if step.type == "http":
             return line.described_as(
-                "answer", f"answer of GET {external_sources.path_of(str((step.step.data or {}).get('url')))}"
+                "answer",
+                f"response to GET {external_sources.path_of(str((step.step.data or {}).get('url')))}",
             )
         state = inspector.state(position)
         named = sorted(ReferenceFinder(each.id for each in plan.steps).find(step.step) - {step.id})
@@ -267,7 +271,7 @@ class ResultTracer:
     def _of_child(self, part: ResultClue, line: ResolvedClue, result: Value) -> ResolvedClue:
         child = str(part_of(result, ("execution_id",)))
         if part.keys[:1] not in ((), ("value",)):
-            return line.described_as("runtime", f"of the execution {child}, which the step has started")
+            return line.described_as("runtime", f"metadata of execution {child}, which the step started")
         text, keys = f"output of execution {child}", part.keys[1:]
         value = part.value if part.keys else part_of(result, ("value",))
         try:
@@ -277,9 +281,9 @@ class ResultTracer:
                 inspector, [plan.step_ids[step] for step in plan.terminals], (), keys, value
             )
         except ThaiyyalError as error:
-            return line.described_as("child", f"{text}, which cannot be looked into: {error}")
+            return line.described_as("child", f"{text}, which cannot be inspected: {error}")
         if found is None:
-            return line.described_as("child", f"{text}, whose recording does not have it")
+            return line.described_as("child", f"{text}, whose recording does not contain it")
         return line.described_as("child", text, found)
 
     def trace_child_input(
@@ -292,14 +296,14 @@ class ResultTracer:
         position = _child_start_position(inspector, id_of(child))
         if position is None or inspector.step(position) is None:
             return line.described_as(
-                "input", f"given by execution {parent.id}, whose recording does not have it"
+                "input", f"provided by execution {parent.id}, whose recording does not contain it"
             )
         step_context = self.step_context(inspector, position, None)
         given = (
             step_context.input if step_context.data.get("inputs") is None else step_context.field("inputs")
         )
         found = self.clue_from_trace(line, inspector, position, step_context, given.at(keys))
-        text = f"given by {position.step} of execution {parent.id}"
+        text = f"provided by {position.step} of execution {parent.id}"
         if not isinstance(found, ResolvedClue):
             return line.described_as("input", text, found)
         return replace(found, kind="input", text=f"{text}: {found.text or 'a constant of its definition'}")
@@ -308,23 +312,25 @@ class ResultTracer:
         inspector, result = part.inspector, part.result
         origin = inspector.timeline.record.origin
         if origin is None or result.turn:
-            return line.described_as("kept", "brought by a migration")
+            return line.described_as("kept", "carried over by a migration")
         try:
             other = self._inspectors.of(origin)
             found = self._find_result(other, [result.step], result.path, (), inspector.decrypt(result.value))
         except ThaiyyalError as error:
             return line.described_as(
-                "kept", f"kept from execution {origin}, which cannot be looked into: {error}"
+                "kept", f"reused from execution {origin}, which cannot be inspected: {error}"
             )
         if found is not None:
             return line.described_as(
                 "kept",
-                f"kept from execution {origin}",
+                f"reused from execution {origin}",
                 ResultClue(other, found.result, part.keys, part.value),
             )
         if other.timeline.last < len(other.timeline.events):
-            return line.described_as("kept", f"kept from execution {origin}, whose recording ends before it")
-        return line.described_as("given", f"given when this was forked from execution {origin}")
+            return line.described_as(
+                "kept", f"reused from execution {origin}, whose recording ends before it"
+            )
+        return line.described_as("given", f"provided when this execution was forked from execution {origin}")
 
     # --- loops ----------------------------------------------------------------------------------------------
 
@@ -357,11 +363,11 @@ class ResultTracer:
     ) -> ResolvedClue:
         """Trace an item of a loop that had already started when the execution was forked."""
         origin = inspector.timeline.record.origin or ""
-        text = f"an item of {round.loop}, kept from execution {origin}"
+        text = f"an item of {round.loop}, reused from execution {origin}"
         try:
             other = self._inspectors.of(origin)
         except ThaiyyalError as error:
-            return line.described_as("kept", f"{text}, which cannot be looked into: {error}")
+            return line.described_as("kept", f"{text}, which cannot be inspected: {error}")
         for each in reversed(other.ledger.by_path.get(round.path, ())):
             if (
                 each.loop == round.loop
@@ -370,7 +376,7 @@ class ResultTracer:
             ):
                 position = ExecutionPosition(min(each.began, other.timeline.last), each)
                 return line.described_as("kept", text, ReadClue(other, position, ("item", *keys), line.value))
-        return line.described_as("kept", f"{text}, where its round has not begun")
+        return line.described_as("kept", f"{text}, where its iteration had not started")
 
     def failure_in(
         self, inspector: ExecutionInspector, path: tuple[int, ...], loop: str

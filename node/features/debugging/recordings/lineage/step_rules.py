@@ -398,16 +398,16 @@ def _compact(context: StepTraceContext) -> ValueTrace:
 
 def _for_each(context: StepTraceContext) -> ValueTrace:
     results, items = context.result["results"], items_of(context)
-    text = "the results of its rounds"
+    text = "the results of its iterations"
     rounds = _lazily(results, text, lambda index: ValueTrace(results[index], path=(ROUND, index)), items)
-    count = ValueTrace(float(len(results)), "how many items it has", [items])
+    count = ValueTrace(float(len(results)), "its number of items", [items])
     failed = [
         rounds.part(index)
         for index, value in enumerate(results)
         if value is None and context.result["failed"]
     ]
     return context.result_trace(
-        "how its rounds have ended", failed or [items], results=rounds, input_count=count
+        "the outcomes of its iterations", failed or [items], results=rounds, input_count=count
     )
 
 

@@ -90,7 +90,7 @@ class LineageTreeBuilder:
                 self._passes += 1
                 if self._passes > PASSES_MAX:
                     return (
-                        line_for_result(clue).described_as("step", "not followed any further"),
+                        line_for_result(clue).described_as("step", "not traced any further"),
                         tuple(via),
                         True,
                     )

@@ -29,7 +29,7 @@ ProvidedData = tuple[Any, Sequence[Struct]]
 
 
 def _no_payload(name: bytes, tenant: str) -> AsyncIterator[bytes]:
-    raise NotFound("no payloads are kept here")
+    raise NotFound("payloads are not stored here")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,7 +73,7 @@ class JobDataProvider:
         self._fetched += request.size
         if self._fetched > limits.fetched_bytes_max:
             raise TooLarge(
-                f"this needs over {limits.fetched_bytes_max} bytes of big values (fetched_bytes_max)"
+                f"this needs more than {limits.fetched_bytes_max} bytes of large values (fetched_bytes_max)"
             )
         return None, [
             m.JobPayloadChunk(chunk) async for chunk in self._resources.payload(request.hash, self._tenant)

@@ -64,7 +64,7 @@ class JobSession:
                     encode_frame(m.JobRequest(kind.__module__, kind.__name__, job, self._until))
                 )
                 while True:
-                    message = _decode(await process.receive(_MESSAGE_BYTES_MAX, what="the answer"))
+                    message = _decode(await process.receive(_MESSAGE_BYTES_MAX, what="the response"))
                     if isinstance(message, m.JobFinished):
                         return message
                     if isinstance(message, m.TimelineComputed):
@@ -90,7 +90,7 @@ class JobSession:
     async def _respond(self, request: m.DataRequest) -> tuple[msgspec.Struct, Any]:
         try:
             if not self.is_awaited:
-                raise Unavailable("nobody waits for this any more")
+                raise Unavailable("the request was abandoned")
             what, pieces = await self._provider.provide(request)
         except ThaiyyalError as error:
             return serialize_error(0, error), ()
@@ -99,8 +99,8 @@ class JobSession:
     def _timeout_message(self) -> str:
         if self.computing_id:
             bound = f"{limits.timelines_s_max:g} s (timelines_s_max)"
-            return f"the moments of execution {self.computing_id} could not be computed within {bound}"
-        advice = self.job.advice or "ask with a simpler expression, or search from a later event"
+            return f"the past states of execution {self.computing_id} could not be computed within {bound}"
+        advice = self.job.advice or "use a simpler expression, or search from a later event"
         return f"this could not be computed within {limits.job_s_max:g} s (job_s_max); {advice}"
 
 

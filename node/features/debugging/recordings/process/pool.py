@@ -64,7 +64,7 @@ class _Slot:
 def recording_level_error() -> NotRecorded:
     """Return the error for a cluster whose feature level is below `RECORDING_LEVEL`."""
     return NotRecorded(
-        f"executions are recorded from feature level {RECORDING_LEVEL} of the cluster on: upgrade all nodes first"
+        f"recording executions requires cluster feature level {RECORDING_LEVEL}: upgrade all nodes first"
     )
 
 
@@ -117,7 +117,7 @@ class RecordingJobPool:
         finally:
             self._bulk_waiting -= 1
         self._totals["refused_total"] += 1
-        raise Overloaded("other executions are being exported; ask again in a moment", limit="turn_s_max")
+        raise Overloaded("other executions are being exported; try again in a moment", limit="turn_s_max")
 
     async def _compute(
         self, job: RecordingJob[A], until: int | None
@@ -192,7 +192,7 @@ class RecordingJobPool:
         slot.cached_ids = ended.kept
         if ended.fault:
             about = {"event": "moments.fault", "execution_id": session.job.id, "trace": ended.fault}
-            log.error("a moment could not be computed by a fault of ours", extra=about)
+            log.error("time travel failed with an internal error", extra=about)
         return ended
 
     def _forget(self, work: asyncio.Task[JobFinished]) -> None:
@@ -208,7 +208,7 @@ class RecordingJobPool:
             del self._inexact[next(iter(self._inexact))]
         self._totals["inexact_total"] += 1
         log.warning(
-            "an execution comes out otherwise than its history has it; its moments end before that event",
+            "the replay of an execution does not match its history; time travel stops before that event",
             extra={"event": "moments.inexact", "execution_id": id, "exact_until": exact_until},
         )
 
@@ -248,7 +248,7 @@ async def _wait_for_job(work: asyncio.Task[JobFinished], session: JobSession, de
 async def _run_session(slot: _Slot, session: JobSession) -> JobFinished:
     def on_lost() -> None:
         slot.cached_ids = []
-        log.warning("a process that computes moments has ended", extra={"event": "moments.process_lost"})
+        log.warning("a time travel process exited", extra={"event": "moments.process_lost"})
 
     if slot.cached_ids and slot.helper.pid is None:  # The process died while it was idle.
         on_lost()
@@ -256,7 +256,8 @@ async def _run_session(slot: _Slot, session: JobSession) -> JobFinished:
         return await slot.helper.run_repeatable(session.run, on_lost)
     except EOFError:
         raise Unavailable(
-            "the process that computed this has ended; ask again, and see the leader's log if it stays so"
+            "the process that was computing this exited; try again, and check the leader's log if the "
+            "problem persists"
         ) from None
 
 
@@ -267,13 +268,14 @@ async def _stop_process(slot: _Slot) -> None:
 
 def _busy_error() -> Overloaded:
     return Overloaded(
-        f"{limits.computations_max} moments of executions are being computed; ask again in a moment",
+        f"{limits.computations_max} time travel requests are already being computed; try again in a moment",
         limit="computations_max",
     )
 
 
 def _still_computing_error(id: str) -> Overloaded:
     return Overloaded(
-        f"the moments of execution {id} take more than {limits.job_s_max:g} s to compute; that goes on, so ask again",
+        f"the past states of execution {id} take more than {limits.job_s_max:g} s to compute; the "
+        "computation continues, so try again",
         limit="job_s_max",
     )

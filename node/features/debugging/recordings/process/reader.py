@@ -51,7 +51,7 @@ from node.values.encryption import SALT_BYTES, DecryptionFailed, Encryptor, Tena
 from node.values.json_references import to_json_reference
 from node.values.references import REFERENCE_MARKER, PayloadReference, replace_references
 
-GONE: Final = "[a big value that is kept no longer]"
+GONE: Final = "[a large value that is no longer stored]"
 """The mask that is reported when a missing payload has been replaced by its name."""
 _LOCKS_MAX: Final = 5_000  # per request: about 0.1 s of work for the leader
 _PLANS_MAX: Final = 8
@@ -141,7 +141,7 @@ class ClusterRecordingReader:
                 if may_contain_classified(encoded) and self._keys.of_classes is not None:
                     encoded = self._unlocked(key_scopes_in(encoded)).decrypt(encoded, self._mask)
             except DecryptionFailed as error:
-                raise Unavailable(f"a value cannot be opened: {error}") from None
+                raise Unavailable(f"a value cannot be read: {error}") from None
         return encoded
 
     def decrypt_text(self, text: str) -> str:

@@ -36,7 +36,7 @@ from node.framing import (
 )
 from thaiyyal.host.limits import confine, keep_memory_private
 
-_ASK_FOR_LESS: Final = "ask for a part of the value"
+_ASK_FOR_LESS: Final = "request only a part of the value"
 _MASKS_MAX: Final = 5  # listed in an error message
 _FRAMES_MAX: Final = 4000  # tracing an expression needs several times the frames of evaluating it
 _NEVER: Final = 2**30
@@ -51,7 +51,7 @@ def _run_job(request: JobRequest, timelines: TimelineCache, plans: PlanCache) ->
     try:
         answer = msgspec.msgpack.encode(job.execute(reader))
         if len(answer) > limits.answer_bytes_max:
-            text = f"the answer would have {len(answer)} bytes (limit: {limits.answer_bytes_max})"
+            text = f"the response would have {len(answer)} bytes (limit: {limits.answer_bytes_max})"
             raise TooLarge(f"{text}; {job.advice or _ASK_FOR_LESS}")
         reader.release_timelines()
         return JobFinished(answer, None, sorted(reader.masked), timelines.ids())
@@ -59,14 +59,18 @@ def _run_job(request: JobRequest, timelines: TimelineCache, plans: PlanCache) ->
         reader.release_timelines()
         # it may be valid on the unmasked values
         if isinstance(error, ExpressionInvalid) and reader.masked:
-            error.message += f"; masks have stood for values: {' '.join(sorted(reader.masked)[:_MASKS_MAX])}"
+            error.message += (
+                f"; these masks were used in place of values: {' '.join(sorted(reader.masked)[:_MASKS_MAX])}"
+            )
         failure = serialize_error(0, error)
     except (MemoryError, RecursionError):
-        text = f"this is too much to be computed with {limits.memory_bytes_max} bytes (memory_bytes_max)"
+        text = f"this cannot be computed within {limits.memory_bytes_max} bytes of memory (memory_bytes_max)"
         failure = serialize_error(0, TooLarge(f"{text}; {job.advice or _ASK_FOR_LESS}"))
     except Exception as error:  # its message may contain values, so it is dropped
         fault = "".join(traceback.format_tb(error.__traceback__)) + type(error).__name__
-        failure = serialize_error(0, ThaiyyalError("this could not be computed; the leader's log says where"))
+        failure = serialize_error(
+            0, ThaiyyalError("this could not be computed; see the leader's log for details")
+        )
     return JobFinished(b"", failure, [], timelines.ids(), fault)
 
 

@@ -86,7 +86,7 @@ class CallTracker:
         """Block an effect. Outside a step this raises `PermissionError`, which an imported module may handle."""
         if self.record_effect(effect):
             raise EffectDenied(effect)
-        raise PermissionError(errno.EPERM, f"in a replay nothing {effect}")
+        raise PermissionError(errno.EPERM, f"not allowed in a replay: the code {effect}")
 
     def _wrap(self, step_type: StepType) -> Any:
         function: Any = step_type.run
@@ -123,7 +123,7 @@ class CallTracker:
             current_attempt.reset(attempt_token)
             self._write(idle)
         if call.tried:
-            raise StepFailed(f"it is declared pure, and {call.tried}", code=EFFECT, retryable=False)
+            raise StepFailed(f"it is declared pure, but {call.tried}", code=EFFECT, retryable=False)
 
     def _write(self, status: ReplayRunnerStatus) -> None:
         encoded = msgspec.msgpack.encode(status)[: STATUS_BYTES - 2]

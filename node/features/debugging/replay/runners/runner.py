@@ -103,14 +103,14 @@ class ReplayRunner:
         try:
             await runner._launch(descriptors)
         except OSError as error:
-            raise RunnerFailed(f"no process can be started to replay in: {error}") from None
+            raise RunnerFailed(f"cannot start a replay process: {error}") from None
         try:
             ready = await runner._request(setup, ReplayRunnerReady, limits.start_s_max)
         except _ProcessLost as lost:
             doing = f"imports {', '.join(setup.modules)}" if setup.modules else "starts"
             last_line = runner._output_tail.strip().splitlines()[-1:]
             raise RunnerFailed(
-                ": ".join([f"the process that replays {lost} as it {doing}", *last_line])
+                ": ".join([f"the replay process {lost} while it {doing}", *last_line])
             ) from None
         if ready.problem:
             await runner.close()
@@ -129,7 +129,7 @@ class ReplayRunner:
                 DefinitionCheckRequest(workflow), DefinitionCheckResult, limits.start_s_max
             )
         except _ProcessLost as lost:
-            raise RunnerFailed(f"the process that replays {lost} as it checks the workflow") from None
+            raise RunnerFailed(f"the replay process {lost} while it checks the workflow") from None
 
     async def replay(
         self,
@@ -165,7 +165,7 @@ class ReplayRunner:
                 await self._request(FunctionCallRequest(function, argument), FunctionCallResult, timeout_s)
             ).result
         except _ProcessLost as lost:
-            raise RunnerFailed(f"the process that replays {lost}") from None
+            raise RunnerFailed(f"the replay process {lost}") from None
 
     async def close(self) -> None:
         """Stop the process, gracefully if it is idle."""
@@ -200,9 +200,9 @@ class ReplayRunner:
         except BaseException as error:
             self.kill()
             if isinstance(error, TooLarge):
-                raise _ProcessLost(f"has more than {limits.answer_bytes_max >> 20} MiB to tell") from None
+                raise _ProcessLost(f"returns more than {limits.answer_bytes_max >> 20} MiB") from None
             if isinstance(error, TimeoutError):
-                raise _ProcessLost(f"has not ended after {timeout_s:g} s") from None
+                raise _ProcessLost(f"has not finished after {timeout_s:g} s") from None
             if isinstance(error, EOFError | OSError | msgspec.DecodeError):
                 raise _ProcessLost(self._describe_exit()) from None
             raise
@@ -227,7 +227,7 @@ class ReplayRunner:
         if status >= 0:
             return f"exits with status {status}"
         if -status == signal.SIGKILL:
-            return "is killed, as for want of memory"
+            return "is killed, possibly for lack of memory"
         return f"crashes ({signal.strsignal(-status)})"
 
 

@@ -202,7 +202,7 @@ def main() -> NoReturn:
     try:
         replayer = ReplayRequestHandler(load_step_types(setup.modules), calls)
     except StepTypesInvalid as error:
-        advice = f"; it {calls.denied_outside} as it is imported: do that in the step that needs it"
+        advice = f"; it {calls.denied_outside} at import time: move that into the step that needs it"
         write_to_node(replace(ready, problem=f"{error}{advice if calls.denied_outside else ''}"))
         os._exit(0)
     gc.freeze()

@@ -172,7 +172,7 @@ class EditorWorkflow:
         data = data if isinstance(data, dict) else {}
         kind = kind if type(kind) is str and kind else infer_type(data)
         if type(step_id) is not str or not step_id or step_id in self.steps:
-            problem = ValidationIssue(f"nodes[{index}].id", "must be a text that no other step has")
+            problem = ValidationIssue(f"nodes[{index}].id", "must be a string that is unique among the steps")
             self.ignored_step_problems.append(problem)
             if self._shares_state(kind):
                 self.global_problems.append(problem)
@@ -345,14 +345,14 @@ class EditorWorkflow:
         if name not in self.steps:
             return "there is no step with this id"
         if name == step_id:
-            return "a step cannot see its own result"
+            return "a step cannot read its own result"
         if self.level == 1:
             return "it runs after this step" if self.position[name] > self.position[step_id] else ""
         loops = self.enclosing_loops(step_id)
         if name in loops:
-            return "the loop around this step has no result yet"
+            return "the enclosing loop has no result yet"
         if self.scope[name] and self.scope[name] not in loops:
-            return f"it stands inside the loop {self.scope[name]!r}, whose results are seen at its done port"
+            return f"it is inside the loop {self.scope[name]!r}, whose results are available at its done port"
         return ""
 
     def touches_state(self, step_id: str) -> bool:

@@ -138,7 +138,7 @@ def preview_expression(
             value = text if is_template else _evaluate_v1(resolver, step_id, text)
     except (ComputeBudgetExceeded, MemoryError):
         raise PreviewError(
-            "this is too much work to be shown while you type; try the step", is_missing=True
+            "this is too expensive to preview while you type; test the step instead", is_missing=True
         ) from None
     return ExpressionPreview(truncator.truncate(value, _VALUE_CHARS), truncator.is_truncated)
 
@@ -176,7 +176,11 @@ def _first_element(workflow: EditorWorkflow, step_id: str, inputs: list[Value]) 
         is_lenient = editor_step.type in ("filter", "partition")
         items = find_array(inputs[0]) if inputs and (is_lenient or isinstance(inputs[0], list)) else None
     if not items:
-        what = "gets no array" if items is None else "gets an empty array: there is no element to show"
+        what = (
+            "does not receive an array"
+            if items is None
+            else "receives an empty array, so there is no element to preview"
+        )
         raise PreviewError(f"{editor_step.type} {what}", is_missing=True)
     names = {"input": items[0], "item": items[0], "index": 0.0, "items": items}
     if editor_step.type == "reduce":
@@ -262,7 +266,8 @@ def _check_names(
                     if root == "node" and word in workflow.steps
                 ]
                 why = (
-                    f'a name with a hyphen or a digit first is written node["{candidates[0]}"]'
+                    "a name that contains a hyphen or starts with a digit must be written as "
+                    f'node["{candidates[0]}"]'
                     if candidates
                     else why
                 )
@@ -270,7 +275,8 @@ def _check_names(
                 raise PreviewError(f"node.{name}: {why}", start + reference.start)
         if compiled.secrets and editor_step.type in SHAPES and editor_step.type not in ("http", "task"):
             text = (
-                f"only http steps and Python steps may read a secret; a {editor_step.type} step would show it"
+                f"only http steps and Python steps may read a secret; a {editor_step.type} step would "
+                "expose it"
             )
             raise PreviewError(text, start + compiled.text.find("secrets"))
 
@@ -327,7 +333,7 @@ def _evaluate_v1(resolver: StepValueResolver, step_id: str, text: str) -> Value:
     )
     _raise_if_missing(missing_values)
     if not step_inputs.inputs:
-        raise PreviewError(f"{kind} needs an input: no step leads to it", is_missing=True)
+        raise PreviewError(f"{kind} needs an input, but no step is connected to it", is_missing=True)
     step = Step(step_id, kind, {"expression": text, "condition": text})
     try:
         with resolver.context.bounded():

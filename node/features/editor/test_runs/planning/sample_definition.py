@@ -161,13 +161,16 @@ def _mismatches(plan: Plan, sample: Sample) -> Iterator[ValidationIssue]:
         ports.setdefault(edge.source, set()).add(edge.handle)
     for name, entry in sample.results.items():
         if name not in steps:
-            hint = suggestion_suffix(name, steps) or "; name one by its `id`"
+            hint = suggestion_suffix(name, steps) or "; specify a step by its `id`"
             yield ValidationIssue(f"results.{name[:200]}", f"the workflow has no such step{hint}")
             continue
         step = steps[name]
         kind = "" if python_name(step, workflow.level) else step.type
         if kind in _SHARED_STATE_TYPES or (kind in _CONTROL_FLOW_TYPES and workflow.level == 2):
-            text = f"a {kind} step always runs, as others depend on how it does; give results of those others"
+            text = (
+                f"a {kind} step always runs, because other steps depend on its behavior; provide results "
+                "for those steps instead"
+            )
             yield ValidationIssue(f"results.{name}", text)
         else:
             mocked = MockedStep(name, kind, step.raw or {}, loops[name], frozenset(ports.get(name, ())))

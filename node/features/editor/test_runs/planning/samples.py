@@ -76,7 +76,7 @@ def read_sample(tree: Any) -> Sample:
     """
     if not isinstance(tree, Mapping):
         raise sample_error(
-            [ValidationIssue("sample", 'must be an object, as {"inputs": …, "results": …, "expect": …}')]
+            [ValidationIssue("sample", 'must be an object, such as {"inputs": …, "results": …, "expect": …}')]
         )
     raise_sample_problems(_sample_problems(tree))
     inputs, results, error = (
@@ -95,23 +95,27 @@ def read_sample(tree: Any) -> Sample:
 def _sample_problems(tree: Mapping[str, Any]) -> Iterator[ValidationIssue]:
     for key in tree:
         if key not in _KEYS and not key.startswith("_"):
-            hint = suggestion_suffix(key, _KEYS) or f"; it has {', '.join(_KEYS)}"
-            yield ValidationIssue(key[:200], f"is no part of a sample{hint}")
+            hint = suggestion_suffix(key, _KEYS) or f"; the valid keys are {', '.join(_KEYS)}"
+            yield ValidationIssue(key[:200], f"is not a valid key in a sample{hint}")
     for key in ("inputs", "results", "expect_error"):
         if not isinstance(tree.get(key), dict | None):
             yield ValidationIssue(key, "must be an object")
             return
     if any(name.startswith(PREFIX) for name in tree.get("inputs") or ()):
-        yield ValidationIssue("inputs", f"names that begin with {PREFIX} are the trial's own")
+        yield ValidationIssue("inputs", f"names that start with {PREFIX} are reserved for the test run")
     for key in sorted((tree.get("expect_error") or {}).keys() - _EXPECTED_ERROR_KEYS):
-        yield ValidationIssue(f"expect_error.{key[:200]}", f"an error has {', '.join(_EXPECTED_ERROR_KEYS)}")
+        yield ValidationIssue(
+            f"expect_error.{key[:200]}", f"the valid keys of an error are {', '.join(_EXPECTED_ERROR_KEYS)}"
+        )
     if "expect" in tree and tree.get("expect_error") is not None:
-        yield ValidationIssue("expect_error", "goes without `expect`: what fails has no final output")
+        yield ValidationIssue(
+            "expect_error", "cannot be combined with `expect`: a workflow that fails has no final output"
+        )
 
 
 def _value(data: Any, place: str, depth: int = 0) -> Value:
     if depth > depth_max:
-        raise sample_error([ValidationIssue(place[:200], f"is nested over {depth_max} levels deep")])
+        raise sample_error([ValidationIssue(place[:200], f"is nested more than {depth_max} levels deep")])
     if isinstance(data, list):
         return [_value(each, f"{place}[{at}]", depth + 1) for at, each in enumerate(data)]
     if isinstance(data, dict) and data.keys() == {"$date"}:
@@ -123,7 +127,7 @@ def _value(data: Any, place: str, depth: int = 0) -> Value:
     try:
         return from_json(dict(data) if isinstance(data, dict) else data)
     except (TypeError, OverflowError) as error:
-        raise sample_error([ValidationIssue(place, f"is no value: {error}")]) from None
+        raise sample_error([ValidationIssue(place, f"is not a valid value: {error}")]) from None
 
 
 def _file(data: dict[str, Any], place: str) -> Bytes:
@@ -132,7 +136,10 @@ def _file(data: dict[str, Any], place: str) -> Bytes:
             return Bytes(data["$text"].encode("utf-8", "replace"), data.get("type"), data.get("name"))
         if type(found := from_json(dict(data))) is Bytes:
             return found
-    text = "a file has its content as `$text`, or in base64 as `$bytes`, and may have a `type` and a `name`"
+    text = (
+        "a file must have its content in `$text`, or as base64 in `$bytes`, and may have a `type` and a "
+        "`name`"
+    )
     raise sample_error([ValidationIssue(place, text)])
 
 
@@ -165,18 +172,18 @@ def _loop_entry_problems(step: MockedStep, entry: Value, place: str, depth: int)
             if each is not None:
                 yield from _loop_entry_problems(step, each, f"{place}[{at}]", depth + 1)
     else:
-        text = f"the step stands in the loop {step.loops[depth]!r}: give a list with one result for each item"
-        yield ValidationIssue(place, f'{text}, or {{"{EACH}": …}} with one for all')
+        text = f"the step is inside the loop {step.loops[depth]!r}: provide a list with one result per item"
+        yield ValidationIssue(place, f'{text}, or {{"{EACH}": …}} with one result for all items')
 
 
 def _attempts_problems(step: MockedStep, entry: Value, place: str) -> Iterator[ValidationIssue]:
     if not has_key(entry, ATTEMPTS):
         yield from _result_problems(step, entry, place)
     elif step.type == "approval":
-        yield ValidationIssue(place, f"an approval is answered once, and has no {ATTEMPTS}")
+        yield ValidationIssue(place, f"an approval is decided only once and cannot have {ATTEMPTS}")
     elif len(entry) > 1 or type(entry[ATTEMPTS]) is not list or not entry[ATTEMPTS]:
         yield ValidationIssue(
-            place, f"{ATTEMPTS} stands alone, and has a list with an entry for each attempt"
+            place, f"{ATTEMPTS} must be the only key, and must be a list with one entry per attempt"
         )
     else:
         for at, each in enumerate(entry[ATTEMPTS]):
@@ -188,29 +195,33 @@ def _result_problems(step: MockedStep, entry: Value, place: str) -> Iterator[Val
         count, entry = entry[REMINDERS], without_reminders(entry)
         if step.type != "approval" or REMIND not in step.ports:
             yield ValidationIssue(
-                place, f"{REMINDERS} is for an approval with steps behind its port `remind`"
+                place, f"{REMINDERS} applies only to an approval with steps connected to its `remind` port"
             )
         elif type(count) is not float or count not in range(reminders_max + 1):
             yield ValidationIssue(f"{place}.{REMINDERS}", f"must be a whole number from 0 to {reminders_max}")
     word = next((key for key in entry if key[:1] == "$"), "") if type(entry) is dict else ""
-    escape_hint = f'an object that has such a key itself is written {{"{VALUE}": …}}'
+    escape_hint = f'write an object that really has such a key as {{"{VALUE}": …}}'
     if word in (EACH, ATTEMPTS):
-        yield ValidationIssue(place, f"{word} has no place here, where one result is wanted; {escape_hint}")
+        yield ValidationIssue(
+            place, f"{word} is not allowed here, where a single result is expected; {escape_hint}"
+        )
     elif word in _DIRECTIVES and len(entry) > 1:
-        yield ValidationIssue(place, f"{word} stands alone; {escape_hint}")
+        yield ValidationIssue(place, f"{word} must be the only key; {escape_hint}")
     elif word == ERROR:
         error = entry[ERROR]
         if type(error) is not dict or any(
             k not in _ERROR_KEYS or type(v) is not str for k, v in error.items()
         ):
-            yield ValidationIssue(f"{place}.{ERROR}", "must be an object with the texts `code` and `message`")
+            yield ValidationIssue(
+                f"{place}.{ERROR}", "must be an object with the strings `code` and `message`"
+            )
     elif word == TIMEOUT:
         if entry[TIMEOUT] is not True:
             yield ValidationIssue(f"{place}.{TIMEOUT}", "must be true")
         elif step.type in ("wait_signal", "approval") and step.data.get("timeout") is None:
-            yield ValidationIssue(place, "the step has no `timeout`, and waits for ever")
+            yield ValidationIssue(place, "the step has no `timeout`, so it waits forever")
     elif word not in _DIRECTIVES and (hint := suggestion_suffix(word, _DIRECTIVES, cutoff=0.8)):
-        yield ValidationIssue(place, f"{word} means nothing{hint} Else {escape_hint}")
+        yield ValidationIssue(place, f"{word} is not a known directive{hint} Otherwise, {escape_hint}")
     elif step.type == "approval":
         yield from _approval_problems(step, entry[VALUE] if word == VALUE else entry, place)
 
@@ -218,14 +229,14 @@ def _result_problems(step: MockedStep, entry: Value, place: str) -> Iterator[Val
 def _approval_problems(step: MockedStep, answer: Value, place: str) -> Iterator[ValidationIssue]:
     form = approval_spec_of(step.data)
     if form is None and (why := decision_problem(answer, is_checked=True)):
-        yield ValidationIssue(place, f'is no decision, as {{"approved": true}} is: {why}')
+        yield ValidationIssue(place, f'is not a valid decision, such as {{"approved": true}}: {why}')
     elif form is not None:
         for each in validate_response(form, answer, beside=("by", CLAIMED_BY, DECISIONS)):
             yield ValidationIssue(place if each.path == "payload" else f"{place}.{each.path}", each.message)
     if has_key(answer, DECISIONS):
         several = answer[DECISIONS]
         if type(several) is not list or any(type(each) is not dict for each in several):
-            yield ValidationIssue(f"{place}.{DECISIONS}", "must be a list of answers")
+            yield ValidationIssue(f"{place}.{DECISIONS}", "must be a list of decisions")
 
 
 def entry_from_result(step_type: str, result: Value) -> Value:

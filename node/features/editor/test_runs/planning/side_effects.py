@@ -53,7 +53,7 @@ def describe_write(resolver: StepValueResolver, step_id: str) -> str:
     if workflow.python_step(step_id):
         return f"runs the Python step {workflow.python_step(step_id)}, which may write"
     if workflow.level == 1:
-        return "writes, as its policy says"
+        return "writes, according to its policy"
     if step.type == "http":
         method = field_text("method") if step.data.get("method") else method_of(step.data)
         client = f" of the client {field_text('client')}" if step.data.get("client") else ""
@@ -61,5 +61,5 @@ def describe_write(resolver: StepValueResolver, step_id: str) -> str:
     if step.type == "sub_workflow":
         return f"starts the workflow {field_text('workflow_id')}"
     if step.type == "cache":
-        return f"changes the key {field_text('cache_key')} of the cache, which all executions share"
-    return "writes, as its policy says"
+        return f"changes the key {field_text('cache_key')} in the cache, which all executions share"
+    return "writes, according to its policy"

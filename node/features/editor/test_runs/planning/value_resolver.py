@@ -38,8 +38,8 @@ steps_computed_max: Final = 5000
 NO_VALUE: Final[Any] = object()
 _ONLY_WAIT: Final = frozenset({"delay", "rate_limiter", "throttle", "for_each", "while_loop"})
 _ALL_INPUTS: Final = frozenset({"operation", "text_operation", "join", "parallel", "zip", "transform"})
-_TOO_MUCH: Final = "it is too much work to be computed beside the editor; try it, or pin a value"
-_TOO_BIG: Final = "its value is too big to be computed with beside the editor; try the step"
+_TOO_MUCH: Final = "it is too expensive to evaluate in the editor; test it, or pin a value"
+_TOO_BIG: Final = "its value is too large to evaluate in the editor; test the step"
 
 
 @dataclass
@@ -127,9 +127,11 @@ class StepValueResolver:
         if self.workflow.scope[step_id] != self.loop:
             if self.outer is not None:
                 return self.outer.resolve(step_id)
-            return ResolvedValue(NO_VALUE, None, {step_id: "it stands in the body of another loop"})
+            return ResolvedValue(NO_VALUE, None, {step_id: "it is inside another loop"})
         if step_id in self._in_progress:
-            return ResolvedValue(NO_VALUE, None, {step_id: "it waits for its own result: it is on a cycle"})
+            return ResolvedValue(
+                NO_VALUE, None, {step_id: "it depends on its own result, because it is part of a cycle"}
+            )
         waiting = [step_id]  # no recursion: a chain may have thousands of steps
         while waiting:
             last = waiting[-1]
@@ -182,7 +184,7 @@ class StepValueResolver:
         step_inputs = self.resolve_inputs(step_id)
         if not self._is_computable(step_id):
             return ResolvedValue(
-                NO_VALUE, step_inputs.is_reached, {step_id: "it has no result yet; try it, or pin one"}
+                NO_VALUE, step_inputs.is_reached, {step_id: "it has no result yet; test it, or pin a result"}
             )
         return self._compute(step_id, step_inputs, self._run)
 
@@ -192,7 +194,7 @@ class StepValueResolver:
         step = self.workflow.load_step(step_id)
         if isinstance(step, LoadError):
             return ResolvedValue(
-                NO_VALUE, step_inputs.is_reached, {step_id: f"it has a fault: {step.problems[0].message}"}
+                NO_VALUE, step_inputs.is_reached, {step_id: f"it has an error: {step.problems[0].message}"}
             )
         state, missing = self.state_for(step_id, self.workflow.uses(step_id), step_inputs)
         if missing:
@@ -266,7 +268,7 @@ class StepValueResolver:
             found = body.resolve(end)
             if found.is_reached is not False:
                 if found.missing:
-                    raise _ValueMissing({loop: "it has no result yet; try it, or pin one"})
+                    raise _ValueMissing({loop: "it has no result yet; test it, or pin a result"})
                 return found.value
         return None
 
@@ -344,10 +346,10 @@ class StepValueResolver:
             return EdgeInput(name, source.value, is_result=False), source.missing
         has_failed = workflow.level == 2 and is_failure(name, source.value)
         if workflow.level == 2 and incident_edge.handle == ERROR_PORT and not has_failed:
-            example = error_value(name, code="failed", message="an example of a failure", type="", attempts=1)
+            example = error_value(name, code="failed", message="example failure", type="", attempts=1)
             return EdgeInput(name, example, is_result=False), {}
         if has_failed and not workflow.is_live(incident_edge, source.value):
-            return EdgeInput(name, NO_VALUE), {name: "it has failed; try it, or pin a result"}
+            return EdgeInput(name, NO_VALUE), {name: "it has failed; test it, or pin a result"}
         return EdgeInput(name, source.value), source.missing
 
     def state_for(
@@ -403,7 +405,7 @@ class StepValueResolver:
             if found.is_reached is False:
                 continue
             if found.missing or isinstance(step, LoadError):
-                return found.missing or {step_id: "it has a fault"}
+                return found.missing or {step_id: "it has an error"}
             step_inputs = self.root.resolve_inputs(step_id)
             uses = self.workflow.uses(step_id)._replace(state=False)
             if step.type == "variable" and type(found.value) is dict and "value" in found.value:

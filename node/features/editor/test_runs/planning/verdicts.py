@@ -218,9 +218,9 @@ def _check_expectations(sample: Mapping[str, Value], ended: FinishedSampleRun) -
         where = f" at {error.place or error.node}" if error.node else ""
         yield SampleMismatch("expect", f"the workflow fails{where} with {error.code}: {error.message}")
     elif ended.status != "completed":
-        yield SampleMismatch("expect", f"the trial has not come to its end: it is {ended.status}")
+        yield SampleMismatch("expect", f"the test run has not finished: it is {ended.status}")
     elif expected_error is not None:
-        yield SampleMismatch("expect_error", "expected a failure, and the workflow completes", expected_error)
+        yield SampleMismatch("expect_error", "expected a failure, but the workflow completed", expected_error)
     elif sample["expect"]:
         found = ended.final_output
         yield from differences(sample["expect"][0], to_plain_value(found), "expect")
@@ -234,10 +234,13 @@ def differences(expected: Value, found: Value, place: str) -> Iterator[SampleMis
                 yield from differences(each, found[name], f"{place}.{name}")
             else:
                 has = _truncate(", ".join(found)) or "no keys"
-                yield SampleMismatch(f"{place}.{name}", f"is not there; the object has {has}", each)
+                yield SampleMismatch(f"{place}.{name}", f"is missing; the object has {has}", each)
     elif isinstance(expected, list) and isinstance(found, list):
         if len(expected) != len(found):
-            text = f"expected an array of {len(expected)}, found one of {len(found)}: {_format_value(found)}"
+            text = (
+                f"expected an array of length {len(expected)}, found one of length {len(found)}: "
+                f"{_format_value(found)}"
+            )
             yield SampleMismatch(place, text, len(expected), len(found))
         for at, (each, other) in enumerate(zip(expected, found, strict=False)):
             yield from differences(each, other, f"{place}[{at}]")
@@ -265,7 +268,7 @@ def _is_same(expected: Value, found: Value) -> bool:
 def _format_value(value: Value) -> str:
     if type(value) is Bytes:
         labels = "".join(f", {each}" for each in (value.name, value.type) if each)
-        return _truncate(f"a file ({len(value.data)} bytes{labels}) that begins {value.data[:40]!r}")
+        return _truncate(f"a file ({len(value.data)} bytes{labels}) that starts with {value.data[:40]!r}")
     return _truncate(json_form(value))
 
 

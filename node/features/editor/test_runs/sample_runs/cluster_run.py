@@ -32,14 +32,14 @@ class VerdictStep(TypedDict):
     """One step that ran in a sample run."""
 
     id: str
-    path: Annotated[list[int], Doc("The rounds of the loops around it.")]
+    path: Annotated[list[int], Doc("The iteration indexes of the enclosing loops.")]
     status: str
     value: Any
     error: Annotated[dict[str, Any] | None, Doc("`code`, `message`, `node` and `place`.")]
     attempts: int
-    ports: Annotated[list[str], Doc("By which an edge was taken.")]
-    sampled: Annotated[bool, Doc("The sample has answered for it.")]
-    cut: Annotated[bool, Doc("Its value is too big, and left out.")]
+    ports: Annotated[list[str], Doc("The ports through which an edge was taken.")]
+    sampled: Annotated[bool, Doc("Whether the sample provided the step's result.")]
+    cut: Annotated[bool, Doc("Whether the value was omitted because it is too large.")]
 
 
 class VerdictDifference(TypedDict):
@@ -55,15 +55,17 @@ class SampleVerdict(TypedDict):
     """The verdict of a sample run, as the API shows it."""
 
     id: str
-    status: Annotated[str, Doc("Of the execution. Before its end nothing else is known.")]
-    passed: Annotated[bool, Doc("It has ended as the sample expects.")]
+    status: Annotated[
+        str, Doc("The status of the execution. No other information is available until it ends.")
+    ]
+    passed: Annotated[bool, Doc("Whether the execution ended as the sample expects.")]
     final_output: Any
     error: Annotated[dict[str, Any] | None, Doc("`code`, `message`, `node` and `place`.")]
     differences: list[VerdictDifference]
-    steps: Annotated[list[VerdictStep], Doc("Those that ran, each after what it needs.")]
+    steps: Annotated[list[VerdictStep], Doc("The steps that ran, in dependency order.")]
     steps_total: int
-    edges: Annotated[list[int], Doc("The places in the workflow's `edges` of those that were taken.")]
-    unused: Annotated[list[str], Doc("Steps with a result in the sample that were not reached.")]
+    edges: Annotated[list[int], Doc("Indexes in the workflow's `edges` of the edges that were taken.")]
+    unused: Annotated[list[str], Doc("Steps that have a result in the sample but were not reached.")]
 
 
 class SampleRunBuilder(BackgroundService):
@@ -88,8 +90,8 @@ async def start_sample_run(
         approval_needed = error  # validate first, so that nobody is asked to approve an invalid request
     if call.node.level() < TEMPLATES_LEVEL:
         raise Conflict(
-            f"a trial on a sample needs feature level {TEMPLATES_LEVEL} of the cluster: "
-            "upgrade the nodes that `status` names first; `run --samples FILE --local` needs no node"
+            f"a test run with sample data requires cluster feature level {TEMPLATES_LEVEL}: first upgrade "
+            "the nodes that `status` lists; `run --samples FILE --local` needs no node"
         )
     definition, inputs = await call.node.service(SampleRunBuilder).on_sample(call, workflow, sample)
     if approval_needed is not None:
@@ -121,7 +123,7 @@ async def wait_for_verdict(call: Call, execution_id: str, *, wait_s: float) -> S
     with with_read_permission(call):
         view = await call.node.engine.get(execution_id, wait_s=wait_s)
         if not {TEST_RUN_TAG, SAMPLE_TAG} <= view.tags.keys() or call.node.level() < TEMPLATES_LEVEL:
-            raise NotFound(f"execution {view.id} is no trial on a sample, and has no verdict")
+            raise NotFound(f"execution {view.id} is not a test run with sample data, so it has no verdict")
         if view.status not in TERMINAL:
             return _pending_verdict(view.id, view.status)
         encoded = (await call.call_leader(GetVerdict(view.id))).outcome

@@ -57,7 +57,7 @@ def run_sample(
     try:
         inputs = codec.encode(test_run.inputs)
     except codec.CodecError as error:
-        raise LoadError(f"the values of the sample cannot be passed on: {error}", code="too_large") from None
+        raise LoadError(f"the values of the sample cannot be serialized: {error}", code="too_large") from None
     services = Services(now=lambda: datetime.now(UTC), step_types=step_types)
     ended = asyncio.run(_run(plan, inputs, services, before_task))
     return build_verdict(plan, test_run.inputs[PREFIX + SAMPLE], ended)

@@ -29,9 +29,9 @@ class ComputeVerdict(RecordingJob[bytes], frozen=True, tag="JudgeTrial"):
         self._check_unmasked(reading)
         sample = inputs.get(PREFIX + SAMPLE) if type(inputs) is dict else None
         if not _is_sample(sample):
-            raise NotFound(f"execution {self.id} is no trial on a sample, and has no verdict")
+            raise NotFound(f"execution {self.id} is not a test run with sample data, so it has no verdict")
         if not (timeline.last and definition.payload):
-            text = f"the recording of trial {self.id} is not kept any more; try the sample again"
+            text = f"the recording of test run {self.id} is no longer stored; run the sample again"
             raise NotRecorded(text, last_event=0, exact_until=None)
         results = {(each.step, each.path): each.value for each in timeline.results if each.value}
         view = view_of(x, definition.plan, nobody_runs, steps=True)
@@ -44,7 +44,9 @@ class ComputeVerdict(RecordingJob[bytes], frozen=True, tag="JudgeTrial"):
         """Raise `Forbidden` if any value is masked, because different values can have equal masks."""
         if reading.masked:
             masks = ", ".join(sorted(reading.masked))
-            raise Forbidden(f"values of trial {self.id} are masked for you ({masks}), and cannot be compared")
+            raise Forbidden(
+                f"values of test run {self.id} are masked for you ({masks}) and cannot be compared"
+            )
 
 
 def _is_sample(given: Value) -> bool:

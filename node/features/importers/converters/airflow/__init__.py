@@ -64,12 +64,10 @@ def _convert_file(text: str, name: str) -> ImportResult:
         main.report(_line(source, remark), "code", remark.verdict, remark.how)
     for task in found.tasks:
         if task.dag is None:
-            main.report(
-                task.id, task.kind, "not_carried_over", "It belongs to no DAG that is found in the file."
-            )
+            main.report(task.id, task.kind, "not_carried_over", "It does not belong to any DAG in the file.")
     for secret in source.secrets:
         builder.require(
-            ImportPrerequisite("secret", secret, "Its value was written in the file, and is left out.")
+            ImportPrerequisite("secret", secret, "Its value was hard-coded in the file and has been removed.")
         )
     if files := stubs.files():
         builder.imported.files |= files
@@ -83,10 +81,13 @@ def _why_no_dag(text: str) -> str:
     if defined and not _IMPORTS_AIRFLOW.search(text):
         return "it looks like an Airflow file, but the import of `DAG` or `dag` from `airflow` is missing"
     if defined and defined[1] == "@dag":
-        return "it has a function with `@dag`, but a call of that function is missing: add one at the end of the file"
+        return (
+            "it has a function with `@dag`, but that function is never called: add a call at the end of the "
+            "file"
+        )
     return (
-        "no DAG is found in it without running it: import the file that has `DAG(…)`, or that calls the function "
-        "with `@dag`"
+        "no DAG could be found without running the file: import the file that contains `DAG(…)`, or that "
+        "calls the function with `@dag`"
     )
 
 
@@ -109,7 +110,7 @@ def _convert_dag(
     is_linear = sum(not task.upstream for task in ids) <= 1 and all(len(task.downstream) <= 1 for task in ids)
     differences = []
     if not has_ends and not is_linear:
-        differences.append("A task that fails ends the execution, with the tasks beside it.")
+        differences.append("A failed task ends the execution, including the tasks that run in parallel.")
     if any(remark.verdict == "not_carried_over" for remark in dag.remarks):
         differences.append("Tasks or edges may be missing, because some of its code could not be evaluated.")
     flow.report(dag.id, "DAG", "different" if differences else "same", " ".join(differences))
@@ -130,7 +131,10 @@ def _convert_dag(
             flow.report(_line(source, remark), "code", remark.verdict, remark.how)
     stops += [
         flow.add_placeholder(
-            f"the trigger rule of {task.id}", "code", f"Only running the file tells it. {_GUARD}", None
+            f"the trigger rule of {task.id}",
+            "code",
+            f"It cannot be determined without running the file. {_GUARD}",
+            None,
         )
         for task in ids
         if not trigger_rules.rule_of(task)
@@ -151,7 +155,7 @@ def _topological_order(dag: Dag) -> Iterable[AirflowTask]:
     except CycleError as error:
         names = " >> ".join(task.id for task in error.args[1][:10])
         raise NotImportable(
-            f"the tasks of {dag.id} make a circle, which Airflow refuses too: {names}"
+            f"the tasks of {dag.id} form a cycle, which Airflow also rejects: {names}"
         ) from None
 
 
@@ -169,7 +173,10 @@ def _label(flow: FlowBuilder, dag: Dag, tasks: AirflowTaskConverter) -> None:
         edge = edges.get((tasks.converted[before].step, tasks.converted[after].step))
         if edge is None:
             flow.report(
-                text, "Label", "different", f"It is left out: steps stand between {before.id} and {after.id}."
+                text,
+                "Label",
+                "different",
+                f"It is omitted, because there are steps between {before.id} and {after.id}.",
             )
         else:
             edge["label"] = text

@@ -121,7 +121,7 @@ class DagFileInterpreter:
                 raise _BlockExit(node)
             case ast.Global() | ast.Nonlocal() | ast.Delete():
                 self.library.remark(
-                    node, "different", "It is passed over: the names keep the values that they had."
+                    node, "different", "It is skipped: the variables keep their previous values."
                 )
 
     def _definition(self, node: ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef, scope: Scope) -> Any:
@@ -406,7 +406,7 @@ class DagFileInterpreter:
         assert not isinstance(node, ast.ClassDef)
         if self._depth >= CALL_DEPTH_MAX:
             raise NotImportable(
-                f"its functions call each other more than {CALL_DEPTH_MAX} deep: write the tasks out"
+                f"its function calls are nested more than {CALL_DEPTH_MAX} deep: define the tasks explicitly"
             )
         positional = [*node.args.posonlyargs, *node.args.args]
         defaults = [

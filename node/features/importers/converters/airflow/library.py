@@ -88,7 +88,7 @@ class AirflowLibrary:
             self.remark(
                 value.node,
                 "not_carried_over",
-                "What it does to the tasks in its block is not known.",
+                "Its effect on the tasks in its block is unknown.",
                 self.tasks[-1],
             )
 
@@ -126,12 +126,14 @@ class AirflowLibrary:
             self.remark(
                 node,
                 "not_carried_over",
-                "What it does with the DAG or the tasks that it gets is not known.",
+                "Its effect on the DAG or the tasks that it receives is unknown.",
                 given,
             )
         elif is_foreign and name:
             self.remark(
-                node, "different", "Its code is not in the file: tasks or DAGs that it makes are missing."
+                node,
+                "different",
+                "Its code is not in the file, so any tasks or DAGs that it creates are missing.",
             )
         return UnresolvedValue(node, name, tuple(arguments), options)
 
@@ -170,7 +172,7 @@ class AirflowLibrary:
                 return None
             case XComArg(), "map" | "zip" | "concat", _:
                 return UnresolvedValue(node, "", (owner, *arguments))
-        self.remark(node, "not_carried_over", "What this call does to the DAG is not known.", owner)
+        self.remark(node, "not_carried_over", "The effect of this call on the DAG is unknown.", owner)
         return UnresolvedValue(node)
 
     def remark(self, node: ast.AST, verdict: Verdict, how: str, about: Any = None) -> None:
@@ -231,7 +233,7 @@ class AirflowLibrary:
                 self.remark(
                     node,
                     "not_carried_over",
-                    "A group that is expanded has no counterpart: make a `for_each` of it.",
+                    "Expanded task groups are not supported: convert the group to a `for_each`.",
                 )
             with self.inside(group):
                 result = self._call(
@@ -251,7 +253,9 @@ class AirflowLibrary:
             return replace(code, options=code.options | factory.options | {"is_" + factory.kind[1:]: True})
         if not isinstance(code, PythonDefinition):
             self.remark(
-                self.current_node, "not_carried_over", "What it decorates is no function of the file."
+                self.current_node,
+                "not_carried_over",
+                "It decorates something that is not a function defined in the file.",
             )
             return UnresolvedValue(self.current_node)
         if factory.kind != "@asset":
@@ -273,7 +277,8 @@ class AirflowLibrary:
             self.remark(
                 node,
                 "different",
-                "The DAG is imported once, though only running the file tells if, and how often, it is made.",
+                "The DAG is imported once, but only running the file would show whether and how often it is "
+                "created.",
                 dag,
             )
         return dag
@@ -357,7 +362,8 @@ class AirflowLibrary:
                     self._adopt(dag, each)
             if before.dag is not after.dag:
                 raise NotImportable(
-                    f"line {getattr(self.current_node, 'lineno', 1)} joins tasks of two DAGs, which Airflow refuses too"
+                    f"line {getattr(self.current_node, 'lineno', 1)} connects tasks of two DAGs, which "
+                    "Airflow also rejects"
                 )
             self._report_unresolved(dag)
 
@@ -377,14 +383,17 @@ class AirflowLibrary:
     def _report_unresolved(self, dag: Dag) -> None:
         for node in self.unresolved_blocks:
             if node not in self._unresolved_at_creation[dag]:
-                how = "Only running the file tells if, and how often, its tasks and edges are made; here each is once."
+                how = (
+                    "Its tasks and edges are imported once, but only running the file would show whether "
+                    "and how often they are created."
+                )
                 dag.remarks[SourceRemark(node, "not_carried_over", how)] = None
 
     def _report_unknown_dependency(self, about: Any) -> None:
         self.remark(
             self.current_node,
             "not_carried_over",
-            "Only running the file tells which tasks it puts in order.",
+            "The tasks that it orders cannot be determined without running the file.",
             about,
         )
 
@@ -401,7 +410,10 @@ class AirflowLibrary:
         found = options.get("default_args") or {}
         if isinstance(found, UnresolvedValue):
             self.remark(
-                found.node, "not_carried_over", "Only running the file tells these default_args.", dag
+                found.node,
+                "not_carried_over",
+                "These default_args cannot be determined without running the file.",
+                dag,
             )
         return (
             {key: value for key, value in found.items() if isinstance(key, str)}

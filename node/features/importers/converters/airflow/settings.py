@@ -113,10 +113,13 @@ def convert_settings(flow: FlowBuilder, dag: Dag, version: Version) -> None:
         flow.report("max_active_runs", "setting", "same")
     elif active_runs_max is not None:
         flow.report(
-            "max_active_runs", "setting", "not_carried_over", "Only running the file tells its value."
+            "max_active_runs",
+            "setting",
+            "not_carried_over",
+            "Its value cannot be determined without running the file.",
         )
     for name in unsupported_options(dag.options, _READ_ELSEWHERE):
-        flow.report(name, "setting", "not_carried_over", "A workflow has no such setting.")
+        flow.report(name, "setting", "not_carried_over", "Workflows have no equivalent setting.")
 
 
 def parameter_defaults(dag: Dag) -> dict[str, Any]:
@@ -136,11 +139,13 @@ def _parameter_schemas(dag: Dag) -> dict[str, dict[str, Any]]:
 
 def _parameters(flow: FlowBuilder, dag: Dag) -> None:
     if not isinstance(dag.options.get("params") or {}, dict):
-        flow.report("params", "setting", "not_carried_over", "Only running the file tells them.")
+        flow.report(
+            "params", "setting", "not_carried_over", "They cannot be determined without running the file."
+        )
     for name, schema in _parameter_schemas(dag).items():
         declared, dropped = _input_declaration(schema)
         flow.tree.setdefault("inputs", {})[name] = declared
-        how = f"The input has no {', '.join(dropped)[:200]} as the parameter has." if dropped else ""
+        how = f"The input does not include the parameter's {', '.join(dropped)[:200]}." if dropped else ""
         flow.report(name, "parameter", "different" if dropped else "same", how)
 
 
@@ -188,8 +193,8 @@ def _schedule(flow: FlowBuilder, dag: Dag, version: Version) -> None:
         given = timedelta(days=1)
     elif not names and version != 3:
         how = (
-            "The DAG names no schedule, so nothing starts the workflow, as in Airflow 3. "
-            "Airflow 2 runs such a DAG daily: if you used that version, create a daily schedule."
+            "The DAG has no schedule, so nothing starts the workflow, as in Airflow 3. Airflow 2 runs such "
+            "a DAG daily: if you used that version, create a daily schedule."
         )
         flow.report("schedule", "setting", "different", how)
     if given is None:
@@ -201,9 +206,7 @@ def _schedule(flow: FlowBuilder, dag: Dag, version: Version) -> None:
         flow.report("schedule", "setting", "not_carried_over", differences[0])
         return
     if is_default:
-        differences.insert(
-            0, "The DAG names no schedule, so it gets the daily default schedule of Airflow 2."
-        )
+        differences.insert(0, "The DAG has no schedule, so it gets the daily default schedule of Airflow 2.")
     if dag.options.get("catchup", version == 2):
         differences.append(
             "Airflow catches up on past runs of this DAG: use `schedules backfills create` for that."
@@ -253,22 +256,20 @@ def _when(given: Any, start: Any) -> tuple[Tree | None, list[str]]:
     zone = start.zone if isinstance(start, ZonedDateTime) else "UTC"
     if isinstance(start, UnresolvedValue):
         differences.append(
-            "Its start_date is not known without running the file: the clocks are those of UTC."
+            "Its start_date cannot be determined without running the file, so times are in UTC."
         )
     if isinstance(given, UnresolvedValue) and re.fullmatch(
         "(Cron|Delta)(Trigger|DataInterval)Timetable", given.last
     ):
         zone = given.options.get("timezone", zone)
         if others := given.options.keys() - {"cron", "delta", "timezone"}:
-            differences.append(
-                f"These options of the timetable are left out: {', '.join(sorted(others))[:200]}."
-            )
+            differences.append(f"These timetable options are omitted: {', '.join(sorted(others))[:200]}.")
         given = (given.arguments or [given.options.get("cron", given.options.get("delta"))])[0]
     try:
         zone_of(zone if isinstance(zone, str) else "")
     except ExpressionError:
         zone = "UTC"
-        differences.append("Its time zone is not known: the clocks are those of UTC.")
+        differences.append("Its time zone is unknown, so times are in UTC.")
     if isinstance(given, str) and _CRON.fullmatch(cron := _PRESETS.get(given, given.strip())):
         return {"cron": cron, "zone": zone}, differences
     seconds = seconds_of(given) if isinstance(given, timedelta) else None
@@ -281,10 +282,11 @@ def _when(given: Any, start: Any) -> tuple[Tree | None, list[str]]:
         begin = (
             {"from": start.local.isoformat(timespec="minutes")} if isinstance(start, ZonedDateTime) else {}
         )
-        differences.append("Its times count from start_date, or else from when the schedule is made.")
+        differences.append("Its intervals count from start_date, or else from when the schedule is created.")
         return {"every": every, **begin, "zone": zone}, differences
     if given == "@once":
-        return None, ["It runs once: start it by `thaiyyal-node run`."]
+        return None, ["It runs once: start it with `thaiyyal-node run`."]
     return None, [
-        "It is no cron expression and no span of whole minutes; for assets, see `after` and `event` of schedules."
+        "It is neither a cron expression nor an interval of whole minutes; for assets, see the `after` and "
+        "`event` options of schedules."
     ]

@@ -30,7 +30,7 @@ class DagSource:
 
     def __init__(self, text: str) -> None:
         if len(text) > CHARS_MAX:
-            raise NotImportable(f"a file of Airflow may have {CHARS_MAX >> 20} MiB: divide it by its DAGs")
+            raise NotImportable(f"an Airflow file can be at most {CHARS_MAX >> 20} MiB: split it by DAG")
         self._lines = re.split(r"\r\n|\r|\n", text.removeprefix("\ufeff"))
         self.tree = _parse(self._lines)
         found = {value: name for name, value in _named_values(self.tree) if _is_secret(name, value)}
@@ -71,10 +71,12 @@ def _parse(lines: list[str]) -> ast.Module:
     except SyntaxError as error:
         where = f"line {error.lineno}: " if error.lineno else ""
         raise NotImportable(
-            f"it is not read as Python ({where}{error.msg}): mend that, and import it again"
+            f"it is not valid Python ({where}{error.msg}): fix the error, and import it again"
         ) from None
     except (ValueError, MemoryError, RecursionError):
-        raise NotImportable("it is not read as Python: it is no text, or is nested too deeply") from None
+        raise NotImportable(
+            "it cannot be parsed as Python: it is not text, or is nested too deeply"
+        ) from None
 
 
 def _is_secret(name: str, value: ast.expr) -> bool:

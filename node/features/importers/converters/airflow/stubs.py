@@ -39,9 +39,9 @@ build-backend = "hatchling.build"
 [project]
 name = "{project}"
 version = "0.1.0"
-description = "Steps for workflows that were DAGs of Airflow"
+description = "Steps for workflows imported from Airflow DAGs"
 requires-python = ">=3.11"
-dependencies = [] # any libraries with wheels, but not thaiyyal-node: a host brings the module `thaiyyal`
+dependencies = [] # any libraries with wheels, but not thaiyyal-node: the host provides the module `thaiyyal`
 
 [project.entry-points."thaiyyal.steps"]
 {package} = "{package}_steps"
@@ -50,17 +50,17 @@ _README: Final = """# {project}
 
 A step package for Thaiyyal Node. Its steps, in `{package}_steps.py`, are stubs: each fails until you fill it in.
 
-- Each stub has the original code and the constants that it reads as a comment. Its imports and the functions that
+- A comment in each stub shows the original code and its constants. Its imports and the functions that
   it calls are in the DAG file.
-- A step gets the fields of its `data`, and returns plain data. There is no context of Airflow: give a step what it
-  has pulled from XCom as a field, `{{{{ node.ID }}}}`, and a parameter as `{{{{ inputs.NAME }}}}`.
-- Say `effect="pure"` or `"read"` of one that changes nothing: it is then run again when its worker is lost.
+- A step gets the fields of its `data`, and returns plain data. There is no Airflow context: pass each
+  XCom value as a field, `{{{{ node.ID }}}}`, and a parameter as `{{{{ inputs.NAME }}}}`.
+- Set `effect="pure"` or `"read"` on a step that changes nothing, so that it is retried if its worker is lost.
 
 ```
-thaiyyal-node integrations add .         # builds the wheel, and gives it to every node
+thaiyyal-node integrations add .         # builds the wheel and installs it on every node
 ```
 
-A version that was added does not change: raise `version` in pyproject.toml before you add it again.
+A version cannot be changed once it is added: raise `version` in pyproject.toml before you add it again.
 """
 
 

@@ -72,8 +72,9 @@ _RETURNS: Final = {
 }
 _STUB_DOCSTRINGS: Final = {
     "": "The body of a task.",
-    "branch": "A branch: returns the id of the task to go on with, as the DAG calls it, a list of them, or None.",
-    "short_circuit": "Returns whether the tasks behind it run.",
+    "branch": "A branch: returns the id of the task to continue with (as named in the DAG), a list of ids, "
+    "or None.",
+    "short_circuit": "Returns whether the downstream tasks run.",
 }
 
 BranchKind = Literal["", "branch", "short_circuit"]
@@ -138,11 +139,11 @@ class AirflowTaskConverter:
         self._flow.put(step, kind, data, **keys)
         for name, value in task.options.items():
             if name.endswith("conn_id") and isinstance(value, str):
-                about = f"Airflow's connection {value[:80]}, for the step that takes the place of {task.id}."
+                about = f"The Airflow connection {value[:80]}, for the step that replaces {task.id}."
                 builder = self._flow.builder
                 builder.require(ImportPrerequisite("connection", builder.connection_name(value), about))
         if others := unsupported_options(task.options, _COMMON_OPTIONS | read):
-            converted.differences.append(f"Without a counterpart: {', '.join(others)[:300]}.")
+            converted.differences.append(f"Not supported: {', '.join(others)[:300]}.")
         return converted
 
     def _original(
@@ -207,12 +208,12 @@ class AirflowTaskConverter:
             )
         if not mapped_arguments and (found := self._counterpart(task, converted)):
             return found
-        what = "runs a command on a worker" if task.kind == "BashOperator" else "has no counterpart"
+        what = "runs a command on a worker" if task.kind == "BashOperator" else "is not supported"
         if function is not None:
-            what = "calls Python that is not in the file"
+            what = "calls Python code that is not in the file"
         converted.refusal = (
-            f"{task.kind[:80]} {what}: put a step of yours in its place. Copy the values and templates that it needs "
-            f"from `_source.arguments`. It must return {_RETURNS[branch_kind(task)]}."
+            f"{task.kind[:80]} {what}: substitute your own step for it. Copy the values and templates that "
+            f"it needs from `_source.arguments`. It must return {_RETURNS[branch_kind(task)]}."
         )
         return (
             "fail",
@@ -232,7 +233,7 @@ class AirflowTaskConverter:
         ):
             if task.kind != "WaitSensor":
                 converted.differences.append(
-                    "It waits from when it is reached, not from the time of the run."
+                    "The wait starts when the step is reached, not at the run's scheduled time."
                 )
             return "delay", {"duration": max(0, span.total_seconds())}, frozenset({"delta", "time_to_wait"})
         other, given = options.get("trigger_dag_id"), options.get("conf") or {}
@@ -247,7 +248,9 @@ class AirflowTaskConverter:
                 about = f"The DAG {other[:80]}: import it too, and register it under this id."
                 self._flow.builder.require(ImportPrerequisite("workflow", workflow_id, about))
             if options.get("wait_for_completion") is not True:
-                converted.differences.append("It waits for the other workflow, and fails with it.")
+                converted.differences.append(
+                    "It waits for the other workflow, and fails if that workflow fails."
+                )
             data = {"workflow_id": workflow_id, "inputs": self._fields(given, converted)}
             return "sub_workflow", data, frozenset({"trigger_dag_id", "conf", "wait_for_completion"})
         return None
@@ -271,8 +274,9 @@ class AirflowTaskConverter:
         kind, fields = self._stubs.step_of(code, _STUB_DOCSTRINGS[branch_kind(task)], values)
         name = kind.partition(".")[2]
         converted.refusal = (
-            f"Its Python is the stub {name} in {self._stubs.module_path}, which fails until it is filled in. "
-            f"It receives the step's fields as arguments, and must return {_RETURNS[branch_kind(task)]}."
+            f"Its Python code becomes the stub {name} in {self._stubs.module_path}, which fails until it is "
+            "filled in. It receives the step's fields as arguments, and must return "
+            f"{_RETURNS[branch_kind(task)]}."
         )
         return kind, {fields[name]: value for name, value in values.items()}
 
@@ -286,7 +290,7 @@ class AirflowTaskConverter:
         self._flow.put(converted.step, "for_each", {"items": f"{{{{ {items} }}}}"})
         converted.port, converted.result = "done", f"node.{converted.step}.results"
         converted.differences.append(
-            "It expands over arrays only, and over an empty one it succeeds and is not skipped."
+            "It expands only over arrays. With an empty array, it succeeds instead of being skipped."
         )
         names = ["arguments" if name == "**" else name for name in lists]
         return {name: f"item[{at}]" if others else "item" for at, name in enumerate(names)}
@@ -301,7 +305,7 @@ class AirflowTaskConverter:
         if 0 < len(text) < 2000:
             return text
         converted.differences.append(
-            "What it expands over is too big or not known: give it as the input `expand`."
+            "The value that it expands over is too large or unknown: provide it as the input `expand`."
         )
         return "inputs.expand"
 
@@ -325,7 +329,8 @@ class AirflowTaskConverter:
             except NotConstantError:
                 fields[str(name)] = None
                 converted.differences.append(
-                    f"Only running the file tells its argument {str(name)[:80]}, which is null."
+                    f"Its argument {str(name)[:80]} cannot be determined without running the file, so it is "
+                    "null."
                 )
         return fields
 
@@ -333,7 +338,7 @@ class AirflowTaskConverter:
         if isinstance(value, DagParameter):
             return f"(inputs[{json.dumps(value.name)}] ?? null)"
         if value.task not in self.converted or not isinstance(value.key, (str, type(None))):
-            converted.differences.append(f"What it reads of {value.task.id} is null.")
+            converted.differences.append(f"The value that it reads from {value.task.id} is null.")
             return "null"
         part = "" if value.key in (None, "return_value") else f"[{json.dumps(value.key[:200])}]"
         return f"({self.converted[value.task].result}{part} ?? null)"
@@ -386,9 +391,11 @@ def _convert_jinja(text: str, converted: ConvertedTask, defaults: Mapping[str, A
         return f"{{{{ text(inputs.{parameter}) }}}}"
 
     if "[secret " in text:
-        converted.differences.append("A secret is left out of its arguments: write {{ secrets.NAME }} there.")
+        converted.differences.append(
+            "A secret was removed from its arguments: write {{ secrets.NAME }} in its place."
+        )
     if _has_other_jinja(text):
-        converted.differences.append("Its templates of Jinja stay text.")
+        converted.differences.append("Its Jinja templates are imported as plain text.")
         return str(escape_templates(text))
     return _JINJA.sub(template, text)
 
@@ -416,9 +423,11 @@ def _policy(options: Mapping[str, Any], converted: ConvertedTask) -> Tree:
             "jitter": 0,
         }
         if factor != 1:
-            converted.differences.append("Its growing waits have no part that differs from task to task.")
+            converted.differences.append("Its exponential backoff has no per-task jitter.")
     if spans["execution_timeout"]:
         policy["timeout_s"] = spans["execution_timeout"]
     if unknown:
-        converted.differences.append(f"Only running the file tells its {', '.join(unknown)}.")
+        converted.differences.append(
+            f"Its {', '.join(unknown)} cannot be determined without running the file."
+        )
     return policy

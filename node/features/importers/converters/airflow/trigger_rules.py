@@ -147,7 +147,7 @@ def join_by_status_steps(flow: FlowBuilder, converted: Mapping[AirflowTask, Conv
     )
     data = {
         "code": "task_failed",
-        "message": "a task has failed; the last ones have ended so: {{ input.value }}",
+        "message": "a task has failed; the final tasks ended as follows: {{ input.value }}",
     }
     flow.step("failed", "fail", data, after=has_failed, port="true")
     flow.step("succeeded", "expression", {"expression": "input.value"}, after=has_failed, port="false")
@@ -163,7 +163,7 @@ def _add_rule_switch(
     """Add the `switch` for a task's trigger rule. Return its id and the ports that bypass the task."""
     rule = rule_of(task) or "all_success"
     if rule in _EARLY_START_RULES:
-        own.differences.append(f"With the rule {rule} it begins only when all tasks before it have ended.")
+        own.differences.append(f"With the rule {rule}, it starts only after all upstream tasks have ended.")
     relevant = [each for each in task.upstream if task.role != "teardown" or each.role == "setup"]
     before = flow.step(
         f"{own.step[:50]}_before",

@@ -32,15 +32,14 @@ WORK_MAX: Final = 2 * SOURCE_BYTES_MAX
 _NOTE: Final = "stickyNote"
 _SUB_WORKFLOW_TRIGGERS: Final = ("executeWorkflowTrigger", "start")
 _SETTINGS: Final = {
-    "executionOrder": "Branches run as in the order v1: one to its end, then the one below it.",
-    "errorWorkflow": "No workflow is started by a failure: name one as `tell` in the schedule.",
-    "executionTimeout": "The time limit is not part of a workflow: give one when you start it.",
-    "callerPolicy": "Who may start a workflow is a matter of the tenant's rules.",
-    "callerIds": "Who may start a workflow is a matter of the tenant's rules.",
+    "executionOrder": "Branches run in n8n's v1 execution order: each runs to its end before the one below "
+    "it starts.",
+    "errorWorkflow": "A failure does not start an error workflow: set one as `tell` in the schedule.",
+    "executionTimeout": "A workflow has no time limit of its own: set one when you start it.",
+    "callerPolicy": "The tenant's access policies determine who may start a workflow.",
+    "callerIds": "The tenant's access policies determine who may start a workflow.",
 }
-_OTHER_SETTING: Final = (
-    "It is left out: what is kept of executions, and who sees them, is set for the cluster."
-)
+_OTHER_SETTING: Final = "It is omitted: execution retention and visibility are configured for the cluster."
 _NO_TRIGGER: Final = (
     "The workflow has no enabled trigger, so nothing starts it automatically. "
     "Start it with the input `items`, or add a schedule."
@@ -131,7 +130,7 @@ def _import(export: N8nExport, starts: Sequence[_Start], converters: N8nConverte
             budget -= sum(sizes[name] for name in graph.order) + 10 * len(links)
             if budget < 0:
                 raise NotImportable(
-                    "its triggers share so many nodes that it would be too big: import it in parts"
+                    "its triggers share so many nodes that it would be too large: import it in parts"
                 )
             assembler = N8nWorkflowAssembler(flow, graph, converters, attached)
             try:
@@ -160,13 +159,18 @@ def _report_left_out(flow: FlowBuilder, export: N8nExport, reached: set[str]) ->
         if node.credentials:
             connection_for(flow, node, "")
         if node.kind == _NOTE:
-            flow.report(node.name, node.kind, "different", "It is not drawn, and its text is under _source.")
+            flow.report(
+                node.name,
+                node.kind,
+                "different",
+                "It is not shown on the canvas; its text is stored under _source.",
+            )
         elif node.name in hosts:
-            how = f"It is a part of {hosts[node.name][:60]!r}, and is kept under _source."
+            how = f"It is part of {hosts[node.name][:60]!r} and is stored under _source."
             flow.report(node.name, node.kind, "not_carried_over", how)
         else:
             how = "It is disabled" if node.disabled else "No trigger leads to it"
-            flow.report(node.name, node.kind, "different", f"{how}, so it is only kept under _source.")
+            flow.report(node.name, node.kind, "different", f"{how}, so it is only stored under _source.")
 
 
 def _report_connections(flow: FlowBuilder, export: N8nExport) -> None:
@@ -175,10 +179,10 @@ def _report_connections(flow: FlowBuilder, export: N8nExport) -> None:
     dropped: dict[str, str] = {}
     for link in export.links():
         if link.source not in nodes or link.target not in nodes:
-            dropped[connection_name(link)] = "It is left out: one of its nodes is not in the file."
+            dropped[connection_name(link)] = "It is omitted, because one of its nodes is not in the file."
         elif link.kind == "main" and link not in used:
             dropped[connection_name(link)] = (
-                "The connection is dropped: it leads to a trigger, or joins a note."
+                "The connection is dropped, because it leads to a trigger or connects to a note."
             )
     for name, how in dropped.items():
         flow.report(name, "connection", "different", how)
@@ -192,8 +196,8 @@ def _report_settings(flow: FlowBuilder, export: N8nExport) -> None:
         else:
             flow.report(name, "setting", "different", _SETTINGS.get(name, _OTHER_SETTING))
     for name in export.pin_data or ():
-        flow.report(name, "pinData", "different", "Pinned items are left out, and the node itself runs.")
+        flow.report(name, "pinData", "different", "Pinned items are omitted, so the node actually runs.")
     if export.static_data:
         flow.report(
-            "staticData", "staticData", "different", "What n8n has kept between executions is left out."
+            "staticData", "staticData", "different", "The data that n8n stored between executions is omitted."
         )

@@ -165,12 +165,12 @@ class N8nWorkflowAssembler:
         node = builder.node
         if self._graph.back_edges[node.name]:
             raise UnsupportedN8nNodeError(
-                "An edge leads back to it, and only Loop Over Items becomes a loop."
+                "An edge leads back to it, but only Loop Over Items is converted to a loop."
             )
         if node.disabled:
             return control.pass_through(builder)
         if node.kind not in self._converters:
-            raise UnsupportedN8nNodeError("No step does what this type of node does.")
+            raise UnsupportedN8nNodeError("This node type has no equivalent step.")
         newest, make = self._converters[node.kind]
         check_version(builder, newest)
         return make(builder)
@@ -206,7 +206,7 @@ class N8nWorkflowAssembler:
         node = builder.node
         if builder.reads_all_items and node.name in self._runs_per_edge:
             builder.report_difference(
-                "it runs once with the items of all edges, where n8n runs it once for each edge"
+                "it runs once with the items of all edges, while n8n runs it once for each edge"
             )
         how = "; ".join(builder.differences)
         sentence = f"{how[0].upper()}{how[1:]}." if how else ""
@@ -268,17 +268,19 @@ class N8nWorkflowAssembler:
         if is_paired:
             if name not in graph.ancestors[reader] or name not in self._paired_sources:
                 raise UnsupportedN8nNodeError(
-                    f"It asks for the paired item of {shown}, which does not lead to it."
+                    f"It reads the paired item of {shown}, which does not lead to it."
                 )
             return ""
         if name not in self._outputs or self._loop_of.get(name, "") not in ("", self._loop_of.get(reader)):
-            raise UnsupportedN8nNodeError(f"It reads {shown}, which has not run by then, or only in a loop.")
+            raise UnsupportedN8nNodeError(
+                f"It reads {shown}, which has not run at that point, or runs only inside a loop."
+            )
         if name in self._runs_per_edge:
             raise UnsupportedN8nNodeError(f"It reads {shown}, which n8n runs once for each edge.")
         leading = [link for link in graph.outgoing[name] if link.target in {reader, *graph.ancestors[reader]}]
         outputs = {link.output for link in leading} or {0}
         if len(outputs) > 1:
-            raise UnsupportedN8nNodeError(f"It reads {shown}, of whose outputs several lead to it.")
+            raise UnsupportedN8nNodeError(f"It reads {shown}, which leads to it through several outputs.")
         items = self._items(N8nConnection(name, outputs.pop(), reader, 0)).value
         received = self._received[name]
         return f"length({received.value}) > 0 ? {items} : null" if received.ends else items
@@ -289,10 +291,11 @@ class N8nWorkflowAssembler:
         check_version(builder, 3)
         if body is None or node.type_version < 2 or node.name in self._loop_of:
             raise UnsupportedN8nNodeError(
-                "A loop has to be of version 2 or 3 and in no other, with a body that leads back and has one way in."
+                "A loop must be version 2 or 3, must not be nested, and must have a body that leads back to "
+                "it and has a single entry."
             )
         if options_of(node.parameters, "reset").get("reset"):
-            raise UnsupportedN8nNodeError("Its option reset has no counterpart.")
+            raise UnsupportedN8nNodeError("Its reset option is not supported.")
         size = int(literal_parameter(node.parameters, "batchSize", 1 if node.type_version >= 3 else 10))
         batches = {"items": template(f"chunk({builder.items}, {max(1, size)})"), "max_concurrency": 1}
         builder.step("for_each", batches)
@@ -311,7 +314,7 @@ class N8nWorkflowAssembler:
         inner = [self._builders[name] for name in body]
         if len(graph.back_edges[node.name]) > 1 or any(each.may_drop for each in inner):
             builder.report_difference(
-                "it takes every batch in turn, where n8n stops at one of which no item comes back"
+                "it processes every batch, while n8n stops at the first batch that returns no items"
             )
         builder.reads_all_items, builder.has_effect = True, any(each.has_effect for each in inner)
         self._report(builder, steps)
@@ -373,7 +376,7 @@ class N8nWorkflowAssembler:
 
 
 def _with_errors(builder: N8nNodeBuilder, made: ItemList) -> list[ItemList]:
-    builder.report_difference("the error of an item that failed is a text of ours")
+    builder.report_difference("the error message of a failed item differs from n8n's")
     failed = 'merge(omit(item, ["failed", "sent"]), {json: JSON})'
     if not builder.node.has_error_output:
         replaced = failed.replace("JSON", "{error: item.failed}")

@@ -83,7 +83,7 @@ def switch(builder: N8nNodeBuilder) -> list[ItemList]:
     given = builder.parameters
     if builder.node.type_version < 3:
         raise UnsupportedN8nNodeError(
-            "Only version 3 of Switch has a counterpart: put a new one in its place in n8n."
+            "Only version 3 of Switch is supported: replace the node with a new one in n8n."
         )
     if choice_parameter(given, "mode", "rules", "expression") == "expression":
         count = int(literal_parameter(given, "numberOutputs", 4))
@@ -104,7 +104,7 @@ def switch(builder: N8nNodeBuilder) -> list[ItemList]:
     fallback = options.get("fallbackOutput", "none")
     roles = _numbered(len(rules) + (fallback == "extra"))
     if fallback not in ("none", "extra", *range(len(rules))):
-        raise UnsupportedN8nNodeError("Its fallback is none of its outputs.")
+        raise UnsupportedN8nNodeError("Its fallback is not one of its outputs.")
     otherwise = [] if fallback == "none" else [len(rules) if fallback == "extra" else int(fallback)]
     to_all = literal_parameter(options, "allMatchingOutputs", False)
     each = [f"({_native_condition(rule)})" for rule in rules]
@@ -133,7 +133,7 @@ def _numbered(count: int) -> list[str]:
 def _route_with_script(builder: N8nNodeBuilder, outputs: str, roles: list[str]) -> list[ItemList]:
     """Route items with a script. `outputs` is JavaScript that evaluates to the indexes of an item's outputs."""
     if builder.node.continues_on_error:
-        builder.report_difference("an item for which a condition fails ends the execution")
+        builder.report_difference("if a condition raises an error for an item, the execution ends")
     code = f"return n8nEach(input, false, (item, {SCOPE}) =>\n  ({{ ...item, outputs: {outputs} }}));"
     routed = builder.run(code, "ways")
     return _filters(builder, routed, [f"{at} in item.outputs" for at in range(len(roles))], roles)
@@ -168,7 +168,7 @@ def _rule(builder: N8nNodeBuilder, given: Tree) -> Tree:
     strict = choice_parameter(options, "typeValidation", "strict", "loose") == "strict"
     version = literal_parameter(options, "version", 1)
     if version > 3:
-        raise UnsupportedN8nNodeError("How this version converts types is not known.")
+        raise UnsupportedN8nNodeError("It is unknown how this version converts types.")
     has_dates = any(kind == "dateTime" for kind, *_ in conditions)
     builder.reads_time |= has_dates
     return {

@@ -51,12 +51,12 @@ def wait(builder: N8nNodeBuilder) -> list[ItemList]:
 
 def stop(builder: N8nNodeBuilder) -> list[ItemList]:
     if builder.node.continues_on_error:
-        raise UnsupportedN8nNodeError("A stop after which the workflow goes on has no counterpart.")
+        raise UnsupportedN8nNodeError("Continuing the workflow after a stop is not supported.")
     is_text = (
         choice_parameter(builder.parameters, "errorType", "errorMessage", "errorObject") == "errorMessage"
     )
     if not is_text:
-        builder.report_difference("its object is the text of the error")
+        builder.report_difference("its error object becomes the error message")
     error = (
         builder.parameters.get("errorMessage" if is_text else "errorObject") or "the workflow is stopped here"
     )
@@ -74,7 +74,7 @@ def execute_workflow(builder: N8nNodeBuilder, known: Mapping[str, str]) -> list[
     parameters = builder.parameters
     choice_parameter(parameters, "source", "database")
     if not literal_parameter(options_of(parameters, "waitForSubWorkflow"), "waitForSubWorkflow", True):
-        raise UnsupportedN8nNodeError("Starting a workflow without waiting for it has no counterpart.")
+        raise UnsupportedN8nNodeError("Starting a workflow without waiting for it is not supported.")
     data = {"workflow_id": _called_workflow_id(builder, known)}
     mapped = (
         parameter_group(parameters, "workflowInputs", "value") if builder.node.type_version >= 1.2 else {}
@@ -86,7 +86,7 @@ def execute_workflow(builder: N8nNodeBuilder, known: Mapping[str, str]) -> list[
         return [builder.act_for_each("sub_workflow", {**data, "inputs": inputs}, "input.value", sent=sent)]
     if builder.node.continues_on_error and mapped:
         raise UnsupportedN8nNodeError(
-            "Going on after a failure has no counterpart where the inputs are computed."
+            "Continuing after a failure is not supported when the inputs are computed."
         )
     items = builder.items
     if mapped:
@@ -113,13 +113,16 @@ def _called_workflow_id(builder: N8nNodeBuilder, known: Mapping[str, str]) -> st
     located = reference if isinstance(reference, dict) else {"value": reference}
     if is_computed(located.get("value")) or not located.get("value"):
         raise UnsupportedN8nNodeError(
-            "The workflow that it calls is computed or missing, and has to be written out."
+            "The workflow that it calls is computed or missing; it must be a literal value."
         )
     n8n_id = str(literal_value(located["value"]))
     if n8n_id in known:
         return known[n8n_id]
     workflow_id = UniqueNameGenerator("-", "workflow").new(located.get("cachedResultName") or n8n_id)
-    about = f"In n8n the workflow {n8n_id[:40]!r}, which is not in the file: import it, and register it by this id."
+    about = (
+        f"The n8n workflow {n8n_id[:40]!r}, which is not in the file: import it, and register it under this "
+        "id."
+    )
     builder.flow.builder.require(ImportPrerequisite("workflow", workflow_id, about))
     return workflow_id
 
@@ -130,9 +133,9 @@ def respond(builder: N8nNodeBuilder) -> list[ItemList]:
     kind = choice_parameter(
         parameters, "respondWith", "firstIncomingItem", "allIncomingItems", "json", "text", "noData"
     )
-    builder.report_difference("the answer is the workflow's result, and is sent when that has ended")
+    builder.report_difference("the response is the workflow's result, and is sent when the workflow ends")
     if options.get("responseCode", 200) != 200 or options.get("responseHeaders"):
-        builder.report_difference("it has the status 200, and no headers of its own")
+        builder.report_difference("it always has status 200 and no custom headers")
     if kind in ("json", "text"):
         body = builder.script(parameters.get("responseBody", "{}" if kind == "json" else ""))
         answer = builder.for_all_items(f"[n8nJson({body})]" if kind == "json" else f"[{body}]").value

@@ -106,7 +106,7 @@ def parse_exports(parsed: Any) -> list[N8nExport]:
     """Return the file's validated workflows. Raises `NotImportable`."""
     found = [_parse_export(each, number) for number, each in enumerate(raw_workflows(parsed), 1)]
     if not found:
-        raise NotImportable("the file has no workflow: download it from n8n again")
+        raise NotImportable("the file contains no workflow: download it from n8n again")
     return found
 
 
@@ -115,8 +115,8 @@ def _parse_export(given: Any, number: int) -> N8nExport:
         export = msgspec.convert(given, N8nExport)
     except msgspec.ValidationError as error:
         raise NotImportable(
-            f"workflow {number} is not as n8n writes one of up to {NODES_MAX:,} nodes: {error}. "
-            "Download it from n8n again, or import it in parts"
+            f"workflow {number} is not a valid n8n export of up to {NODES_MAX:,} nodes: {error}. Download "
+            "it from n8n again, or import it in parts"
         ) from None
     if len(export.links()) > LINKS_MAX:
         raise NotImportable(f"workflow {number} has more than {LINKS_MAX:,} connections: import it in parts")
@@ -133,14 +133,14 @@ def parameter_group(given: Tree, *path: str) -> Tree:
     for name in path:
         given = given.get(name) or {}
         if not isinstance(given, dict):
-            raise UnsupportedN8nNodeError(f"Its parameter {name} is not written out as a group of fields.")
+            raise UnsupportedN8nNodeError(f"Its parameter {name} is not a literal group of fields.")
     return given
 
 
 def parameter_rows(given: Tree, *path: str) -> list[Tree]:
     found = parameter_group(given, *path[:-1]).get(path[-1]) or []
     if not isinstance(found, list) or not all(isinstance(each, dict) for each in found):
-        raise UnsupportedN8nNodeError(f"Its parameter {path[-1]} is not written out as a list.")
+        raise UnsupportedN8nNodeError(f"Its parameter {path[-1]} is not a literal list.")
     return found
 
 
@@ -154,7 +154,7 @@ def literal_parameter(given: Tree, name: str, default: Any) -> Any:
     kinds = (int, float) if type(default) in (int, float) else (type(default),)
     if type(value) not in kinds or (isinstance(value, str) and value[:1] == "="):
         raise UnsupportedN8nNodeError(
-            f"Its parameter {name} is computed or of another type, and has to be written out."
+            f"Its parameter {name} is computed or has the wrong type; it must be a literal value."
         )
     return value
 
@@ -163,7 +163,7 @@ def choice_parameter(given: Tree, name: str, *known: str) -> str:
     """Return a parameter that must be one of `known`. The first of those is n8n's default."""
     value: str = literal_parameter(given, name, known[0])
     if value not in known:
-        raise UnsupportedN8nNodeError(f"Its {name} {value[:40]!r} has no counterpart.")
+        raise UnsupportedN8nNodeError(f"Its {name} {value[:40]!r} is not supported.")
     return value
 
 
@@ -171,5 +171,5 @@ def options_of(given: Tree, *known: str) -> Tree:
     """Return the node's options. Any that is not in `known` is rejected, because it could change the behaviour."""
     options = parameter_group(given, "options")
     if others := [name[:40] for name, value in options.items() if name not in known and value != {}]:
-        raise UnsupportedN8nNodeError(f"Its option {others[0]} has no counterpart.")
+        raise UnsupportedN8nNodeError(f"Its option {others[0]} is not supported.")
     return options

@@ -35,7 +35,7 @@ def split_out(builder: N8nNodeBuilder) -> list[ItemList]:
     parameters = builder.parameters
     options = options_of(parameters, "disableDotNotation", "destinationFieldName", "includeBinary")
     if "$binary" in str(parameters.get("fieldToSplitOut")):
-        raise UnsupportedN8nNodeError("Files of items have no counterpart.")
+        raise UnsupportedN8nNodeError("Files (binary data) in items are not supported.")
     config = {
         "fields": parameters.get("fieldToSplitOut", ""),
         "into": options.get("destinationFieldName", ""),
@@ -80,7 +80,7 @@ def sort(builder: N8nNodeBuilder) -> list[ItemList]:
         for row in parameter_rows(builder.parameters, "sortFieldsUi", "sortField")
     ]
     if not fields:
-        raise UnsupportedN8nNodeError("It names no field to sort by.")
+        raise UnsupportedN8nNodeError("It has no field to sort by.")
     return [builder.for_all_items(f"n8nSorted(items, {builder.script(fields)}, {quoted(dots)})")]
 
 
@@ -143,7 +143,7 @@ def merge(builder: N8nNodeBuilder) -> list[ItemList]:
     parameters, version = builder.parameters, builder.node.type_version
     count = int(literal_parameter(parameters, "numberInputs", 2))
     if not 2 <= count <= MERGED_MAX:
-        raise UnsupportedN8nNodeError(f"It has fewer inputs than two, or more than {MERGED_MAX}.")
+        raise UnsupportedN8nNodeError(f"It has fewer than two inputs, or more than {MERGED_MAX}.")
     builder.inputs_count = count
     lists = [*builder.inputs, *[ItemList()] * count][:count]
     mode = choice_parameter(
@@ -156,7 +156,7 @@ def merge(builder: N8nNodeBuilder) -> list[ItemList]:
     if mode == "chooseBranch":
         return [builder.add_expression(_branch(builder, lists))]
     if is_computed(parameters):
-        raise UnsupportedN8nNodeError("Its parameters are computed, and have to be written out.")
+        raise UnsupportedN8nNodeError("Its parameters are computed; they must be literal values.")
     code = f"return {_combine_script(builder)};"
     return [builder.run(code, items=[template(each.value) for each in lists])]
 
@@ -184,7 +184,7 @@ def _combine_script(builder: N8nNodeBuilder) -> str:
     if literal_parameter(options, "fuzzyCompare", False) or literal_parameter(
         handling, "overrideEmpty", False
     ):
-        raise UnsupportedN8nNodeError("Its options fuzzyCompare and overrideEmpty have no counterpart.")
+        raise UnsupportedN8nNodeError("Its options fuzzyCompare and overrideEmpty are not supported.")
     if builder.node.type_version >= 3:
         by = choice_parameter(parameters, "combineBy", "combineByFields", "combineByPosition", "combineAll")
     else:
@@ -198,11 +198,12 @@ def _combine_script(builder: N8nNodeBuilder) -> str:
     }
     if resolve == "addSuffix" and by != "combineByPosition":
         raise UnsupportedN8nNodeError(
-            "Suffixes for clashes have a counterpart only by position, from version 3 on."
+            "Suffixes for clashing fields are supported only when combining by position, in version 3 or "
+            "later."
         )
     if by.endswith("Position"):
         if resolve == "preferInput2" and literal_parameter(parameters, "numberInputs", 2) > 2:
-            raise UnsupportedN8nNodeError("Preferring the second of more than two inputs has no counterpart.")
+            raise UnsupportedN8nNodeError("Preferring the second of more than two inputs is not supported.")
         unpaired, passes_one_on = (
             literal_parameter(options, "includeUnpaired", False),
             by == "mergeByPosition",
@@ -212,7 +213,9 @@ def _combine_script(builder: N8nNodeBuilder) -> str:
         return f"input.items[0].flatMap((a) => input.items[1].map((b) => n8nJoined([a, b], {quoted(clash)})))"
     join = choice_parameter(parameters, "joinMode", *_JOINS)
     if join == "enrichInput2" and handling:
-        raise UnsupportedN8nNodeError("With matching fields this handling of clashes has no counterpart.")
+        raise UnsupportedN8nNodeError(
+            "This clash handling is not supported when combining by matching fields."
+        )
     config = {
         "fields": _match_fields(builder),
         "join": join,
@@ -237,5 +240,5 @@ def _match_fields(builder: N8nNodeBuilder) -> list[tuple[str, str]]:
             for name in literal_parameter(parameters, "fieldsToMatchString", "").split(",")
         ]
     if not pairs or not all(first and second for first, second in pairs):
-        raise UnsupportedN8nNodeError("It names no fields to match.")
+        raise UnsupportedN8nNodeError("It has no fields to match.")
     return pairs

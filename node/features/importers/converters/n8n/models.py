@@ -48,7 +48,7 @@ def chain(builder: N8nNodeBuilder) -> list[ItemList]:
     parameters = builder.parameters
     if builder.node.type_version < 1.4:
         raise UnsupportedN8nNodeError(
-            "Basic LLM Chain is converted from version 1.4 on: put a new one in its place in n8n."
+            "Basic LLM Chain is supported in version 1.4 or later: replace the node with a new one in n8n."
         )
     messages = []
     for row in parameter_rows(parameters, "messages", "messageValues"):
@@ -62,7 +62,7 @@ def chain(builder: N8nNodeBuilder) -> list[ItemList]:
 def agent(builder: N8nNodeBuilder) -> list[ItemList]:
     if builder.node.type_version < 1.6:
         raise UnsupportedN8nNodeError(
-            "AI Agent is converted from version 1.6 on: put a new one in its place in n8n."
+            "AI Agent is supported in version 1.6 or later: replace the node with a new one in n8n."
         )
     choice_parameter(builder.parameters, "agent", "toolsAgent")
     options = options_of(builder.parameters, "systemMessage", "maxIterations")
@@ -128,7 +128,7 @@ def _settings(builder: N8nNodeBuilder, parameters: Tree, model: Any) -> Tree:
     name = literal_parameter(model if isinstance(model, dict) else {"value": model}, "value", "")
     data: Tree = {"model": escape_templates(name)} if name else {}
     if not name:
-        builder.report_difference("the file names no model, so set one in the connection")
+        builder.report_difference("the file does not specify a model, so set one in the connection")
     if "temperature" in options:
         data["temperature"] = literal_parameter(options, "temperature", 0)
     if (tokens_max := max(literal_parameter(options, each, 0) for each in _TOKEN_LIMITS)) > 0:
@@ -146,7 +146,7 @@ def _conversation(builder: N8nNodeBuilder, messages: list[_Message]) -> tuple[Tr
     roles = [role for role, _ in messages]
     if roles[-1:] != ["user"] or "system" in roles[1:]:
         raise UnsupportedN8nNodeError(
-            "Its messages have to end with a user message, and only the first can be a system message."
+            "Its messages must end with a user message, and only the first can be a system message."
         )
     sent: Tree = {}
     turns = []

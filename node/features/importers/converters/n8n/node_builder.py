@@ -112,7 +112,7 @@ class N8nNodeBuilder:
         self, expression: str, role: str = "", *, after: Sequence[StepPort] | None = None
     ) -> ItemList:
         if not is_valid_expression(expression):
-            raise UnsupportedN8nNodeError("It takes more than one expression can hold.")
+            raise UnsupportedN8nNodeError("It is too large for a single expression.")
         step_id = self.step("expression", {"expression": expression}, role, after=after)
         return ItemList(f"node.{step_id}", self.ends)
 
@@ -158,7 +158,7 @@ class N8nNodeBuilder:
         self.has_effect = True  # The node has to wait for earlier branches, which may take a long time.
         if not self.zone:
             self.report_difference(
-                "its dates are in UTC, because the file does not name the time zone of the n8n instance"
+                "its dates are in UTC, because the file does not specify the time zone of the n8n instance"
             )
         step_id = self.step("expression", {"expression": "formatDate(now())"}, "now")
         return {"now": template(f"node.{step_id}"), "zone": escape_templates(self.zone or "UTC")}
@@ -213,9 +213,7 @@ class N8nNodeBuilder:
         node = self.node
         if not node.retry_on_fail:
             return {}
-        self.report_difference(
-            "only the item that failed is tried again, and only after an error that may pass"
-        )
+        self.report_difference("only the failed item is retried, and only after a transient error")
         wait_s = min(5000, max(1, node.wait_between_tries or 1000)) / 1000
         attempts = int(min(5, max(2, node.max_tries or 3)))
         retry = {"max_attempts": attempts, "initial_interval_s": wait_s, "multiplier": 1, "jitter": 0}
@@ -249,6 +247,6 @@ def connection_for(flow: FlowBuilder, node: N8nNode, type: str, name_hint: str =
             # One credential can serve an HTTP Request and a model, but a connection has only one type.
             name = flow.builder.connection_name(f"{name} {type}", credential_name, kind, credential_id)
         names.append(name)
-        about = f"In n8n the credential {credential_name[:80]!r}, of the type {kind[:40]}."
+        about = f"The n8n credential {credential_name[:80]!r}, of type {kind[:40]}."
         flow.builder.require(ImportPrerequisite("connection", name, about, type))
     return names[0]

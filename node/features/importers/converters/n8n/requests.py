@@ -48,18 +48,18 @@ _ITEMS: Final = (
 def request(builder: N8nNodeBuilder) -> list[ItemList]:
     parameters = builder.parameters
     if builder.node.type_version < 3:
-        raise UnsupportedN8nNodeError("Only versions 3 and 4 of HTTP Request have a counterpart.")
+        raise UnsupportedN8nNodeError("Only versions 3 and 4 of HTTP Request are supported.")
     options = options_of(parameters, "timeout", "response", "batching", "redirect", "lowercaseHeaders")
     if not literal_parameter(parameter_group(options, "redirect", "redirect"), "followRedirects", True):
-        raise UnsupportedN8nNodeError("Not following redirects has no counterpart.")
+        raise UnsupportedN8nNodeError("Disabling redirects is not supported.")
     if literal_parameter(parameters, "provideSslCertificates", False):
-        raise UnsupportedN8nNodeError("A certificate of the client has no counterpart.")
+        raise UnsupportedN8nNodeError("Client certificates are not supported.")
     sent: Tree = {}
     data: Tree = {"method": choice_parameter(parameters, "method", *METHODS), **_url_fields(builder, sent)}
     headers = _headers(builder, sent)
     if literal_parameter(parameters, "sendBody", False):
         if data["method"] in READ_METHODS:
-            raise UnsupportedN8nNodeError(f"A body with {data['method']} has no counterpart.")
+            raise UnsupportedN8nNodeError(f"A body with {data['method']} is not supported.")
         data["body"], content_type = _body(builder, sent)
         if "content-type" not in map(str.lower, headers):
             headers["content-type"] = content_type
@@ -74,7 +74,8 @@ def request(builder: N8nNodeBuilder) -> list[ItemList]:
         node = replace(builder.node, credentials=used) if used else builder.node
         data["client"] = connection_for(builder.flow, node, "http")
         builder.report_difference(
-            f"it logs in by the connection {data['client']}, below whose address it has to stay"
+            f"it authenticates with the connection {data['client']}, and its URL must be under that "
+            "connection's base URL"
         )
     concurrency = REQUEST_CONCURRENCY
     if batch := parameter_group(options, "batching"):
@@ -84,7 +85,7 @@ def request(builder: N8nNodeBuilder) -> list[ItemList]:
                 REQUEST_CONCURRENCY, int(literal_parameter(parameter_group(batch, "batch"), "batchSize", 50))
             ),
         )
-        builder.report_difference("there is no pause between batches: give the step a rate")
+        builder.report_difference("there is no pause between batches: set a rate limit on the step")
     if "maxRedirects" in parameter_group(options, "redirect", "redirect"):
         builder.report_difference("its limit on redirects is ignored")
     builder.report_difference(
@@ -106,7 +107,7 @@ def _response_items(builder: N8nNodeBuilder, response: Tree, data: Tree) -> str:
     if literal_parameter(response, "neverError", False):
         data["expected_statuses"] = _ALL_STATUSES
     if form == "text":
-        builder.report_difference("an answer that says it is JSON is written anew as the text")
+        builder.report_difference("a response declared as JSON is re-serialized to produce the text")
     if not literal_parameter(response, "fullResponse", False):
         if form == "json":
             parsed = 'type(input) == "text" && input != "" ? parseJson(input) : input'
@@ -134,20 +135,20 @@ def _fields(parameters: Tree, what: str, listed: str) -> Any:
     try:
         return _without_expressions(json.loads(literal_value(text)) if isinstance(text, str) else text)
     except ValueError:
-        raise UnsupportedN8nNodeError(f"Its json{what} is no JSON.") from None
+        raise UnsupportedN8nNodeError(f"Its json{what} is not valid JSON.") from None
 
 
 def _without_expressions(value: Any) -> Any:
     """Reject JSON that has a string starting with `=`, which is literal there but would be read as an expression."""
     if any(text.startswith("=") for text in strings_in(value)):
-        raise UnsupportedN8nNodeError("A text in its JSON begins as an expression does.")
+        raise UnsupportedN8nNodeError("A string in its JSON starts like an expression.")
     return value
 
 
 def _url_fields(builder: N8nNodeBuilder, sent: Tree) -> Tree:
     url = builder.parameters.get("url")
     if not isinstance(url, str) or not literal_value(url).strip():
-        raise UnsupportedN8nNodeError("It has no address.")
+        raise UnsupportedN8nNodeError("It has no URL.")
     fields = (
         _fields(builder.parameters, "Query", "queryParameters")
         if literal_parameter(builder.parameters, "sendQuery", False)
@@ -203,14 +204,14 @@ def _headers(builder: N8nNodeBuilder, sent: Tree) -> Tree:
         else {}
     )
     if not isinstance(fields, dict):
-        raise UnsupportedN8nNodeError("Its headers are computed as a whole: give them one by one.")
+        raise UnsupportedN8nNodeError("Its headers are computed as a whole: specify them individually.")
     computed = {
         name: RawJavaScript(f"n8nText({builder.script(each)})")
         for name, each in fields.items()
         if is_computed(each)
     }
     if any(not "".join(split_template(str(fields[name]))[::2]) for name in computed):
-        builder.report_difference("a header whose value is missing is sent empty, where n8n leaves it out")
+        builder.report_difference("a header whose value is missing is sent empty, while n8n omits it")
     sent |= {"headers": computed} if computed else {}
     return {
         name: template(f"item.sent.headers[{quoted(name)}]")
@@ -240,7 +241,7 @@ def _body(builder: N8nNodeBuilder, sent: Tree) -> tuple[Any, str]:
         body, content_type, script = _fields(parameters, "Body", "bodyParameters"), _FORM, "n8nEncoded({})"
     is_listed = kind == "json" and parameters.get("specifyBody") != "json"
     if is_listed and not body:
-        builder.report_difference("its body is an empty object, where n8n sends a field without a name")
+        builder.report_difference("its body is an empty object, while n8n sends a field without a name")
     if is_listed and any("." in name or "[" in name for name in body):
         script = "n8nNested({})"
     elif not is_computed(body):

@@ -88,15 +88,17 @@ def _node_read(word: str, rest: list[str]) -> set[tuple[str, bool]]:
         rest = ["[", f'"{rest[1]}"', "]", *rest[2:]]
     opens, name, closes, *member = rest
     if opens + closes not in ("()", "[]") or name[:1] not in ("'", '"') or re.search(r"\\[^'\"]", name):
-        raise UnsupportedN8nNodeError(f"It uses {word} with more than the name of a node, written out.")
+        raise UnsupportedN8nNodeError(f"It uses {word} with something other than a literal node name.")
     if word == "$":
         _check_member("$(…)", member)
     elif word == "$node" and member[1].strip("'\"") != "json":
-        raise UnsupportedN8nNodeError("It reads more of $node than json.")
+        raise UnsupportedN8nNodeError("It reads something other than json from $node.")
     return {(name[1:-1].replace("\\", ""), word == "$" and member[1] == "item")}
 
 
 def _check_member(of: str, rest: list[str]) -> None:
     is_list = rest[1] in ("all", "first", "last") and rest[2:4] == ["(", ")"]
     if rest[0] not in DOTS or not (is_list or rest[1] == "item"):
-        raise UnsupportedN8nNodeError(f"It reads more of {of} than item, first(), last() and all().")
+        raise UnsupportedN8nNodeError(
+            f"It reads something other than item, first(), last() and all() from {of}."
+        )

@@ -30,19 +30,21 @@ def sql(builder: N8nNodeBuilder) -> list[ItemList]:
     given, package = builder.parameters, builder.node.kind.lower()
     if builder.node.type_version < 2 or given.get("operation") != "executeQuery":
         raise UnsupportedN8nNodeError(
-            "Only Execute Query, from version 2 on, has a counterpart: write it as SQL."
+            "Only Execute Query, in version 2 or later, is supported: write the operation as SQL."
         )
     options = options_of(given, "queryReplacement", "connectionTimeout", "connectionTimeoutMillis")
     text = given.get("query")
     if not isinstance(text, str) or "{{" in text or "%(" in text or not text.strip():
-        raise UnsupportedN8nNodeError("Its SQL is put together from values: pass them as query parameters.")
+        raise UnsupportedN8nNodeError("Its SQL is built from values: pass them as query parameters.")
     values, used = _query_parameters(options.get("queryReplacement", "")), set()
 
     def convert_parameter(found: re.Match[str]) -> str:
         if found[1] is None and not re.fullmatch(r"'.*\$\d.*'", found[0], re.DOTALL):
             return found[0]
         if found[1] is None or found[2]:
-            raise UnsupportedN8nNodeError("A parameter of its SQL is a name, or stands in quotes.")
+            raise UnsupportedN8nNodeError(
+                "A parameter in its SQL is used as an identifier or is inside quotes."
+            )
         used.add(int(found[1][:6]))
         return f"%(p{int(found[1][:6])})s"
 
@@ -53,7 +55,8 @@ def sql(builder: N8nNodeBuilder) -> list[ItemList]:
             f"p{number}": template(f"item.sent.values[{number - 1}]") for number in sorted(used)
         }
     builder.report_difference(
-        "each item has a transaction of its own, and numbers and dates have their types and are no texts"
+        "each item runs in its own transaction, and numbers and dates keep their types instead of becoming "
+        "strings"
     )
     builder.report_difference(
         "a decimal with too many digits, such as the result of avg() or a division, fails the step, "
@@ -74,7 +77,7 @@ def _query_parameters(given: Any) -> list[Any]:
         return [each.strip() for each in str(literal_value(given)).split(",")]
     pieces = split_template(given) if isinstance(given, str) else ["?"]
     if any(between.strip(", \n") for between in pieces[::2]):
-        raise UnsupportedN8nNodeError("Its query parameters mix texts and expressions.")
+        raise UnsupportedN8nNodeError("Its query parameters mix literal text and expressions.")
     return ["={{ " + code + " }}" for code in pieces[1::2]]
 
 
@@ -95,7 +98,7 @@ def _string_fields(builder: N8nNodeBuilder, fields: Tree) -> tuple[Tree, Tree]:
 def mail(builder: N8nNodeBuilder) -> list[ItemList]:
     given, version = builder.parameters, builder.node.type_version
     if version < 2:
-        raise UnsupportedN8nNodeError("Only version 2 of Send Email has a counterpart.")
+        raise UnsupportedN8nNodeError("Only version 2 of Send Email is supported.")
     choice_parameter(given, "operation", "send")
     options = options_of(given, "appendAttribution", "ccEmail", "bccEmail", "replyTo")
     form = choice_parameter(
@@ -125,7 +128,7 @@ def mail(builder: N8nNodeBuilder) -> list[ItemList]:
                 if each.strip()
             ]
     builder.report_difference(
-        "the mail has no line about n8n, and the item has only accepted, rejected and messageId"
+        "the email has no n8n attribution line, and the item has only accepted, rejected and messageId"
     )
     result_code = "[{accepted: input.accepted, rejected: input.refused, messageId: input.message_id}]"
     return [
@@ -146,7 +149,7 @@ def slack(builder: N8nNodeBuilder) -> list[ItemList]:
         or literal_parameter(given, "select", "") != "channel"
         or is_computed(given.get("channelId"))
     ):
-        raise UnsupportedN8nNodeError("Only a text to one channel, written out, has a counterpart.")
+        raise UnsupportedN8nNodeError("Only a text message to a single, literal channel is supported.")
     channel = given.get("channelId")
     channel = (
         channel.get("cachedResultName") or channel.get("value") if isinstance(channel, dict) else channel
@@ -154,5 +157,5 @@ def slack(builder: N8nNodeBuilder) -> list[ItemList]:
     data, sent = _string_fields(builder, {"text": given.get("text", "")})
     data["blocks"] = [{"type": "section", "text": {"type": "mrkdwn", "text": data["text"]}}]
     data["connection"] = builder.connection("slack", f"slack {channel}")
-    builder.report_difference("it posts by an incoming webhook of the channel, and the item has only ok")
+    builder.report_difference("it posts through the channel's incoming webhook, and the item has only ok")
     return [builder.act_for_each("slack.post_blocks", data, "[{ok: true}]", sent=sent)]

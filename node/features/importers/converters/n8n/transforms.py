@@ -117,7 +117,7 @@ def _native_expression(builder: N8nNodeBuilder, fields: list[_Field], keep: str)
 
 def rename_keys(builder: N8nNodeBuilder) -> list[ItemList]:
     if parameter_group(builder.parameters, "additionalOptions", "regexReplace"):
-        raise UnsupportedN8nNodeError("Renaming by a pattern has no counterpart.")
+        raise UnsupportedN8nNodeError("Renaming by a pattern is not supported.")
     keys = [
         (row.get("currentKey", ""), row.get("newKey", ""))
         for row in parameter_rows(builder.parameters, "keys", "key")

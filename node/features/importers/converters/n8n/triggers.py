@@ -57,30 +57,33 @@ def webhook(builder: N8nNodeBuilder) -> list[ItemList]:
         parameters, "path", ""
     ):
         raise UnsupportedN8nNodeError(
-            "A webhook with several methods, or with parameters in its path, has no counterpart."
+            "A webhook with several methods, or with parameters in its path, is not supported."
         )
     when: Tree = {"hook": True}
     if choice_parameter(parameters, "responseMode", "onReceived", "lastNode", "responseNode") != "onReceived":
         when["answer"] = True
     if choice_parameter(parameters, "authentication", "none", "headerAuth") == "headerAuth":
         when["signed"] = {"header": "X-Token"}
-        about = "The value of the header with which the webhook is called; name that header in the schedule."
+        about = (
+            "The value of the header that authenticates calls to the webhook; specify that header in the "
+            "schedule."
+        )
         builder.flow.builder.require(
             ImportPrerequisite("secret", f"hook_{builder.flow.id.replace('-', '_')}", about)
         )
     enabled = {name for name, value in parameter_group(parameters, "options").items() if value}
     if other := {"ipWhitelist", "onlyRunIf", "binaryPropertyName", "rawBody"} & enabled:
-        raise UnsupportedN8nNodeError(f"Its option {min(other)} has no counterpart.")
+        raise UnsupportedN8nNodeError(f"Its option {min(other)} is not supported.")
     choice_parameter(parameters, "responseData", *WEBHOOK_RESPONSES)
     builder.report_difference(
-        "it is called by POST at the address of its schedule, and the item has no webhookUrl"
+        "it is called with POST at its schedule's webhook URL, and the item has no webhookUrl"
     )
     if options := parameter_group(parameters, "options"):
-        builder.report_difference(f"these options are left out: {', '.join(options)[:200]}")
+        builder.report_difference(f"these options are omitted: {', '.join(options)[:200]}")
     builder.flow.tree["inputs"] = {name: {"type": "object", "default": {}} for name in ("headers", "query")}
     builder.flow.tree["inputs"]["body"] = {"type": "any"}
     inputs = {name: f"{{{{ schedule.event.{name} }}}}" for name in ("headers", "query", "body")}
-    about = "A hook starts the workflow."
+    about = "A webhook starts the workflow."
     definition = {"when": when, "inputs": inputs, **_OVERLAPPING}
     builder.flow.builder.require(builder.flow.schedule(definition, about, is_trigger=True))
     json_of_item = "{headers: inputs.headers, params: {}, query: inputs.query, body: inputs.body ?? {} }"
@@ -95,10 +98,10 @@ def schedule(builder: N8nNodeBuilder) -> list[ItemList]:
             builder.flow.schedule({"when": zoned, "inputs": {"time": "{{ schedule.time }}"}, **_OVERLAPPING})
         )
     builder.report_difference(
-        "the item has only timestamp, and times are in UTC unless the workflow names a zone"
+        "the item has only timestamp, and times are in UTC unless the workflow sets a time zone"
     )
     builder.report_difference("after an outage the most recent missed run starts, which n8n skips")
-    builder.flow.tree["inputs"] = {"time": {"type": "string", "description": "When it was due."}}
+    builder.flow.tree["inputs"] = {"time": {"type": "string", "description": "The scheduled time."}}
     return [builder.add_expression("[{json: {timestamp: inputs.time ?? formatDate(now())} }]")]
 
 
@@ -110,7 +113,8 @@ def _when(builder: N8nNodeBuilder, row: Tree) -> Tree:
         fields = literal_parameter(row, "expression", "").split()
         if len(fields) != 5 and (len(fields) != 6 or not fields[0].isdigit()):
             raise UnsupportedN8nNodeError(
-                "Its cron expression has to have five fields, or one second before them."
+                "Its cron expression must have five fields, optionally preceded by a single value for the "
+                "second."
             )
         if len(fields) == 6 and fields[0].strip("0"):
             builder.report_difference("it starts at second 0 of the minute")
@@ -121,7 +125,7 @@ def _when(builder: N8nNodeBuilder, row: Tree) -> Tree:
         int(literal_parameter(row, "triggerAtHour", 0)),
     )
     if unit == "seconds":
-        builder.report_difference("its interval is in whole minutes, of which one is the least")
+        builder.report_difference("its interval is in whole minutes, with a minimum of one")
         return {"every": f"{max(1, round(count / 60))}m"}
     if unit == "minutes":
         return {"cron": f"*/{count} * * * *"} if count < 60 else {"every": f"{count}m"}
@@ -136,7 +140,7 @@ def _when(builder: N8nNodeBuilder, row: Tree) -> Tree:
     if count == 1:
         return {"cron": f"{minute} {hour} {days[unit]}"}
     builder.report_difference(
-        "its interval counts from when the schedule is made, unless you give that a `from`"
+        "its interval counts from when the schedule is created, unless you set the schedule's `from`"
     )
     return {"every": f"{count}{'mo' if unit == 'months' else unit[0]}"}
 

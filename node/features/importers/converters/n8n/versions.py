@@ -59,12 +59,12 @@ def check_version(builder: N8nNodeBuilder, newest: float) -> None:
     if node.type_version <= newest:
         return
     if int(node.type_version) > int(newest):
-        raise UnsupportedN8nNodeError(f"Its version is newer than {newest}, the last one that is known.")
+        raise UnsupportedN8nNodeError(f"Its version is newer than {newest}, the latest known version.")
     kind = node.kind.rpartition(".")[2]
     known = _PARAMETERS.get(kind, "").split() + ([] if kind in _WITHOUT_OPTIONS else ["options"])
     if unknown := [name for name, value in node.parameters.items() if name not in known and value != {}]:
         raise UnsupportedN8nNodeError(
-            f"Its version is newer than {newest}, and its parameter {unknown[0][:40]} is not known."
+            f"Its version is newer than {newest}, and its parameter {unknown[0][:40]} is unknown."
         )
     builder.report_difference(
         f"its version {node.type_version:g} is converted like version {newest}, whose defaults may differ"

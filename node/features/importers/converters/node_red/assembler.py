@@ -45,9 +45,7 @@ _MENTIONED: Final = re.compile(
 )
 _CONTEXT_WORDS: Final = frozenset({"flow", "global", "context", "flowContext", "globalContext"})
 _NOT_SETTINGS: Final = frozenset({"name", "info", "wires", "func", "initialize", "finalize", "template"})
-_CYCLE_REASON: Final = (
-    "A wire leads from it back to where its messages came from: write that circle as a while_loop."
-)
+_CYCLE_REASON: Final = "A wire leads from it back to an upstream node: rewrite that cycle as a while_loop."
 _NOT_STARTED: Final = "Nothing starts this workflow until you create a schedule or trigger for it."
 
 
@@ -61,7 +59,7 @@ def convert_flows(flows: NodeRedExport, name: str) -> ImportResult:
     ]
     if not starts:
         raise NotImportable(
-            "no flow begins in it: export it with its inject, http in or mqtt in nodes, enabled"
+            "it contains no flow with a start: export it with its inject, http in or mqtt in nodes enabled"
         )
     for start in starts:
         _WorkflowAssembler(file_import, start).write()
@@ -127,23 +125,23 @@ class _FileImport:
     def unreached_construct(self, node: NodeRedNode) -> ImportedConstruct:
         verdict: Verdict = "different"
         if self.flows.is_disabled(node):
-            how = "It is disabled, and left out."
+            how = "It is disabled, so it is omitted."
         elif (
             node.type in ("tab", "subflow") and node.id not in self.used_tabs and self.flows.children[node.id]
         ):
-            how = "Nothing starts the nodes in it, so they are left out."
+            how = "Nothing starts the nodes in it, so they are omitted."
         elif node.type in ("tab", "subflow", "global-config"):
             verdict, how = "same", ""
         elif node.type in ("comment", "group"):
-            how = "It is only drawn, and left out."
+            how = "It is only a visual element, so it is omitted."
         elif node.type == "mqtt-broker":
-            how = "It is a connection to make, without messages of birth and will."
+            how = "It becomes a connection that you must create, without birth and will messages."
         elif node.wires is None:
-            verdict, how = "not_carried_over", "It holds settings for which no step has a place."
+            verdict, how = "not_carried_over", "It holds settings that no step supports."
         elif node.type == "function" and has_code(node.text("initialize")):
-            verdict, how = "not_carried_over", "No start reaches it, so its On Start never runs."
+            verdict, how = "not_carried_over", "No start node reaches it, so its On Start never runs."
         else:
-            how = "No message can reach it, so it is left out."
+            how = "No message can reach it, so it is omitted."
         return ImportedConstruct(node.title, node.type, verdict, how)
 
     def variables(self, occurrence: NodeOccurrence) -> dict[str, Any]:
@@ -177,9 +175,7 @@ class _FileImport:
     def spend(self, chars: int) -> None:
         self.chars += chars
         if self.chars > CHARS_MAX:
-            raise NotImportable(
-                f"its workflows would have more than {CHARS_MAX >> 20} MiB: import it in parts"
-            )
+            raise NotImportable(f"its workflows would exceed {CHARS_MAX >> 20} MiB: import it in parts")
 
 
 class _WorkflowAssembler:
@@ -339,7 +335,7 @@ class _WorkflowAssembler:
             builder.step("keep context", "cache", {"cache_op": "set", "cache_key": key, "ttl": "30d"}, left)
             flow.tree["policy"] = {"concurrency": {"key": literal(key), "max": 1, "on_full": "queue"}}
         if draft.reads_env:
-            declared = {"type": "object", "default": {}, "title": "Variables of the environment"}
+            declared = {"type": "object", "default": {}, "title": "Environment variables"}
             flow.tree.setdefault("inputs", {})["env"] = declared
         response = builder.merge(draft.responses, "responses") if draft.responses else None
         builder.commit()
@@ -356,8 +352,8 @@ class _WorkflowAssembler:
 
 
 _PASS_THROUGH_DIFFERENCES: Final = {
-    "link call": "What it calls is a part of each workflow that calls it, and there is no timeout.",
-    "catch": "It does not take errors of the nodes behind it.",
+    "link call": "The flow that it calls is copied into each calling workflow, and there is no timeout.",
+    "catch": "It does not catch errors from downstream nodes.",
 }
 
 
@@ -373,4 +369,4 @@ def _unsupported_reason(node: NodeRedNode) -> str:
     known = node_types.UNSUPPORTED_REASONS.get(node.type) or node_types.UNSUPPORTED_START_REASONS.get(
         node.type
     )
-    return known or f"No step does what a node of the type {node.type[:80]} does."
+    return known or f"The node type {node.type[:80]} has no equivalent step."

@@ -26,7 +26,7 @@ def register_secret(builder: NodeRedNodeBuilder, key: str, kind: str) -> str:
         ImportPrerequisite("secret", name, f"The {kind[:60]} of {builder.node.title}.")
     )
     builder.report_difference(
-        f"its key is the secret {name}, which only the addresses and headers of requests get"
+        f"its key becomes the secret {name}, which is available only in the URLs and headers of requests"
     )
     return secret_placeholder(name)
 

@@ -104,7 +104,7 @@ def switch(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMess
     node, rules = builder.node, []
     for each in node.objects("rules"):
         if str(each.get("t")) not in _TESTS:
-            raise UnsupportedNodeRedError(f"It has a rule of the kind {str(each.get('t'))[:40]}.")
+            raise UnsupportedNodeRedError(f"It has an unsupported rule of type {str(each.get('t'))[:40]}.")
         rule = {"test": each["t"], "ignores_case": bool(each.get("case"))}
         for name, field in (("first", "v"), ("second", "v2")):
             if field in each:
@@ -159,7 +159,7 @@ def record_mustache_reads(builder: NodeRedNodeBuilder, text: str) -> None:
 
 def read_as_yaml(builder: NodeRedNodeBuilder, messages: WireMessages, target: Tree) -> WireMessages:
     """Parse the `subject` string of each envelope as YAML, and store the result at `target`."""
-    builder.report_difference("YAML is read and written as by `parse` and `format`, where a date is a text")
+    builder.report_difference("YAML is read and written as in `parse` and `format`, where a date is a string")
     text = ("text", "expression", {"expression": "item.subject"})
     values = builder.for_each_message(messages, text, ("parse", "parse", {"input_type": "YAML"}))
     return builder.script("answered", {"at": target}, messages, role="read", answers=[values])[0]
@@ -170,9 +170,9 @@ def function(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMe
     body, first = (mask_credentials(builder, node.text(field)) for field in ("func", "initialize"))
     code = re.sub(r"(?m)^[ \t]*//.*", "", f"{body}\n{first}")
     if node.objects("libs"):
-        raise UnsupportedNodeRedError("It imports modules of Node.js.")
+        raise UnsupportedNodeRedError("It imports Node.js modules.")
     if found := _NODE_JS_APIS.search(code):
-        raise UnsupportedNodeRedError(f"It uses {found[0]}, which JavaScript does not have here.")
+        raise UnsupportedNodeRedError(f"It uses {found[0]}, which is not available in JavaScript steps.")
     if re.search(r"\b(?:context|flow|global)\b", code) or has_code(first):
         builder.use_context()
     if re.search(r"\benv\.get\b", code):
@@ -206,7 +206,7 @@ def delay(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMessa
 
     has_reset_or_flush = bool({"reset", "flush"} & builder.draft.mentions)
     if has_reset_or_flush:
-        builder.report_difference("reset and flush reach only messages of their own execution")
+        builder.report_difference("reset and flush affect only messages in the same execution")
     settings: Tree = {"mode": mode}
     if mode in ("delay", "delayv"):
         settings["wait_ms"] = ms(node.number("timeout"), "timeoutUnits")
@@ -217,7 +217,7 @@ def delay(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMessa
         settings["interval_ms"] = ms(node.number("nbRateUnits") or 1, "rateUnits") / node.number("rate")
         settings |= {"drops": node.is_set("drop"), "takes_rate": node.is_set("allowrate")}
     else:
-        raise UnsupportedNodeRedError("It is no delay and no rate above 0.")
+        raise UnsupportedNodeRedError("It is neither a delay nor a rate limit above 0.")
     if mode == "delay" and not has_reset_or_flush:
         later = f"{messages.expression}.map(m => merge(m, {{at: m.at + {settings['wait_ms']}}}))"
         return [builder.timed(builder.add_expression("", later, messages))]
@@ -225,7 +225,7 @@ def delay(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMessa
         builder.use_context()
     if mode in ("queue", "timed"):
         builder.report_difference(
-            "it holds the messages of one execution, and its clock begins with the first"
+            "it holds only the messages of one execution, and its timer starts with the first message"
         )
     passed, dropped = builder.script("delay", settings, messages, outputs=2)
     return [builder.timed(passed), dropped]
@@ -235,7 +235,7 @@ def debug(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMessa
     node = builder.node
     path = node.text("complete", "true" if node.is_set("complete") else "false")
     if not node.is_set("active", default=True):
-        builder.report_difference("it is switched off, and adds nothing to the result")
+        builder.report_difference("it is disabled and adds nothing to the result")
         return []
     if node.text("targetType") == "jsonata" or not _PATH.fullmatch(path):
         type = "jsonata" if node.text("targetType") == "jsonata" else "msg"
@@ -257,7 +257,7 @@ def _rule(builder: NodeRedNodeBuilder, written: Tree) -> Tree:
     action, path = written.get("t"), str(written.get("p", ""))
     if action not in ("set", "change", "delete", "move") or not path:
         raise UnsupportedNodeRedError(
-            "One of its rules has no property, or does what the change node does not."
+            "One of its rules has no property, or uses an operation that the change node does not support."
         )
     rule = {"does": action, "at": typed_value(builder, written.get("pt") or "msg", path)}
     if action != "delete":

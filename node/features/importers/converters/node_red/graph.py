@@ -246,5 +246,5 @@ class NodeRedGraph:
         self._count += count
         if self._count > WIRES_MAX:
             raise NotImportable(
-                f"its starts and subflows lead over more than {WIRES_MAX:,} wires: import it in parts"
+                f"its start nodes and subflows span more than {WIRES_MAX:,} wires: import it in parts"
             )

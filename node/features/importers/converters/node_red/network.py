@@ -54,10 +54,11 @@ def http_request(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[Wi
     data["expected_statuses"] = ["2xx", "3xx", "4xx", "5xx"]
     answers = [builder.for_each_message(requests, *until_due(requests), ("", "http", data))]
     builder.report_difference(
-        "its answers go on together, JSON is written anew where a text is asked for, and errors have our codes"
+        "its responses are passed on together, JSON is re-serialized when a string is requested, and errors "
+        "have Thaiyyal's codes"
     )
     if node.text("tls") or node.text("proxy") or node.is_set("insecureHTTPParser"):
-        builder.report_difference("its settings of TLS and proxy are left out")
+        builder.report_difference("its TLS and proxy settings are omitted")
     settings = {"gives": node.text("ret", "txt"), "keeps_errors_back": node.is_set("senderr")}
     more = {"ended_at": as_template("toEpochMillis(now())")}
     return builder.script("response", settings, requests, role="answer", answers=answers, more=more)
@@ -65,7 +66,8 @@ def http_request(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[Wi
 
 def http_response(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMessages]:
     builder.report_difference(
-        "the payload is the workflow's result, which a hook answers with, without status, headers or cookies"
+        "the payload becomes the workflow's result, which the webhook returns without a custom status, "
+        "headers or cookies"
     )
     builder.draft.responses.append(builder.add_expression("", f"{messages.expression}.slice(0, 1)", messages))
     return []
@@ -84,7 +86,8 @@ def mqtt_out(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMe
         "retain": retain == "true" if retain else as_template('(item.msg.retain ?? false) in [true, "true"]'),
     }
     builder.report_difference(
-        "QoS 2 is 1, properties of MQTT 5 are left out, and a message that is not sent fails the execution"
+        "QoS 2 becomes QoS 1, MQTT 5 properties are omitted, and a message that cannot be sent fails the "
+        "execution"
     )
     sent = builder.add_expression(
         "payloads", f'{messages.expression}.filter(m => has(m.msg, "payload"))', messages
@@ -100,9 +103,7 @@ def broker_connection(builder: NodeRedNodeBuilder) -> str:
     name = builder.draft.flow.builder.connection_name(
         (broker and broker.name) or host or "broker", builder.node.text("broker")
     )
-    at = (
-        f"{host[:200]}, port {broker.text('port', '1883')[:10]}" if broker else "which the file does not have"
-    )
+    at = f"{host[:200]}, port {broker.text('port', '1883')[:10]}" if broker else "which is not in the file"
     tls = "" if broker is None or broker.is_set("usetls") else ", with tls off"
     builder.prerequisites.append(ImportPrerequisite("connection", name, f"The broker {at}{tls}.", "mqtt"))
     return name
@@ -122,7 +123,7 @@ def _headers(builder: NodeRedNodeBuilder) -> list[list[Tree]]:
             value["value"] = mask_credentials(builder, value["value"], str(name["value"]))
         pairs.append([name, value])
     if (login := builder.node.text("authType")) == "digest":
-        raise UnsupportedNodeRedError("It logs in by Digest.")
+        raise UnsupportedNodeRedError("It uses Digest authentication.")
     if login:
         what = "login in base64" if login == "basic" else "token"
         placeholder = register_secret(builder, builder.node.id, what)

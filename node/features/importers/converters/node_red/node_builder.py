@@ -19,8 +19,8 @@ SCRIPT_S_MAX: Final = 60  # for all messages of an execution
 _MERGED_MAX: Final = 50  # wires per expression, whose size is limited
 
 CONTEXT_DIFFERENCE: Final = (
-    "what it keeps lies in the cache, up to 1 MiB and 30 days after the last run, and the workflows that use it "
-    "run one at a time"
+    "its context is stored in the cache (up to 1 MiB, until 30 days after the last run), and the workflows "
+    "that use it run one at a time"
 )
 
 

@@ -38,15 +38,17 @@ CONVERTERS: Final[dict[str, NodeRedConverter]] = {
 }
 PASS_THROUGH_TYPES: Final = frozenset({"junction", "link in", "link out", "link call", "catch"})
 
-_FILES: Final = "Steps have no files of the machine: use the package s3 or ssh."
-_SOCKETS: Final = "No step keeps a socket open."
+_FILES: Final = "Steps cannot access the machine's files: use the s3 or ssh package."
+_SOCKETS: Final = "Steps cannot keep a socket open."
 UNSUPPORTED_REASONS: Final = {
-    "exec": "Steps run no commands on the machine: use ssh.run, or a step in Python.",
+    "exec": "Steps cannot run commands on the machine: use ssh.run or a Python step.",
     "file": _FILES,
     "file in": _FILES,
-    "html": "No step finds elements of HTML: write one in Python.",
-    "trigger": "Later messages reset or extend it, and are other executions: use wait_signal with a timeout.",
-    "rbe": "No step reports by exception: compare with the last value in a switch node, or by a cache step.",
+    "html": "No step extracts HTML elements: write one in Python.",
+    "trigger": "Later messages would reset or extend it, but they start separate executions: use "
+    "wait_signal with a timeout.",
+    "rbe": "No step reports by exception: compare with the last value in a switch node, or with a cache "
+    "step.",
     "tcp out": _SOCKETS,
     "tcp request": _SOCKETS,
     "udp out": _SOCKETS,
@@ -55,8 +57,8 @@ UNSUPPORTED_REASONS: Final = {
 }
 """The report text for unsupported node types that do not start a flow."""
 UNSUPPORTED_START_REASONS: Final = {
-    "complete": "Nothing starts when a step ends: draw an edge from that step.",
-    "status": "Steps have no status that starts something.",
+    "complete": "The end of a step cannot start a flow: draw an edge from that step.",
+    "status": "Steps have no status that can start a flow.",
     "watch": _FILES,
     "tcp in": _SOCKETS,
     "udp in": _SOCKETS,

@@ -129,7 +129,7 @@ def number_of(text: Any, what: str) -> float:
     except ValueError:
         number = math.nan
     if not math.isfinite(number):
-        raise UnsupportedNodeRedError(f"{what} is no number.")
+        raise UnsupportedNodeRedError(f"{what} is not a number.")
     return int(number) if number.is_integer() and abs(number) < 2**53 else number
 
 
@@ -139,9 +139,9 @@ def _node(fields: Any, number: int) -> NodeRedNode:
         node = msgspec.convert(given, NodeRedNode)
     except msgspec.ValidationError as error:
         raise NotImportable(
-            f"entry {number} is no node of Node-RED ({error}): export the flow again"
+            f"entry {number} is not a Node-RED node ({error}): export the flow again"
         ) from None
     if len(node.wires or ()) > OUTPUTS_MAX:
-        raise NotImportable(f"entry {number} has more than {OUTPUTS_MAX} outputs: divide that node")
+        raise NotImportable(f"entry {number} has more than {OUTPUTS_MAX} outputs: split that node")
     node.fields = {name: value for name, value in fields.items() if name != "credentials"}
     return node

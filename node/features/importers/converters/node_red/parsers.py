@@ -17,7 +17,9 @@ def json(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMessag
     (converted,) = builder.script("json", settings | {"indent": 4 if node.is_set("pretty") else 0}, messages)
     if not checks:
         return [converted]
-    builder.report_difference("msg.schema is checked by `schema_validator`, whose errors have other words")
+    builder.report_difference(
+        "msg.schema is checked by `schema_validator`, whose error messages are different"
+    )
     value = ("value", "expression", {"expression": "item.subject"})
     verdicts = builder.for_each_message(
         converted, value, ("check", "schema_validator", {"schema": as_template("item.schema")})
@@ -53,7 +55,7 @@ def xml(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMessage
         if node.text(field)
     }
     if "options" in builder.draft.mentions:
-        builder.report_difference("of msg.options it takes the common ones, and fails at others")
+        builder.report_difference("it supports the common msg.options and fails on any others")
     return builder.script("xml", {"property": node.text("property", "payload"), "keys": keys}, messages)
 
 

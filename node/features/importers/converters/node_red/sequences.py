@@ -16,7 +16,7 @@ from node.features.importers.converters.report import Tree
 def split(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMessages]:
     node = builder.node
     if node.text("spltType") == "bin":
-        raise UnsupportedNodeRedError("It splits at bytes.")
+        raise UnsupportedNodeRedError("It splits by bytes.")
     settings = {
         "property": node.text("property", "payload"),
         "between": node.with_escapes("splt", "\\n"),
@@ -57,7 +57,7 @@ def join(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMessag
     if not settings["timeout_ms"]:
         builder.use_context()
         return builder.script("join", settings, messages)
-    builder.report_difference("with a timeout it joins only messages of one execution")
+    builder.report_difference("with a timeout, it joins only messages from the same execution")
     return [builder.timed(each) for each in builder.script("join", settings, messages)]
 
 
@@ -90,7 +90,8 @@ def batch(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMessa
     node, mode = builder.node, builder.node.text("mode", "count")
     if mode == "interval":
         builder.report_difference(
-            "it groups the messages of one execution, from the first on, and sends no empty sequence"
+            "it groups the messages of one execution, starting with the first, and never sends an empty "
+            "sequence"
         )
         settings: Tree = {"mode": mode, "interval_ms": _count(builder, "interval") * 1000}
         return [builder.timed(each) for each in builder.script("batch", settings, messages)]
@@ -100,7 +101,7 @@ def batch(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMessa
         settings = {"count": _count(builder, "count"), "overlap": node.number("overlap")}
         settings["ends_with_sequence"] = node.is_set("honourParts")
         if not 0 <= settings["overlap"] < settings["count"]:
-            raise UnsupportedNodeRedError("Its overlap is not below its count.")
+            raise UnsupportedNodeRedError("Its overlap is not less than its count.")
     builder.use_context()
     return builder.script("batch", settings | {"mode": mode}, messages)
 
@@ -142,5 +143,5 @@ def _reduce(builder: NodeRedNodeBuilder, messages: WireMessages) -> WireMessages
 
 def _count(builder: NodeRedNodeBuilder, field: str) -> float:
     if (count := builder.node.number(field, 1)) <= 0:
-        raise UnsupportedNodeRedError(f"Its field {field} is not above 0.")
+        raise UnsupportedNodeRedError(f"Its field {field} is not greater than 0.")
     return count

@@ -49,7 +49,7 @@ def inject(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMess
         if len(fields) not in (5, 6):
             raise UnsupportedNodeRedError("Its crontab has neither five nor six fields.")
         builder.report_difference(
-            "its times are in UTC until the schedule names a zone"
+            "its times are in UTC until the schedule sets a time zone"
             + ", and have no seconds" * (len(fields) - 5)
         )
         _schedule(
@@ -64,17 +64,17 @@ def inject(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMess
 def http_in(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMessages]:
     node = builder.node
     if node.is_set("upload"):
-        raise UnsupportedNodeRedError("It takes uploads.")
+        raise UnsupportedNodeRedError("It accepts file uploads.")
     method, params = node.text("method", "get").upper(), re.findall(r":(\w+)", node.text("url"))
-    builder.report_difference("it is a hook, which has an address of its own and takes only POST")
+    builder.report_difference("it becomes a webhook, which has its own URL and accepts only POST")
     if params:
-        builder.report_difference("the parameters of its path come from the query")
+        builder.report_difference("its path parameters are read from the query string")
     builder.draft.flow.tree["inputs"] = {
         "request": {"type": "object", "default": {}, "title": "method, headers, query, body"}
     }
     schedule = {"when": {"hook": True, "answer": True}, "inputs": {"request": as_template("schedule.event")}}
     _schedule(
-        builder, "trigger", schedule, f"by a hook, in the place of {method[:10]} {node.text('url')[:200]}"
+        builder, "trigger", schedule, f"through a webhook, instead of {method[:10]} {node.text('url')[:200]}"
     )
     more = {"request": as_template("inputs.request")}
     return builder.script("http_in", {"method": method, "params": params}, messages, more=more)
@@ -83,9 +83,9 @@ def http_in(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMes
 def mqtt_in(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMessages]:
     node, kind = builder.node, builder.node.text("datatype", "utf8")
     if not node.text("topic") or node.number("inputs"):
-        raise UnsupportedNodeRedError("Its topics are given by messages.")
+        raise UnsupportedNodeRedError("Its topics are set by messages.")
     builder.report_difference(
-        "each message starts an execution, retained ones do not, and msg has only topic, payload and retain"
+        "each message except a retained one starts an execution, and msg has only topic, payload and retain"
     )
     builder.draft.flow.tree["inputs"] = {
         "topic": {"type": "string", "default": node.text("topic")},
@@ -100,7 +100,7 @@ def mqtt_in(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMes
     inputs = {"topic": "topic", "payload": "value", "retain": "retained"}
     schedule: Tree = {"when": {"mqtt.messages": trigger}}
     schedule["inputs"] = {name: as_template(f"schedule.event.{field}") for name, field in inputs.items()}
-    _schedule(builder, "trigger", schedule, f"for each message of {node.text('topic')[:200]}")
+    _schedule(builder, "trigger", schedule, f"for each message on {node.text('topic')[:200]}")
     builder.prerequisites.append(
         ImportPrerequisite("package", "thaiyyal-mqtt", "It has the trigger mqtt.messages.")
     )

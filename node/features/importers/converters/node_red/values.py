@@ -49,9 +49,9 @@ def typed_value(builder: NodeRedNodeBuilder, type: Any, text: Any) -> Tree:
             "value": _STORE.sub("", text).removeprefix("$parent."),
         }
     if type == "date" and text not in ("", "iso", "object") and not text.isdecimal():
-        raise UnsupportedNodeRedError("It writes the time by a pattern of moment.js.")
+        raise UnsupportedNodeRedError("It formats the time with a moment.js pattern.")
     if type == "date" and text == "object":
-        builder.report_difference("its date is a text")
+        builder.report_difference("its date is a string")
     if type == "jsonata" and "$moment" in text:
         raise UnsupportedNodeRedError("Its JSONata calls $moment, which only Node-RED has.")
     if type in ("msg", "date", "jsonata", "prev"):
@@ -79,11 +79,11 @@ def parse_literal(type: Any, text: str) -> Any:
     if type == "bool":
         return text.lower() == "true"
     if type != "json":
-        raise UnsupportedNodeRedError(f"It has a value of the type {str(type)[:40]}.")
+        raise UnsupportedNodeRedError(f"It has a value of the unsupported type {str(type)[:40]}.")
     try:
         value = json.loads(text, parse_constant=number_of_json, parse_float=number_of_json)
     except (ValueError, RecursionError):
-        raise UnsupportedNodeRedError("One of its values is no JSON.") from None
+        raise UnsupportedNodeRedError("One of its values is not valid JSON.") from None
     level = [value]
     for _ in range(DEPTH_MAX):
         level = [x for each in level if isinstance(each, list | dict) for x in _members(each)]
@@ -100,7 +100,7 @@ def record_env_reads(builder: NodeRedNodeBuilder, names: list[str]) -> None:
     builder.uses_env = True
     if missing := sorted(set(names) - builder.env.keys()):
         builder.report_difference(
-            f"it takes {', '.join(missing)[:200]} from the input `env`, and not from the machine"
+            f"it reads {', '.join(missing)[:200]} from the input `env`, not from the machine's environment"
         )
 
 
@@ -176,7 +176,7 @@ def jsonata(
         if f"{kind}Context" in used:
             builder.use_context()
             builder.report_difference(
-                "its JSONata sees the context as it was before the first message of the execution came"
+                "its JSONata sees the context as it was before the first message of the execution arrived"
             )
             store = json.dumps(builder.stores.get(kind, kind)).replace("{", "\\u007b").replace("}", "\\u007d")
             variables[f"{kind}_"] = as_template(f"{builder.context()}[{store}] ?? fromEntries([])")
@@ -198,6 +198,7 @@ def _members(value: list[Any] | Tree) -> list[Any]:
 def _require_variable(env: dict[str, Any], name: str) -> Any:
     if name not in env:
         raise UnsupportedNodeRedError(
-            f"One of its settings is the variable {name[:80]}, whose value does not come along: write it out."
+            f"One of its settings is the variable {name[:80]}, whose value is not in the export: replace it "
+            "with a literal value."
         )
     return env[name]

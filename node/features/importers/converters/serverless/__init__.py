@@ -28,7 +28,7 @@ _INLINED_SECTIONS: Final = ("authentications", "errors", "retries", "timeouts")
 _TYPES: Final = {"integer": "number"} | {
     each: each for each in ("string", "number", "boolean", "array", "object")
 }
-_UNREACHED: Final = "Nothing leads to it, so it is left out."
+_UNREACHED: Final = "Nothing leads to it, so it is omitted."
 
 
 def recognises(parsed: Any) -> bool:
@@ -73,21 +73,19 @@ def imported(parsed: Any, name: str) -> ImportResult:
 def _document(parsed: Any) -> Tree:
     if isinstance(parsed, dict) and _is_older(parsed):
         raise NotImportable(
-            "it is Serverless Workflow 0.8 or older, with `states`, which is another language than 1.0: "
-            "write it with `document` and `do`"
+            "it is Serverless Workflow 0.8 or older (with `states`), a different language from 1.0: rewrite "
+            "it with `document` and `do`"
         )
     if not recognises(parsed) or "do" not in parsed:
-        raise NotImportable("it is no Serverless Workflow 1.0, which has `document` and `do`")
+        raise NotImportable("it is not Serverless Workflow 1.0, which has `document` and `do`")
     document: Tree = parsed["document"]
     if not str(document.get("dsl", "1")).startswith("1"):
         raise NotImportable(
-            f"it is of version {str(document['dsl'])[:20]} of Serverless Workflow; only 1.0 is read"
+            f"it uses version {str(document['dsl'])[:20]} of Serverless Workflow; only 1.0 is supported"
         )
     evaluate = parsed.get("evaluate")
     if isinstance(evaluate, dict) and evaluate.get("language", "jq") != "jq":
-        raise NotImportable(
-            f"its expressions are in {str(evaluate['language'])[:20]}; only those in jq are read"
-        )
+        raise NotImportable(f"its expressions are in {str(evaluate['language'])[:20]}; only jq is supported")
     return document
 
 
@@ -112,7 +110,10 @@ def _extensions(tasks: TaskListConverter, parsed: Tree, cursor: FlowCursor) -> F
     listed = fields_of(parsed.get("use"), "use").get("extensions") or []
     for index, entry in enumerate(listed if isinstance(listed, list) else [listed]):
         for name, extension in fields_of(entry, "extensions").items():
-            why = "Nothing here runs before or after all tasks of a kind: add its tasks where they belong."
+            why = (
+                "Running tasks before or after all tasks of a kind is not supported: add its tasks where "
+                "they are needed."
+            )
             pointer = f"/use/extensions/{index}/{escape_pointer(name)}"
             cursor = tasks.add_placeholder(
                 name, pointer, fields_of(extension, name), cursor, why, "extension"
@@ -182,10 +183,10 @@ def _report_settings(tasks: TaskListConverter, parsed: Tree) -> None:
                 report(f"/use/{section}/{escape_pointer(name)}", name, f"use {section}", "same")
         elif section == "secrets" and isinstance(entries, list):
             for name in map(str, entries):
-                how = "Each of its fields that a request reads is a secret of its own."
+                how = "Each of its fields that a request reads becomes a separate secret."
                 report(f"/use/secrets/{escape_pointer(name)}", name, "use secrets", "different", how)
         elif section != "extensions":
-            report(f"/use/{section}", section, "use", "not_carried_over", "It has no counterpart here.")
+            report(f"/use/{section}", section, "use", "not_carried_over", "It is not supported.")
     for key in parsed:
         if key in ("timeout", "schedule", "evaluate") or key not in _KEYS:
             try:
@@ -196,38 +197,41 @@ def _report_settings(tasks: TaskListConverter, parsed: Tree) -> None:
 
 def _setting(tasks: TaskListConverter, key: str, value: Any) -> tuple[Verdict, str]:
     if key == "timeout":
-        raise UnsupportedTaskError("A workflow has no time limit of its own here, and runs without one.")
+        raise UnsupportedTaskError("Workflows have no time limit of their own, so this one runs without one.")
     if key == "evaluate":
         is_loose = fields_of(value, key).get("mode") == "loose"
         return (
-            ("different", "In values only what stands in `${ }` is computed.") if is_loose else ("same", "")
+            ("different", "In values, only the expressions inside `${ }` are evaluated.")
+            if is_loose
+            else ("same", "")
         )
     if key != "schedule":
         raise UnsupportedTaskError("Version 1.0 has no such key.")
     flow = tasks.file.paths.flow
     flow.builder.require(flow.schedule(_schedule(fields_of(value, key, ("cron", "every", "on")))))
-    return "different", "A schedule is kept apart from its workflow, and does nothing until it is put."
+    return (
+        "different",
+        "The schedule is stored separately from its workflow, and has no effect until you create it.",
+    )
 
 
 def _schedule(given: Tree) -> Tree:
     if len(given) != 1:
-        raise UnsupportedTaskError("A schedule here has one of `cron`, `every` and `on`.")
+        raise UnsupportedTaskError("A schedule must have exactly one of `cron`, `every` and `on`.")
     if "cron" in given:
         if not isinstance(given["cron"], str) or len(given["cron"].split()) not in (1, 5):
-            raise UnsupportedTaskError("Its `cron` does not have the five fields that cron has here.")
+            raise UnsupportedTaskError("Its `cron` does not have the required five fields.")
         return {"when": {"cron": given["cron"]}}
     if "every" in given:
         seconds = seconds_of(given["every"])
         if not seconds or seconds % 60:
-            raise UnsupportedTaskError("Its `every` is no whole number of minutes.")
+            raise UnsupportedTaskError("Its `every` is not a whole number of minutes.")
         return {"when": {"every": f"{seconds / 60:.0f}m"}}
     one = fields_of(fields_of(given["on"], "on", ("one",)).get("one"), "one", ("with",))
     attributes = fields_of(one.get("with"), "with", ("type", "source"))
     if "type" not in attributes or not all(
         isinstance(each, str) and "${" not in each for each in attributes.values()
     ):
-        raise UnsupportedTaskError(
-            "A schedule here waits for events of a `type` and `source` that are written out."
-        )
+        raise UnsupportedTaskError("A schedule can only wait for events with a literal `type` and `source`.")
     when = {"event" if key == "type" else key: each for key, each in attributes.items()}
     return {"when": when, "inputs": {"event": "{{ schedule.event }}"}}

@@ -68,9 +68,13 @@ def call(task: ServerlessTaskBuilder) -> Outcomes | None:
         (_http if name == "http" else _openapi)(task, fields_of(given, "with", _ARGUMENTS[name]))
         return None
     if name in ("asyncapi", "grpc", "mcp", "a2a"):
-        raise UnsupportedTaskError(f"No step speaks {name}: use a step of a package, or one in Python.")
+        raise UnsupportedTaskError(
+            f"No built-in step supports {name}: use a step from a package, or a Python step."
+        )
     if re.search("[:@/]", name):
-        raise UnsupportedTaskError("Its function is in a catalog, and an import fetches nothing.")
+        raise UnsupportedTaskError(
+            "Its function is in a catalog, and the importer does not fetch external files."
+        )
     if name in task.scope.functions:
         raise UnsupportedTaskError("Its function calls itself.")
     function = fields_of(task.file.resolve("functions", name), name)
@@ -101,7 +105,7 @@ class _RequestFields:
     def expression(self, expression: str) -> str:
         """Register a jq expression, and return the native expression for its result."""
         if found := re.fullmatch(_REFERENCE_PATTERN, expression):
-            return self.secret(found[1], f"`$secrets{found[1]}` of the file.")
+            return self.secret(found[1], f"`$secrets{found[1]}` in the file.")
         self._expressions.append(expression)
         return f"node.{self._step}[{len(self._expressions) - 1}]"
 
@@ -115,7 +119,7 @@ class _RequestFields:
         if (expression := unwrap_expression(value)) is not None:
             return self.expression(expression)
         task = self._task
-        task.notes.append(f"Its {what} is a secret to be set.")
+        task.notes.append(f"Its {what} becomes a secret that you must set.")
         known = task.file.credentials
         if text_of(value, what) not in known:
             name_hint = f"{task.paths.flow.id[:20]} {task.name[:20]} {what}"
@@ -158,7 +162,7 @@ def _http(task: ServerlessTaskBuilder, given: Tree) -> None:
     if (computed := unwrap_expression(method)) is not None:
         method = f"{{{{ upper({fields.expression(computed)}) }}}}"
     elif (method := method.upper()) not in _METHODS:
-        raise UnsupportedTaskError(f"No request here has the method {method[:20]}.")
+        raise UnsupportedTaskError(f"The HTTP method {method[:20]} is not supported.")
     data = {"method": method, "url": fields.url(uri)}
     data |= {
         key: fields.convert(given[key]) for key in ("headers", "query", "body") if given.get(key) is not None
@@ -180,7 +184,7 @@ def _openapi(task: ServerlessTaskBuilder, given: Tree) -> None:
     parameters = fields.convert(given.get("parameters") or {})
     if "secrets." in json.dumps([parameters, url]):
         raise UnsupportedTaskError(
-            "It has a secret among its parameters, which a step other than the request would show."
+            "One of its parameters is a secret, which a step other than the request would expose."
         )
     fields.compute()
     document = _add_request(task, "document", _with_authorization({"url": url}, for_document))
@@ -198,7 +202,7 @@ def _openapi(task: ServerlessTaskBuilder, given: Tree) -> None:
     program = {"program": _OPERATION, "input": f"{{{{ {document} }}}}", "variables": variables}
     request = task.step("request", "jq.run", program, error_kind="communication")
     task.notes.append(
-        "Each run reads the document, and sends parameters of the path, query and headers, and JSON."
+        "Each run reads the document, and sends path, query and header parameters and a JSON body."
     )
     _add_request_with_output(
         task,
@@ -228,10 +232,10 @@ def _add_request_with_output(
 ) -> None:
     output = given.get("output", "content")
     if output not in ("content", "response", "raw"):
-        raise UnsupportedTaskError("Its `output` is none of content, response and raw.")
+        raise UnsupportedTaskError("Its `output` is not content, response or raw.")
     timeout_s = task.timeout_s()
     sent = _with_authorization(data, authorization) | ({} if timeout_s is None else {"timeout": timeout_s})
-    task.notes.append("A redirect is followed.")
+    task.notes.append("Redirects are followed.")
     if output == "response":
         response = _add_request(task, "", sent | {"response": "full"})
         shown = {"method": data["method"], "uri": data["url"], "headers": data.get("headers", {})}
@@ -239,7 +243,7 @@ def _add_request_with_output(
         values |= {"headers": f"{{{{ {response}.headers }}}}", "content": f"{{{{ {response}.body }}}}"}
         task.set_data(task.step("response", "set", {"values": values}))
     elif output == "raw":
-        task.notes.append("An answer in JSON is written anew before it becomes base64.")
+        task.notes.append("A JSON response is re-serialized before it is encoded as base64.")
         body = _add_request(task, "", sent)
         task.set_data(f'base64(type({body}) == "bytes" ? {body} : text({body}))')
     else:
@@ -265,7 +269,7 @@ def _add_request(task: ServerlessTaskBuilder, part: str, data: Tree) -> str:
         task.cursor, task.name_hint(f"{part} is ok"), f"{response}.status < 300"
     )
     error = task.error(
-        "communication", f'"the answer has the status " + {response}.status', f"{response}.status"
+        "communication", f'"the response has the status " + {response}.status', f"{response}.status"
     )
     task.add_early_exits({ERROR: [task.paths.add_value(refused, task.name_hint(f"{part} refused"), error)]})
     return response if "response" in data else f"{response}.body"
@@ -280,7 +284,7 @@ def _authorization(task: ServerlessTaskBuilder, fields: _RequestFields, authenti
         return ""
     ((scheme, given), *others) = policy.items()
     if others or scheme not in ("basic", "bearer", "oauth2", "oidc"):
-        raise UnsupportedTaskError(f"No request here logs in by {', '.join(policy)[:40]}.")
+        raise UnsupportedTaskError(f"Authentication with {', '.join(policy)[:40]} is not supported.")
     given = fields_of(given, scheme)
     if scheme in ("oauth2", "oidc"):
         return f'"Bearer " + {_token(task, scheme, given)}.access_token'
@@ -301,7 +305,9 @@ def _authorization(task: ServerlessTaskBuilder, fields: _RequestFields, authenti
 
 def _token(task: ServerlessTaskBuilder, scheme: str, given: Tree) -> str:
     if "use" in given:
-        raise UnsupportedTaskError(f"A secret has its settings of {scheme}, and an import reads no secret.")
+        raise UnsupportedTaskError(
+            f"Its {scheme} settings are stored in a secret, which the importer cannot read."
+        )
     fields_of(
         given,
         scheme,
@@ -326,5 +332,5 @@ def _token(task: ServerlessTaskBuilder, scheme: str, given: Tree) -> str:
     else:
         path = text_of(fields_of(given.get("endpoints"), "endpoints").get("token", "/oauth2/token"), "token")
         url = f"{authority}/{escape_templates(path.lstrip('/'))}"
-    task.notes.append("A step asks for the token each time, and its result shows the token in the history.")
+    task.notes.append("A step requests the token each time, and its result exposes the token in the history.")
     return _add_request(task, "token", {"method": "POST", "url": url, "form": form})

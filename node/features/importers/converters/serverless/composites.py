@@ -45,7 +45,7 @@ _ARRAY: Final = 'if type == "array" then . else error("`for.in` gives no array b
 def variable_of(fields: Tree, key: str, default: str) -> str:
     name = fields.get(key, default)
     if not isinstance(name, str) or not re.fullmatch(r"(?!__)[A-Za-z_]\w*", name, re.ASCII):
-        raise UnsupportedTaskError(f"Its `{key}` is no name for a variable.")
+        raise UnsupportedTaskError(f"Its `{key}` is not a valid variable name.")
     return name
 
 
@@ -86,7 +86,7 @@ def fork(task: ServerlessTaskBuilder) -> Outcomes:
     if not branches:
         raise UnsupportedTaskError("It has no branches.")
     if competes and any(kind_of(each) in ("listen", "wait") for each in inner):
-        raise UnsupportedTaskError("Its branches compete and wait, and here no branch can stop another.")
+        raise UnsupportedTaskError("Its branches compete and wait, but one branch cannot stop another.")
     kinds, ends = {DONE: None}, []
     for name, pointer, branch in branches:
         outcomes = task.file.task(name, pointer, branch, task.cursor, task.scope)
@@ -104,7 +104,7 @@ def fork(task: ServerlessTaskBuilder) -> Outcomes:
     for each in ends:
         task.paths.flow.edge(each, step)
     if competes:
-        task.notes.append("All branches run to their end; the output is that of the first to end.")
+        task.notes.append("All branches run to completion; the output comes from the first one to end.")
         chosen = "first(sort(input, each => each.ended))"
     elif fields.get("compete") is True:
         chosen = "first(input)"
@@ -119,7 +119,8 @@ def fork(task: ServerlessTaskBuilder) -> Outcomes:
             chosen = f'find(input, each => each.outcome != "{DONE}") ?? {chosen}'
         if sum("export" in each for each in inner) > 1:
             task.notes.append(
-                "Each branch has a context of its own; that of the last which changes it goes on."
+                "Each branch has its own context; the workflow continues with that of the last branch that "
+                "changes it."
             )
     end = task.paths.add_value(replace(task.cursor, step=step, port=""), task.name_hint(), chosen)
     return task.paths.split_by_outcome(end.step, "", end.data, kinds, task.name_hint())
@@ -204,11 +205,11 @@ def _add_retry_loop(task: ServerlessTaskBuilder, catch: Tree, attempt: Any) -> O
     attempts = fields_of(limit.get("attempt"), "limit.attempt", ("count",))
     backoff = fields_of(retry.get("backoff"), "backoff", ("constant", "linear", "exponential"))
     if type(attempts.get("count", 0)) is not int:
-        raise UnsupportedTaskError("Its `count` of attempts is no whole number.")
+        raise UnsupportedTaskError("Its `count` of attempts is not an integer.")
     delay_s, least_s = seconds_of(retry.get("delay", {})), 0.0
     if "jitter" in retry:
         least_s = seconds_of(fields_of(retry["jitter"], "jitter", ("from", "to")).get("from"))
-        task.notes.append("The jitter of its retries is always the least that it allows.")
+        task.notes.append("Its retries always use the minimum jitter.")
     started = task.step("began", "expression", {"expression": "now()"}) if "duration" in limit else ""
     before, task.early_exits = task.early_exits, {}
 
@@ -246,11 +247,11 @@ def run(task: ServerlessTaskBuilder) -> None:
     fields = fields_of(task.definition["run"], "run")
     if "workflow" not in fields:
         raise UnsupportedTaskError(
-            "No built-in step starts a process: use `ssh.run` of the package ssh, or a step in Python."
+            "No built-in step starts a process: use `ssh.run` from the ssh package, or a Python step."
         )
     fields_of(fields, "run", ("workflow", "await"))
     if fields.get("await") is False:
-        raise UnsupportedTaskError("It does not wait for its workflow, and a `sub_workflow` always does.")
+        raise UnsupportedTaskError("It does not wait for its workflow, but a `sub_workflow` always does.")
     called = fields_of(fields["workflow"], "workflow", ("namespace", "name", "version", "input"))
     workflow_id = UniqueNameGenerator("-", "workflow").new(text_of(called.get("name"), "name"))
     given = called.get("input")

@@ -32,7 +32,7 @@ def emit(task: ServerlessTaskBuilder) -> None:
     task.set_data(task.step("event", "expression", {"expression": f"merge({defaults}, {given})"}))
     task.step("", "log", {"message": "{{ input.type ?? 'event' }}", "fields": {"event": "{{ input }}"}})
     task.notes.append(
-        "The event is its output and a line of the log, and goes nowhere: add a step that publishes it."
+        "The event becomes its output and a log line, but is not published: add a step that publishes it."
     )
 
 
@@ -59,10 +59,10 @@ def listen(task: ServerlessTaskBuilder) -> Outcomes:
     signal = task.paths.flow.new_id(task.name_hint())
     timeout_s = task.timeout_s()
     task.notes.append(
-        f"Events come as signals named `{signal}`, each with a whole CloudEvent as its payload."
+        f"Events arrive as signals named `{signal}`, each with a whole CloudEvent as its payload."
     )
     if timeout_s is not None:
-        task.notes.append("Its timeout counts anew from each event.")
+        task.notes.append("Its timeout restarts with each event.")
     before, task.early_exits = task.early_exits, {}
 
     def build_iteration(cursor: FlowCursor, iteration: str) -> Outcomes:
@@ -131,7 +131,7 @@ def _strategy(task: ServerlessTaskBuilder, to: dict[str, Any], first: int = 0) -
     filters = [to["one"]] if named == ["one"] else to[named[0]] if len(named) == 1 else None
     if not isinstance(filters, list):
         raise UnsupportedTaskError(
-            "It does not say whether it listens to `one`, `any` or `all` of some events."
+            "It does not specify whether it listens to `one`, `any` or `all` of some events."
         )
     tests = [_filter_condition(task, each) for each in filters] or ["true"]
     return tests, f"map(select(. >= {first})) | length >= {len(tests) if named == ['all'] else 1}"
@@ -140,7 +140,7 @@ def _strategy(task: ServerlessTaskBuilder, to: dict[str, Any], first: int = 0) -
 def _filter_condition(task: ServerlessTaskBuilder, event_filter: Any) -> str:
     fields = fields_of(event_filter, "filter", ("with", "correlate"))
     if "correlate" in fields:
-        task.notes.append("`correlate` is not checked: whoever sends a signal chooses the execution.")
+        task.notes.append("`correlate` is not checked: the sender of a signal chooses the execution.")
     tests = [
         f"(.[{json.dumps(key)}] == {program_of(value)})"
         if unwrap_expression(value) is None

@@ -57,10 +57,10 @@ class TaskPlaceholders:
         task = self._task
         unique = list({json.dumps(each): each for each in directives}.values())
         if not self._succeeds(task.process_input):
-            reason += " The placeholder also stands for the task's `input`."
+            reason += " The placeholder also replaces the task's `input`."
         has_output = self._succeeds(task.transform_output, is_dry_run=True)
         if not has_output:
-            reason += " The placeholder also stands for the task's `output`."
+            reason += " The placeholder also replaces the task's `output`."
         if any("export" in inner for _, _, inner in tasks_within(task.definition, task.pointer)):
             reason += " The tasks inside it no longer export to the context."
         chosen = ""

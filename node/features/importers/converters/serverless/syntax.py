@@ -27,16 +27,16 @@ def fields_of(value: Any, field_name: str, known: Collection[str] | None = None)
     if value is None:
         return {}
     if not isinstance(value, dict):
-        raise UnsupportedTaskError(f"Its `{field_name}` is no object.")
+        raise UnsupportedTaskError(f"Its `{field_name}` is not an object.")
     for key in value if known is not None else ():
         if known is not None and key not in known:
-            raise UnsupportedTaskError(f"Its `{field_name}` has `{key[:60]}`, which has no counterpart here.")
+            raise UnsupportedTaskError(f"Its `{field_name}` has `{key[:60]}`, which is not supported.")
     return value
 
 
 def text_of(value: Any, field_name: str) -> str:
     if not isinstance(value, str) or not value.strip():
-        raise UnsupportedTaskError(f"Its `{field_name}` is missing, or is no text.")
+        raise UnsupportedTaskError(f"Its `{field_name}` is missing or is not a string.")
     return value
 
 
@@ -49,7 +49,7 @@ def seconds_of(duration: Any) -> float:
         return round(float(sum(count * _UNITS_S[unit] for unit, count in duration.items())), 3)
     found = _ISO.fullmatch(duration) if isinstance(duration, str) else None
     if found is None:
-        raise UnsupportedTaskError("It has a duration that is computed, counts months or years, or is none.")
+        raise UnsupportedTaskError("It has a duration that is computed, uses months or years, or is invalid.")
     units_s = (604800, 86400, 3600, 60, 1)
     return sum(float(count or 0) * unit_s for count, unit_s in zip(found.groups(), units_s, strict=True))
 
@@ -69,12 +69,12 @@ def kind_of(task: Tree) -> str:
 def tasks_of(listed: Any, pointer: str) -> list[tuple[str, str, Tree]]:
     """Return the name, JSON pointer and definition of each task in a list. Raises `NotImportable`."""
     if not isinstance(listed, list):
-        raise NotImportable(f"{pointer} is no list of tasks: each begins with `- NAME:`")
+        raise NotImportable(f"{pointer} is not a list of tasks: each task must start with `- NAME:`")
     tasks = []
     for index, entry in enumerate(listed):
         if not isinstance(entry, dict) or len(entry) != 1 or not isinstance(next(iter(entry.values())), dict):
             raise NotImportable(
-                f"{pointer}/{index} is no task: write one name, and its fields indented below it"
+                f"{pointer}/{index} is not a task: write a single name, with its fields indented below it"
             )
         ((name, task),) = entry.items()
         tasks.append((name, f"{pointer}/{index}/{escape_pointer(name)}", task))

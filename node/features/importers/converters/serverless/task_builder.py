@@ -82,7 +82,7 @@ class ServerlessFile:
             return value
         found = fields_of(fields_of(self.root.get("use"), "use").get(section), section).get(value)
         if found is None:
-            raise UnsupportedTaskError(f"It names `{value[:60]}`, which `use.{section}` does not have.")
+            raise UnsupportedTaskError(f"It refers to `{value[:60]}`, which is not in `use.{section}`.")
         return found
 
 
@@ -203,7 +203,7 @@ class ServerlessTaskBuilder:
         `more` holds additional variables.
         """
         if not program:
-            raise UnsupportedTaskError("It has an expression that is empty.")
+            raise UnsupportedTaskError("It has an empty expression.")
         given = of or self.cursor.data
         variables = self._variables(program, more or {})
         if program == ".":
@@ -235,10 +235,11 @@ class ServerlessTaskBuilder:
                 described.setdefault(name, {}).update([self._descriptor_field(name, path)])
             elif name == "secrets":
                 raise UnsupportedTaskError(
-                    "It computes with `$secrets`, which here only stand in a request as they are."
+                    "It uses `$secrets` in a computation, but secrets can only be used unchanged in a "
+                    "request."
                 )
             elif name in ("runtime", "authorization"):
-                raise UnsupportedTaskError(f"It reads `${name}`, which has no counterpart here.")
+                raise UnsupportedTaskError(f"It reads `${name}`, which is not supported.")
         for name, fields in described.items():
             found[name] = f"{{{', '.join(f'{key}: {value}' for key, value in fields.items())}}}"
         return found
@@ -261,7 +262,7 @@ class ServerlessTaskBuilder:
             },
         }[name]
         if key not in fields:
-            raise UnsupportedTaskError(f"It reads `${name}{path[:60]}`, which has no counterpart here.")
+            raise UnsupportedTaskError(f"It reads `${name}{path[:60]}`, which is not supported.")
         return key, fields[key]
 
     def process_input(self) -> None:
@@ -294,13 +295,13 @@ class ServerlessTaskBuilder:
             return
         schema = fields_of(given["schema"], "schema", ("format", "document"))
         if not str(schema.get("format", "json")).startswith("json") or "document" not in schema:
-            raise UnsupportedTaskError(f"The schema of its {part} is no JSON Schema that stands in the file.")
+            raise UnsupportedTaskError(f"The schema of its {part} is not an inline JSON Schema.")
         document = {
             key: each for key, each in fields_of(schema["document"], "document").items() if key != "$schema"
         }
         text = json.dumps(document)
         self.notes += [
-            f"Its schema is checked by draft 7, which passes over `{each}`."
+            f"Its schema is validated as draft 7, which ignores `{each}`."
             for each in _NEWER_KEYWORDS
             if f'"{each}":' in text
         ]

@@ -92,7 +92,8 @@ class TaskListConverter:
                 return END if then == END else DONE
             if not isinstance(then, str) or then not in indexes:
                 raise NotImportable(
-                    f"{tasks[index][1]}: `then` names {str(then)[:60]!r}, which is no task of its list"
+                    f"{tasks[index][1]}: `then` refers to {str(then)[:60]!r}, which is not a task in the "
+                    "same list"
                 )
             return indexes[then]
 
@@ -171,7 +172,9 @@ class TaskListConverter:
         if not has_loops:
             return outcomes
         if not wired.ends:
-            raise NotImportable(f"{tasks[0][1]}: its list of tasks goes round for ever: let one of them end")
+            raise NotImportable(
+                f"{tasks[0][1]}: its list of tasks loops forever: make one of the tasks end the list"
+            )
         ends = [jumps.materialize_exit(paths.flow, each) for each in wired.ends]
         last = paths.flow.step(f"after {tasks[0][0]}", "renderer", {})
         for step, port in ends:
@@ -185,7 +188,7 @@ class TaskListConverter:
         # Inlined functions multiply tasks, and the step limit does not count empty ones.
         if self._count > STEPS_MAX:
             raise NotImportable(
-                f"it has more than {STEPS_MAX:,} tasks, with those of functions: import it in parts"
+                f"it has more than {STEPS_MAX:,} tasks, including those in functions: import it in parts"
             )
         first = len(self._flow.tree["nodes"])
         task = ServerlessTaskBuilder(self.file, name, pointer, definition, cursor, scope)
@@ -213,9 +216,7 @@ class TaskListConverter:
         verdict: Verdict = "not_carried_over" if placeholders.steps else "different" if notes else "same"
         self.report(pointer, name, kind_of(definition), verdict, notes, own)
         if "timeout" in definition and not task.has_used_timeout:
-            why_not = (
-                "Only a request and a wait for events have a time limit here; the task runs without one."
-            )
+            why_not = "Only requests and waits for events can have a time limit; this task runs without one."
             self.report(f"{pointer}/timeout", name, "timeout", "not_carried_over", why_not, own[:1])
         return [*skipped, *exits], task.early_exits
 
@@ -275,7 +276,7 @@ def _cases(task: Tree) -> list[tuple[str, Tree]]:
 def _add_task_steps(task: ServerlessTaskBuilder) -> Exits:
     kind = next((each for each in KINDS if each in task.definition), None)
     if kind is None:
-        raise UnsupportedTaskError("It is no kind of task that version 1.0 has.")
+        raise UnsupportedTaskError("It is not a task type of version 1.0.")
     fields_of(task.definition, "definition", (kind, *_EXTRA_FIELDS.get(kind, ()), *_COMMON_FIELDS))
     task.process_input()
     then = task.definition.get("then", _CONTINUE)

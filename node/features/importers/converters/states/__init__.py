@@ -56,7 +56,7 @@ def imported(parsed: Any, name: str) -> ImportResult:
     if STARTED in flow.steps:
         flow.edge(STARTED, START)
     for key in sorted(parsed.keys() - _KNOWN):
-        flow.report(key, "setting", "not_carried_over", "It is no field of the States Language.")
+        flow.report(key, "setting", "not_carried_over", "It is not a field of the States Language.")
     return builder.imported
 
 

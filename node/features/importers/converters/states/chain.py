@@ -102,7 +102,7 @@ class StepChain:
             self.ensure_entry()
         if not self._compiles(data):
             self.add_placeholder(
-                "It needs an expression that is longer or deeper than those here may be.",
+                "It needs an expression that exceeds the length or depth limit.",
                 returns="the value that the next step reads as `input`",
             )
         step_id = self.flow.new_id(f"{self.entry[:40]}_{part}") if self.steps else self.entry

@@ -89,7 +89,7 @@ def _condition(values: StateDataFlow, rule: Tree, base: str) -> str:
         return f"not ({_condition(values, field(where, rule, name, dict), base)})"
     if name in ("And", "Or"):
         if not objects(where, rule, name):
-            raise invalid(where, f"{name} must have a rule")
+            raise invalid(where, f"{name} must have at least one rule")
         return f" {name.lower()} ".join(f"({_condition(values, each, base)})" for each in rule[name])
     try:
         return _comparison(values, name, rule, base)
@@ -113,7 +113,7 @@ def _comparison(values: StateDataFlow, name: str, rule: Tree, base: str) -> str:
         return test if rule[name] else f"not ({test})"
     found = _COMPARISON.fullmatch(name)
     if found is None:
-        raise invalid(where, f"{name[:80]} is no comparison")
+        raise invalid(where, f"{name[:80]} is not a comparison")
     kind, sign = found[1], _SIGNS[found[2]]
     if found[3]:
         other = _Variable(values, field(where, rule, name, str), base)
@@ -121,7 +121,7 @@ def _comparison(values: StateDataFlow, name: str, rule: Tree, base: str) -> str:
     elif type(rule[name]) not in _CONSTANTS[kind] or (
         kind == "Timestamp" and not re.fullmatch(_TIMESTAMP, rule[name])
     ):
-        raise invalid(where, f"{name} has a value of another type")
+        raise invalid(where, f"{name} has a value of the wrong type")
     else:
         tests, right = (
             [] if sign == "==" and kind != "Timestamp" else [variable.is_a(kind)],
@@ -143,9 +143,7 @@ class _Variable:
     def __init__(self, values: StateDataFlow, text: str, base: str) -> None:
         path = json_path.parse(text)
         if not path.is_reference:
-            raise UnsupportedStatesSyntaxError(
-                f"A rule asks about {text[:80]!r}, which selects several values."
-            )
+            raise UnsupportedStatesSyntaxError(f"A rule tests {text[:80]!r}, which selects several values.")
         self._chain = values.chain
         root, parts = values.resolve_root(path, base)
         self.value = json_path.select_expression(self._chain, root, parts)

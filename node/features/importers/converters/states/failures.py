@@ -102,10 +102,10 @@ def add_error_handlers(values: StateDataFlow, entries: Mapping[str, str]) -> lis
 def _matches(values: StateDataFlow, handler: Tree) -> str:
     names = field(values.chain.where, handler, "ErrorEquals", list)
     if not names or not all(type(each) is str for each in names):
-        raise invalid(values.chain.where, "ErrorEquals must be an array of the names of errors")
+        raise invalid(values.chain.where, "ErrorEquals must be an array of error names")
     if _ARE_RUNTIME.intersection(names):
         values.chain.report_difference(
-            "A path or function that fails is States.Runtime, which is neither retried nor caught."
+            "A path or function that fails raises States.Runtime, which is neither retried nor caught."
         )
     if "States.ALL" in names or {"States.TaskFailed", "States.Timeout"} <= set(names):
         return "true"
@@ -119,7 +119,7 @@ def _matches(values: StateDataFlow, handler: Tree) -> str:
 def _backoff_expression(values: StateDataFlow, retrier: Tree, count: str) -> str:
     where = values.chain.where
     if field(where, retrier, "JitterStrategy", str, "NONE") != "NONE":
-        values.chain.report_difference("The waits between attempts have their full length, without jitter.")
+        values.chain.report_difference("Retries wait for the full delay, without jitter.")
     first, rate = (
         field(where, retrier, "IntervalSeconds", int, 1),
         field(where, retrier, "BackoffRate", float, 2),

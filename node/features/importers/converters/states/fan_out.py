@@ -30,7 +30,7 @@ def parallel(values: StateDataFlow, base: str, convert_branch: BranchConverter) 
     chain = values.chain
     branches = objects(chain.where, chain.state, "Branches")
     if not branches:
-        raise invalid(chain.where, "Branches must have a branch")
+        raise invalid(chain.where, "Branches must have at least one branch")
     given = chain.value("arguments", values.arguments(base))
     is_guarded = bool(chain.state.get("Retry") or chain.state.get("Catch"))
     if is_guarded:
@@ -56,7 +56,9 @@ def map_state(values: StateDataFlow, base: str, convert_branch: BranchConverter)
     processor = field(chain.where, state, "Iterator" if "Iterator" in state else "ItemProcessor", dict)
     is_distributed = field(chain.where, processor, "ProcessorConfig", dict, {}).get("Mode") == "DISTRIBUTED"
     if is_distributed:
-        chain.report_difference("Its items run in this execution, and it fails with the error of an item.")
+        chain.report_difference(
+            "Its items run in this execution, and if an item fails, it fails with that item's error."
+        )
     items = _items(values, base)
     selector = next((state[name] for name in ("ItemSelector", "Parameters") if name in state), None)
     if "ItemBatcher" in state:
@@ -87,14 +89,15 @@ def map_state(values: StateDataFlow, base: str, convert_branch: BranchConverter)
             each.verdict == "not_carried_over" for each in chain.flow.builder.imported.constructs[reported:]
         ):
             chain.report_difference(
-                "It tolerates no failure, which would hide what is not carried over: see _tolerated_failures."
+                "It tolerates no failures, because that would hide what is not carried over: see "
+                "_tolerated_failures."
             )
             written = chain.flow.steps[loop]["data"]
             written["_tolerated_failures"] = written.pop("tolerated_failures")
     chain.tail = (loop, "done")
     if "ResultWriter" in state:
         written = chain.add_placeholder(
-            "Its ResultWriter writes to S3 in a layout of AWS: put an `s3` step in its place.",
+            "Its ResultWriter writes to S3 in an AWS-specific layout: replace it with an `s3` step.",
             receives=("the array of the items' results", f"node.{loop}.results"),
             returns="the state's result",
         )
@@ -107,7 +110,7 @@ def _items(values: StateDataFlow, base: str) -> str:
     chain, state = values.chain, values.chain.state
     if "ItemReader" in state:
         items = chain.add_placeholder(
-            "Its ItemReader reads from S3: put an `s3` step and a `parse` step in its place.",
+            "Its ItemReader reads from S3: replace it with an `s3` step and a `parse` step.",
             receives=("the state's input", base),
             returns="the array of items",
         )
@@ -134,7 +137,7 @@ def _batches(values: StateDataFlow, items: str, base: str) -> str:
     batcher = field(chain.where, chain.state, "ItemBatcher", dict)
     size = values.setting(batcher, "MaxItemsPerBatch", int, base)
     if "MaxInputBytesPerBatch" in batcher or "MaxInputBytesPerBatchPath" in batcher:
-        chain.report_difference("Batches are bounded by their number of items alone, not by bytes.")
+        chain.report_difference("Batches are limited only by their number of items, not by bytes.")
     batch_input = ""
     if "BatchInput" in batcher:
         batch_input = (

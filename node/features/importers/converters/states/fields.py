@@ -29,7 +29,7 @@ FIELDS: Final[Mapping[str, frozenset[str]]] = {
 }
 _JSONATA_ONLY: Final = frozenset({"Output", "Arguments", "Items"})
 _JSONPATH_ONLY: Final = frozenset({"Parameters", "Result", "ResultSelector"})
-_KINDS: Final = {str: "a text", dict: "an object", list: "an array", int: "a whole number", float: "a number"}
+_KINDS: Final = {str: "a text", dict: "an object", list: "an array", int: "an integer", float: "a number"}
 
 
 class UnsupportedStatesSyntaxError(Exception):
@@ -37,7 +37,7 @@ class UnsupportedStatesSyntaxError(Exception):
 
 
 def invalid(where: str, what: str) -> NotImportable:
-    return NotImportable(f"{where}: {what}. Step Functions would refuse it too; mend the definition.")
+    return NotImportable(f"{where}: {what}. Step Functions would also reject it; fix the definition.")
 
 
 def describe_state(name: str) -> str:
@@ -82,7 +82,9 @@ def check_language(where: str, tree: Tree, *, is_jsonata: bool) -> None:
     """Reject fields of the other query language, which would otherwise be silently ignored."""
     for name in tree:
         if (name in _JSONPATH_ONLY or name.endswith("Path")) if is_jsonata else name in _JSONATA_ONLY:
-            raise invalid(where, f"{name[:80]} is no field with {'JSONata' if is_jsonata else 'JSONPath'}")
+            raise invalid(
+                where, f"{name[:80]} is not a valid field with {'JSONata' if is_jsonata else 'JSONPath'}"
+            )
 
 
 def successors_of(name: str, state: Tree) -> list[str]:
@@ -96,7 +98,7 @@ def successors_of(name: str, state: Tree) -> list[str]:
     if kind == "Choice":
         rules = objects(where, state, "Choices")
         if not rules:
-            raise invalid(where, "Choices must have a rule")
+            raise invalid(where, "Choices must have at least one rule")
         default = [field(where, state, "Default", str)] if "Default" in state else []
         return [field(where, rule, "Next", str) for rule in rules] + default
     if (state.get("End") is True) == ("Next" in state):

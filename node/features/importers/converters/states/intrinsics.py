@@ -110,13 +110,13 @@ def _function(chain: StepChain, name: str, arguments: list[_Argument]) -> str:
             return f"sha256({text})"
         case "Hash", _:
             raise UnsupportedStatesSyntaxError(
-                "States.Hash comes along only where 'SHA-256' is written as its algorithm."
+                "States.Hash is supported only with the literal algorithm 'SHA-256'."
             )
         case "UUID", []:
             return "node." + chain.add("uuid", "jsonata.run", {"expression": ForeignCode(UUID)})
         case "MathRandom", [low, high, *seed] if len(seed) <= 1:
             if seed:
-                chain.report_difference("States.MathRandom passes over its seed.")
+                chain.report_difference("States.MathRandom ignores its seed.")
             data = {"expression": ForeignCode("from + $floor($random() * (to - from))")}
             limits = {
                 "from": TemplatedExpression(f"round({low})"),
@@ -124,14 +124,14 @@ def _function(chain: StepChain, name: str, arguments: list[_Argument]) -> str:
             }
             return "node." + chain.add("random", "jsonata.run", {**data, "input": limits})
     if (name, len(values)) not in _FORMULAS:
-        raise UnsupportedStatesSyntaxError(f"States.{name[:80]} with these arguments has no counterpart.")
+        raise UnsupportedStatesSyntaxError(f"States.{name[:80]} with these arguments is not supported.")
     return _FORMULAS[name, len(values)].format(*values)
 
 
 def _convert_format(chain: StepChain, template: _Argument, values: list[str]) -> str:
     if template.written is None:
         chain.report_difference(
-            "In a template of States.Format that comes from the data, a backslash is no escape."
+            "In a States.Format template that comes from the data, a backslash is not an escape character."
         )
         parts = f'split({template.value}, "{{}}")'
         fitting = f"length({parts}) == {len(values) + 1} ? {parts} : [].as_many_arguments_as_braces"
@@ -146,7 +146,7 @@ def _convert_format(chain: StepChain, template: _Argument, values: list[str]) ->
                 texts[-1] += written[-1]
         if len(texts) != len(values) + 1:
             raise UnsupportedStatesSyntaxError(
-                "States.Format has not as many arguments as its template has braces."
+                "The number of arguments of States.Format does not match the placeholders in its template."
             )
         pieces = [literal(each) for each in texts]
     joined = [
@@ -162,5 +162,5 @@ def _unescaped(text: str) -> str:
 
 def _syntax_error(text: str) -> UnsupportedStatesSyntaxError:
     return UnsupportedStatesSyntaxError(
-        f"{text[:80]!r} is neither a path nor a call of an intrinsic function."
+        f"{text[:80]!r} is neither a path nor a call to an intrinsic function."
     )

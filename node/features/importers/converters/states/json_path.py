@@ -76,7 +76,7 @@ class JsonPath:
 def parse(text: str) -> JsonPath:
     """Parse a path. Raises `UnsupportedStatesSyntaxError`."""
     unknown = UnsupportedStatesSyntaxError(
-        f"The path {text[:80]!r} has a form for which there is no exact counterpart."
+        f"The path {text[:80]!r} uses a form that has no exact equivalent."
     )
     root = _ROOT.match(text)
     if root is None or len(text) > PATH_CHARS_MAX:
@@ -129,9 +129,7 @@ def insert_expression(chain: StepChain, base: str, parts: Sequence[JsonPathSegme
         part, parent = parts[at], select_expression(chain, base, parts[:at])
         if isinstance(part, int):
             if part < 0:
-                raise UnsupportedStatesSyntaxError(
-                    "A ResultPath that counts from the end has no counterpart."
-                )
+                raise UnsupportedStatesSyntaxError("A ResultPath that counts from the end is not supported.")
             there = f"[{select_expression(chain, parent, [part])}, {value}][1]"
             value = f"(slice({parent}, 0, {part}) + [{there}] + slice({parent}, {part + 1}))"
         else:

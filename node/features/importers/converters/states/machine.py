@@ -62,9 +62,9 @@ class StateMachineConverter:
     def _check_depth(self, name: str) -> None:
         if self.depth > LOOP_DEPTH_MAX:
             raise NotImportable(
-                f"{describe_state(name)} would be in more than {LOOP_DEPTH_MAX} loops (each Map, "
-                "Retry, caught Parallel and "
-                "jump back is one): move the inner states into a state machine of their own"
+                f"{describe_state(name)} would be in more than {LOOP_DEPTH_MAX} loops (each Map, Retry, "
+                "caught Parallel and backward jump counts as one): move the inner states into a state "
+                "machine of their own"
             )
 
     def _state(self, name: str, state: Tree, entry: str, entries: Mapping[str, str]) -> dict[str, JumpState]:
@@ -97,7 +97,7 @@ class StateMachineConverter:
         constructs = self.flow.builder.imported.constructs
         index = len(constructs)
         if unknown:
-            chain.add_placeholder(f"Its field {unknown[0][:80]} is not known.")
+            chain.add_placeholder(f"Its field {unknown[0][:80]} is unknown.")
         exits = self._add_steps(values, entries)
         chain.steps[:0] = built
         chain.report()
@@ -171,12 +171,12 @@ def _graph(where: str, tree: Tree) -> tuple[str, dict[str, Tree], dict[str, list
     ):
         for target in targets:
             if target not in states:
-                raise invalid(source, f"it leads to {target[:80]!r}, which is not among the states beside it")
+                raise invalid(source, f"it leads to {target[:80]!r}, which is not a state at the same level")
     reached = jumps.reachable_states(start, successors)
     if len(reached) < len(states):
         raise invalid(describe_state(min(states.keys() - set(reached))), "nothing leads to it")
     if all(successors[name] and states[name].get("End") is not True for name in states):
-        raise invalid(where, 'no state is the last: none has "End": true, or is of the type Succeed or Fail')
+        raise invalid(where, 'there is no terminal state: none has "End": true or is of type Succeed or Fail')
     return start, states, successors
 
 
@@ -203,7 +203,7 @@ def _fail(values: StateDataFlow) -> None:
     code, message = (values.setting(chain.state, name, str, values.raw) for name in ("Error", "Cause"))
     if code in (*failures.ERROR_NAMES, NOT_CARRIED_OVER, "failed"):
         chain.report_difference(
-            f"A Retry or Catch around it takes {literal(code)} for the code of that name here."
+            f"An enclosing Retry or Catch treats {literal(code)} as Thaiyyal's error code of the same name."
         )
     chain.add(
         "fail",

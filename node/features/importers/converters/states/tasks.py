@@ -44,11 +44,14 @@ def task(values: StateDataFlow, base: str) -> str:
     if "HeartbeatSeconds" in state or "HeartbeatSecondsPath" in state:
         chain.report_difference("No heartbeats are expected.")
     if "Credentials" in state:
-        chain.report_difference("No role is assumed: Credentials is left out.")
+        chain.report_difference("No role is assumed: Credentials is omitted.")
     if service == "http:invoke" or service in _CHILDREN:
         if not isinstance(arguments, dict):
             return _add_placeholder(
-                values, arguments, timeout, "Its arguments are computed as a whole: write their fields."
+                values,
+                arguments,
+                timeout,
+                "Its arguments are computed as a whole: specify their fields individually.",
             )
         return (
             _request(values, arguments, timeout)
@@ -58,12 +61,12 @@ def task(values: StateDataFlow, base: str) -> str:
     if ":lambda:" in resource:
         what = "a Lambda function"
     else:
-        what = f"{service[:80]} of AWS" if service else "an activity or a resource of AWS"
+        what = f"AWS {service[:80]}" if service else "an activity or an AWS resource"
     return _add_placeholder(
         values,
         arguments,
         timeout,
-        f"It calls {what}: put a step of yours in the place of the one that fails.",
+        f"It calls {what}: replace the failing placeholder with your own step.",
     )
 
 
@@ -75,7 +78,7 @@ def _add_placeholder(values: StateDataFlow, arguments: Any, timeout: Any, reason
     else:
         given = chain.value("arguments", arguments)
     if isinstance(timeout, TemplatedExpression):
-        chain.report_difference("Its computed timeout does not hold.")
+        chain.report_difference("Its computed timeout is not enforced.")
     result = chain.add_placeholder(
         reason, receives=("the task's arguments", given), returns="the task's result", **_policy(timeout)
     )
@@ -94,17 +97,17 @@ def _request(values: StateDataFlow, arguments: Tree, timeout: Any) -> str:
         raise invalid(chain.where, "http:invoke needs ApiEndpoint and Method")
     if unknown := sorted(arguments.keys() - _REQUEST_ARGUMENTS):
         return _add_placeholder(
-            values, arguments, timeout, f"The argument {unknown[0][:80]} of http:invoke has no counterpart."
+            values, arguments, timeout, f"The argument {unknown[0][:80]} of http:invoke is not supported."
         )
     is_form = transform == {"RequestBodyEncoding": "URL_ENCODED"}
     if not is_form and transform not in ({}, {"RequestBodyEncoding": "NONE"}):
-        return _add_placeholder(values, arguments, timeout, "Its Transform has no counterpart.")
+        return _add_placeholder(values, arguments, timeout, "Its Transform is not supported.")
     if "${" in url and not isinstance(url, TemplatedExpression):
         return _add_placeholder(
             values,
             arguments,
             timeout,
-            "Its ApiEndpoint has a ${…} that CloudFormation fills in: write it out.",
+            "Its ApiEndpoint has a ${…} that CloudFormation fills in: replace it with a literal value.",
         )
     data: Tree = {"url": url, "method": method}
     for step_field, argument in (
@@ -114,19 +117,22 @@ def _request(values: StateDataFlow, arguments: Tree, timeout: Any) -> str:
     ):
         if argument in arguments:
             if step_field != "body" and not isinstance(arguments[argument], (dict, TemplatedExpression)):
-                return _add_placeholder(values, arguments, timeout, f"Its {argument} is no object.")
+                return _add_placeholder(values, arguments, timeout, f"Its {argument} is not an object.")
             data[step_field] = arguments[argument]
     login = arguments.get("Authentication") or arguments.get("InvocationConfig")
     if login is not None:
         arn = login.get("ConnectionArn") if isinstance(login, dict) else None
         if not isinstance(arn, str) or isinstance(arn, TemplatedExpression):
             return _add_placeholder(
-                values, arguments, timeout, "Its connection is chosen while it runs: write it out."
+                values,
+                arguments,
+                timeout,
+                "Its connection is chosen at run time: replace it with a literal value.",
             )
         data["client"] = chain.flow.builder.connection_name(
             arn.rpartition(":connection/")[2].partition("/")[0], arn
         )
-        about = "In the place of the connection of EventBridge: the address that requests stay under, and the login."
+        about = "Replaces the EventBridge connection: the base URL of the requests, and the credentials."
         chain.flow.builder.require(ImportPrerequisite("connection", data["client"], about, "http"))
     if isinstance(timeout, TemplatedExpression):
         chain.report_difference(
@@ -144,9 +150,7 @@ def _request(values: StateDataFlow, arguments: Tree, timeout: Any) -> str:
     code = TemplatedExpression(f'"States.Http.StatusCode." + {response}.status')
     chain.fail("refused", (is_good, "false"), code, TemplatedExpression(f"text({response}.body)"))
     chain.tail = (is_good, "true")
-    chain.report_difference(
-        "The result has no StatusText, and its Headers are texts under names in small letters."
-    )
+    chain.report_difference("The result has no StatusText, and its Headers are strings with lowercase names.")
     return f"{{Headers: {response}.headers, ResponseBody: {response}.body, StatusCode: {response}.status}}"
 
 
@@ -155,7 +159,10 @@ def _child(values: StateDataFlow, service: str, arguments: Tree, timeout: Any) -
     arn = arguments.get("StateMachineArn")
     if not isinstance(arn, str) or isinstance(arn, TemplatedExpression):
         return _add_placeholder(
-            values, arguments, timeout, "Its state machine is chosen while it runs: write it out."
+            values,
+            arguments,
+            timeout,
+            "Its state machine is chosen at run time: replace it with a literal value.",
         )
     name, _, version = arn.rpartition(":stateMachine:")[2].partition(":")
     workflow_id = UniqueNameGenerator("-", "workflow").new(name)
@@ -173,13 +180,14 @@ def _child(values: StateDataFlow, service: str, arguments: Tree, timeout: Any) -
     )
     chain.fail("call_failed", (step, "error"), code, TemplatedExpression("input.error.message"))
     if service == _CHILDREN[0]:
-        chain.report_difference("It waits for the other workflow, and fails with it.")
+        chain.report_difference("It waits for the other workflow, and fails if that workflow fails.")
     if version:
         chain.report_difference("The live version of the other workflow runs.")
     if isinstance(timeout, TemplatedExpression):
-        chain.report_difference("Its computed timeout does not hold.")
+        chain.report_difference("Its computed timeout is not enforced.")
     chain.report_difference(
-        "The result has only ExecutionArn (an id of ours), Status, Input and Output; a Cause is plain text."
+        "The result has only ExecutionArn (a Thaiyyal execution id), Status, Input and Output; a Cause is "
+        "plain text."
     )
     sent, output = (given, f"node.{step}.value")
     if service != _CHILDREN[2]:

@@ -104,7 +104,7 @@ class StateDataFlow:
             is_computed = not self.is_jsonata and key.endswith(".$")
             name = key[:-2] if is_computed else key
             if name in found:
-                raise invalid(self.chain.where, f"the field {name[:80]!r} is there twice")
+                raise invalid(self.chain.where, f"the field {name[:80]!r} appears twice")
             found[name] = (
                 TemplatedExpression(self.read(checked(self.chain.where, tree, key, str), base))
                 if is_computed
@@ -165,20 +165,20 @@ class StateDataFlow:
         """Return the entries of the context object whose paths start with `names`."""
         if names and names[0] == "Task":
             raise UnsupportedStatesSyntaxError(
-                "There is no task token: a `wait_signal` step and its link do that here."
+                "There is no task token: use a `wait_signal` step and its signed link instead."
             )
         if tuple(names) == ("Execution", "RoleArn"):
-            raise UnsupportedStatesSyntaxError("An execution has no role of AWS.")
+            raise UnsupportedStatesSyntaxError("An execution has no AWS role.")
         found: Tree = {}
         for key, value in self.context.items():
             if key[: len(names)] == tuple(names):
                 found.setdefault(key[0], {})[key[1]] = TemplatedExpression(value)
                 if key[1] == "Id" or key == ("Execution", "Name"):
                     self.chain.report_difference(
-                        "The context object has the ids of the execution and the workflow here, no ARNs."
+                        "The context object contains the execution and workflow ids instead of ARNs."
                     )
                 if key == ("State", "EnteredTime"):
-                    self.chain.report_difference("State.EnteredTime is the moment at which it is read.")
+                    self.chain.report_difference("State.EnteredTime is the time at which it is read.")
                 if key == ("Execution", "StartTime") and STARTED not in self.chain.flow.steps:
                     self.chain.flow.put(STARTED, "expression", {"expression": _NOW})
         return found
@@ -197,7 +197,9 @@ class StateDataFlow:
             try:
                 path = json_path.parse(result_path)
                 if path.root or not path.is_reference:
-                    raise invalid(chain.where, "ResultPath must name one place in the state's input")
+                    raise invalid(
+                        chain.where, "ResultPath must refer to a single location in the state's input"
+                    )
                 output = json_path.insert_expression(chain, self.raw, path.parts, result)
             except UnsupportedStatesSyntaxError as error:
                 both = ("`{input, result}`", f"{{input: {self.raw}, result: {result}}}")
@@ -213,7 +215,7 @@ class StateDataFlow:
         try:
             if missing := _MISSING_FUNCTIONS.search(source):
                 raise UnsupportedStatesSyntaxError(
-                    f"What Step Functions adds to JSONata as ${missing[1] or missing[2]} is not here."
+                    f"${missing[1] or missing[2]}, which Step Functions adds to JSONata, is not available."
                 )
             states = self._states(source)
         except UnsupportedStatesSyntaxError as error:

@@ -84,7 +84,7 @@ def describe_internal_host(host: str) -> str:
         return ""
     if "." not in host:
         return "a host without a domain"
-    return "a name of an inner network" if _INTERNAL_HOST_SUFFIX.search(host) else ""
+    return "an internal host name" if _INTERNAL_HOST_SUFFIX.search(host) else ""
 
 
 def mail_addresses(text: str) -> Iterator[str]:

@@ -41,9 +41,9 @@ WORKFLOW_FILE: Final = "workflow.json"
 ALLOWED: Final = "allowed"
 _DIFFERENCES_MAX: Final = 5  # reported per sample
 _ADVICE: Final = {
-    "secret": "keep it in a connection or a secret, and change it if others have seen it",
-    "address": "make it a parameter, or write one under example.com",
-    "mail": "write one under example.com",
+    "secret": "store it in a connection or a secret, and rotate it if others have seen it",
+    "address": "make it a parameter, or use an example.com address",
+    "mail": "use an example.com address",
 }
 
 SampleRunner = Callable[[Tree, Tree], SampleVerdict]
@@ -129,7 +129,7 @@ class _TemplateChecker:
 
     def _check_allowlist(self) -> Iterator[_RawFinding]:
         written = self._tree(METADATA_FILE).get(ALLOWED, [])
-        form = "is a list of objects with `why`, and one of `value`, `branch` and `file`"
+        form = "must be a list of objects, each with `why` and one of `value`, `branch` and `file`"
         for at, each in enumerate(written if isinstance(written, list) else [None]):
             try:
                 allowance = msgspec.convert(each, AllowlistEntry)
@@ -150,7 +150,10 @@ class _TemplateChecker:
             )
             if allowance.value and not any(allowance.value in text for text in texts):
                 yield _RawFinding(
-                    "allowance", METADATA_FILE, (ALLOWED, at), "this value stands nowhere else: take it out"
+                    "allowance",
+                    METADATA_FILE,
+                    (ALLOWED, at),
+                    "this value does not appear anywhere else: remove it",
                 )
 
     def _check_texts(self) -> Iterator[_RawFinding]:
@@ -159,13 +162,16 @@ class _TemplateChecker:
         keywords = 0
         for at, fragment in enumerate(self._fragments):
             if (keywords := keywords + count_keywords(fragment)) > keywords_max:
-                text = f"over {keywords_max:,} places like `password=` (limit: keywords_max), so the search ends here"
+                text = (
+                    f"more than {keywords_max:,} matches such as `password=` (limit: keywords_max), so the "
+                    "search stopped here"
+                )
                 self._hidden.update(each.text or "" for each in self._fragments[at:] if each.path)
-                yield _RawFinding("secret", fragment.file, (), f"{text}: take them out", line=fragment.line)
+                yield _RawFinding("secret", fragment.file, (), f"{text}: remove them", line=fragment.line)
                 return
             if fragment.text is None:
                 why = next((each.why for each in self._allowances if each.file == fragment.file), "")
-                text = "an archive that is locked, damaged or too big to be looked into: unpack it, or take it out"
+                text = "an archive that is encrypted, damaged or too large to scan: unpack it, or remove it"
                 yield _RawFinding(
                     "unreadable", fragment.file, fragment.path, text, line=fragment.line, allowed=why
                 )
@@ -190,12 +196,12 @@ class _TemplateChecker:
 
     def _check_metadata(self, template: Template) -> Iterator[_RawFinding]:
         if not template.about.licence.strip():
-            text = 'it has no licence, so nobody may use it: name one, as "licence": "MIT"'
+            text = 'it has no license, so nobody may use it: add one, such as "licence": "MIT"'
             yield _RawFinding("licence", METADATA_FILE, ("licence",), text)
         try:
             check_readme(self._name, template.readme)
         except TemplateInvalid as error:
-            text = "HTML: write Markdown, or put it between backticks"
+            text = "HTML: use Markdown, or put the HTML in backticks"
             yield _RawFinding("readme", "README.md", (), text, line=_line_in(str(error)))
         try:
             build_card(dataclasses.replace(_with_parameters(template, {}), readme=""))
@@ -217,14 +223,18 @@ class _TemplateChecker:
             valid[name] = written
             for at in parameters_of(_with_parameters(template, {name: written}))[0].at:
                 if not _is_read(template, target_path(at, document)):
-                    text = "the parameter is unused: no step reads what stands at a place of it"
+                    text = "the parameter is unused: no step reads the value at any of its locations"
                     yield _RawFinding("parameter", METADATA_FILE, ("parameters", name), text, at)
         try:
             parameters_of(_with_parameters(template, valid))
         except TemplateInvalid as error:
             why = str(error).partition(": ")[2]
             yield _RawFinding(
-                "parameter", METADATA_FILE, ("parameters",), "the parameters do not fit together", why
+                "parameter",
+                METADATA_FILE,
+                ("parameters",),
+                "the parameters are inconsistent with each other",
+                why,
             )
 
     def _check_samples(self, template: Template) -> Iterator[_RawFinding]:
@@ -243,7 +253,9 @@ class _TemplateChecker:
             try:
                 outcomes.append(self._run(template.workflow, sample))
             except LoadError as error:
-                yield from _load_error_findings(error, "sample", file, "the sample does not fit the workflow")
+                yield from _load_error_findings(
+                    error, "sample", file, "the sample does not match the workflow"
+                )
                 continue
             for each in outcomes[-1].differences[:_DIFFERENCES_MAX]:
                 yield _RawFinding(
@@ -252,7 +264,11 @@ class _TemplateChecker:
         for path in self._files.keys() - {f"samples/{name}.json" for name in template.samples}:
             if path.startswith("samples/") and path.endswith(".json") and "/." not in path:
                 yield _RawFinding(
-                    "sample", path, (), "it is never tried: a name has small letters, digits, `-` and `_`"
+                    "sample",
+                    path,
+                    (),
+                    "this sample is never run: its name must consist of lowercase letters, digits, `-` and "
+                    "`_`",
                 )
         if len(outcomes) == len(template.samples):
             yield from self._check_branches(template.workflow, outcomes)
@@ -272,13 +288,15 @@ class _TemplateChecker:
     def _invalid(self, error: TemplateInvalid) -> _RawFinding:
         found = re.match(rf"{re.escape(self._name)}/([^\s:]+):? (.*)", str(error), re.DOTALL)
         file, why = found.groups() if found else ("", str(error))
-        return _RawFinding("invalid", file, (), "it is no template", why, _line_in(why))
+        return _RawFinding("invalid", file, (), "it is not a valid template", why, _line_in(why))
 
     def _to_finding(self, found: _RawFinding, *, may_quote: bool) -> TemplateFinding:
         message = found.message
         if found.quotes:
             message += (
-                f": {found.quotes}" if may_quote else "; more is told when no secret or address is left"
+                f": {found.quotes}"
+                if may_quote
+                else "; details are shown once no secrets or addresses remain"
             )
         paths = ((found.file, found.path[:length]) for length in range(len(found.path), 0, -1))
         line = found.line or next((self._lines[each] for each in paths if each in self._lines), 1)
@@ -328,7 +346,7 @@ def _sensitive_values(
     yield from (("secret", value, f"looks like a secret ({what})") for value, what in secrets_in(fragment))
     for text in decoded_variants(fragment.text or ""):
         yield from (("address", host, what) for host, what in internal_addresses(text, fragment.name))
-        yield from (("mail", each, "a person's mail address") for each in mail_addresses(text))
+        yield from (("mail", each, "a personal email address") for each in mail_addresses(text))
 
 
 def _is_allowlist_value(fragment: TextFragment) -> bool:

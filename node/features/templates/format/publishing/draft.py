@@ -33,10 +33,10 @@ _README: Final = """# {title}
 {description}
 
 ## Before you use it
-Say what has to be there: tables, folders, accounts and their rights.
+List the prerequisites: tables, folders, accounts and their permissions.
 
 ## Change it
-Say what people usually adapt, beside the parameters.
+Describe what users typically customize, apart from the parameters.
 """
 
 
@@ -135,7 +135,7 @@ class TemplateDraft:
             targets = [at for at in _targets_of(declared) if target_path(at, self._document)]
             for at in sorted(set(_targets_of(declared)) - set(targets)):
                 self.notes.append(
-                    f"the workflow has no {at} any more: that is taken out of the parameter {name}"
+                    f"the workflow no longer has {at}, so it was removed from the parameter {name}"
                 )
             if not targets:
                 del self.parameters[name]

@@ -87,7 +87,7 @@ def _scan_line(fragment: TextFragment, name: str, text: str) -> Iterator[tuple[s
     searched = text if " " in text else line  # a sentence in such a field describes a password and is not one
     for found in _KEYWORD.finditer(searched):
         keys += _KEYWORD_DETECTOR.analyze_string(searched[found.start() : found.end() + _VALUE_CHARS_MAX])
-    yield from ((each, "a key or a password, by its name or form") for each in keys if each in text)
+    yield from ((each, "a key or password, judging by its name or format") for each in keys if each in text)
     if fragment.is_raw or _DIGEST_FIELD.search(name):
         return
     for detector in _ENTROPY_DETECTORS:
