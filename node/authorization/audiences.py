@@ -14,7 +14,13 @@ STORE_AUDIENCE: Final = f"{RESERVED}store:"
 def audience_error(audience: str) -> str:
     """Return why a step cannot request a token for this audience, or "" if it can."""
     if not audience or not audience.isprintable() or audience != audience.strip():
-        return f"{audience[:100]!r} is no audience: say whom the token is for, such as 'sts.amazonaws.com'"
+        return (
+            f"{audience[:100]!r} is not a valid audience: name the service that the token is for, such as "
+            "'sts.amazonaws.com'"
+        )
     if audience.lower().startswith(RESERVED):
-        return f"the audience {audience[:100]} is not for steps: those that begin with {RESERVED} are the nodes' own"
+        return (
+            f"steps cannot use the audience {audience[:100]}: audiences that start with {RESERVED} are "
+            "reserved for nodes"
+        )
     return ""

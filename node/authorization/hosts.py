@@ -35,7 +35,7 @@ def normalize_endpoint(text: str) -> str:
 def format_endpoint(host: str, port: int) -> str:
     """Return the canonical `host:port`. Brackets around an IPv6 `host` are optional. Raises `HostInvalid`."""
     if not 1 <= port <= 65535:
-        raise HostInvalid(f"there is no port {port}: ports are 1 to 65535")
+        raise HostInvalid(f"port {port} is out of range: use 1 to 65535")
     name = normalize_host(host)
     return f"[{name}]:{port}" if ":" in name else f"{name}:{port}"
 
@@ -44,11 +44,11 @@ def split_endpoint(text: str) -> tuple[str, int]:
     """Split `host:port`, removing brackets but not normalizing the host. Raises `HostInvalid`."""
     host, colon, port = text.rpartition(":")
     if not colon or not _PORT.fullmatch(port):
-        raise HostInvalid("it does not end with a port, as in api.bank.example:443")
+        raise HostInvalid("it must end with a port, as in api.bank.example:443")
     if host.startswith("[") and host.endswith("]"):
         return host[1:-1], int(port)
     if ":" in host:
-        raise HostInvalid("an IPv6 address stands in brackets before its port, as in [2001:db8::1]:443")
+        raise HostInvalid("an IPv6 address must be in brackets before the port, as in [2001:db8::1]:443")
     return host, int(port)
 
 
@@ -58,7 +58,7 @@ def normalize_host(host: str) -> str:
     Raises `HostInvalid`.
     """
     if len(host) > 4 * host_chars_max:
-        raise HostInvalid(f"a name has {host_chars_max} characters at most")
+        raise HostInvalid(f"a host name must have at most {host_chars_max} characters")
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
     name = (host if host.isascii() else _to_ascii(host)).lower().rstrip(".")
@@ -68,12 +68,12 @@ def normalize_host(host: str) -> str:
     if address is not None:
         return str(address)
     if len(name) > host_chars_max:
-        raise HostInvalid(f"a name has {host_chars_max} characters at most")
+        raise HostInvalid(f"a host name must have at most {host_chars_max} characters")
     labels = name.split(".")
     if _NUMBER.fullmatch(labels[-1]):
-        raise HostInvalid("it ends with a number, and is no IPv4 address")
+        raise HostInvalid("it ends with a number but is not an IPv4 address")
     if not all(map(_LABEL.fullmatch, labels)):
-        raise HostInvalid("a name has dots between parts of 1 to 63 letters, digits, - and _")
+        raise HostInvalid("each dot-separated part of a host name must have 1 to 63 letters, digits, - and _")
     return name
 
 
@@ -89,4 +89,4 @@ def _to_ascii(host: str) -> str:
     try:
         return URL.build(scheme="https", host=host).raw_host or ""
     except ValueError:
-        raise HostInvalid("it has characters that no name of a host may have") from None
+        raise HostInvalid("it contains characters that are not allowed in a host name") from None

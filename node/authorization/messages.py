@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 SANDBOX_NOTE: Final = (
-    "Python steps run behind walls, on nodes that have some: `thaiyyal-node cluster members` tells which"
+    "Python steps run in a sandbox, on the nodes that support one: see `thaiyyal-node cluster members`"
 )
 _NUMBERED: Final = re.compile(r"rule (\d+(?: \(\d+\))?)")
 

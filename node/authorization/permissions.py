@@ -125,10 +125,10 @@ def role_in(roles: Mapping[str, str], tenant: str) -> tuple[str, bool]:
 def describe_missing_permission(caller: Caller, permission: Permission) -> str:
     """Explain to the caller why `permits` returned False."""
     requirement = PERMISSION_REQUIREMENTS[permission]
-    has = f"{caller.subject} has the role {caller.role or 'of nobody'} in tenant {caller.tenant}"
+    has = f"{caller.subject} has the role {caller.role or '(none)'} in tenant {caller.tenant}"
     if requirement.everywhere and not caller.everywhere:
-        return f"{has}; this concerns the whole cluster ({permission}) and needs {requirement.role} for all tenants"
-    return f"{has}; this ({permission}) needs {requirement.role}"
+        return f"{has}; this cluster-wide operation ({permission}) needs {requirement.role} for all tenants"
+    return f"{has}; this operation ({permission}) needs {requirement.role}"
 
 
 def list_permissions(caller: Caller) -> list[Permission]:

@@ -157,7 +157,7 @@ def parse_policies(text: str) -> tuple[AccessPolicy, ...]:
     """Validate a text and return its policies in order. 300 policies take about 0.2 s. Raises `PoliciesInvalid`."""
     if len(text.encode()) > rules_bytes_max:
         raise PoliciesInvalid(
-            [("", f"the text has more than {rules_bytes_max} bytes (limit: rules_bytes_max)")]
+            [("", f"the rules are larger than {rules_bytes_max} bytes (limit: rules_bytes_max)")]
         )
     text = _LINE_END.sub("\n", text.removeprefix(BYTE_ORDER_MARK))
     if misleading := _find_misleading_characters(text):
@@ -178,7 +178,10 @@ def parse_policies(text: str) -> tuple[AccessPolicy, ...]:
             continue
         if rule.id in known:
             problems.append(
-                (f"line {line}", f"line {known[rule.id]} has a rule {rule.id!r}, too: give it another @id")
+                (
+                    f"line {line}",
+                    f"line {known[rule.id]} already defines a rule {rule.id!r}: use a different @id",
+                )
             )
         known.setdefault(rule.id, line)
         rules.append(rule)
@@ -255,11 +258,11 @@ def _parse_statement(statement: str) -> Any:
         ) from None
     if found["templates"]:
         raise PoliciesInvalid(
-            [("", "this is a template (?principal, ?resource): write the rule with its names")]
+            [("", "templates (?principal, ?resource) are not supported: replace the placeholders with names")]
         )
     [policy] = found["staticPolicies"].values()
     if _depth(policy) > _DEPTH_MAX:
-        raise PoliciesInvalid([("", f"{_TOO_LONG} (limit: some 50 operators in a row, or in each other)")])
+        raise PoliciesInvalid([("", f"{_TOO_LONG} (limit: about 50 chained or nested operators)")])
     return policy
 
 
@@ -273,21 +276,26 @@ def _validated_policy(policy: Any, number: int) -> AccessPolicy:
     annotations = policy.get("annotations") or {}
     unknown = sorted(annotations.keys() - {"id", "agree", "urgent", "about"})
     if unknown:
-        raise PoliciesInvalid([("", f"@{unknown[0]} is unknown: there are @id, @about, @agree and @urgent")])
+        raise PoliciesInvalid([("", f"unknown annotation @{unknown[0]}: use @id, @about, @agree or @urgent")])
     permits = policy["effect"] == "permit"
     id = annotations.get("id") or f"rule {number}"
     if not _ID.fullmatch(id):
         raise PoliciesInvalid(
-            [("", f"@id({id[:80]!r}): a name has letters, digits, spaces, '.', '_' and '-', at most 80")]
+            [("", f"@id({id[:80]!r}): use at most 80 letters, digits, spaces, '.', '_' and '-'")]
         )
     if id in _built_in_ids() or id == GRANTS_RULE:
-        raise PoliciesInvalid([("", f"@id({id!r}) is the name of a rule that is built in: take another")])
+        raise PoliciesInvalid([("", f"@id({id!r}) is the name of a built-in rule: choose another name")])
     _check_approval_annotations(annotations, permits)
     if references_signers(policy["conditions"]) and actions_of(policy) != [Permission.WRITE]:
-        text = (
-            f'only who registers a workflow brings signatures: write action == Action::"{Permission.WRITE}"'
+        text = f'signatures are sent only when a workflow is registered: write action == Action::"{Permission.WRITE}"'
+        raise PoliciesInvalid(
+            [
+                (
+                    "",
+                    f"context.signers would be empty for requests that read or start a workflow, because {text}",
+                )
+            ]
         )
-        raise PoliciesInvalid([("", f"context.signers would be empty for all who read or start, as {text}")])
     return _to_access_policy(id, policy)
 
 
@@ -295,14 +303,14 @@ def _check_approval_annotations(annotations: Mapping[str, str | None], permits: 
     if "agree" not in annotations:
         if "urgent" in annotations:
             raise PoliciesInvalid(
-                [("", "@urgent goes with @agree: it says how long a call may go before it is agreed to")]
+                [("", "@urgent requires @agree: it sets how long calls may run before they are approved")]
             )
         return
     if not annotations.get("id"):  # A name based on position would change with other policies.
-        raise PoliciesInvalid([("", "@agree goes with @id: people agree to a call for a rule by its name")])
+        raise PoliciesInvalid([("", "@agree requires @id, because approvals refer to a rule by its name")])
     if permits:
         raise PoliciesInvalid(
-            [("", "@agree is a door in a wall: it stands before a forbid, not before a permit")]
+            [("", "@agree makes an exception to a forbid, so it cannot be used on a permit")]
         )
     agreement, urgent_s = parse_approval_annotations(annotations)
     if agreement is None:
@@ -310,7 +318,7 @@ def _check_approval_annotations(annotations: Mapping[str, str | None], permits: 
         text = f'@agree({value!r}): write @agree("2 of finance") for a group, or @agree("1 of role:admin")'
         raise PoliciesInvalid([("", text)])
     if "urgent" in annotations and not urgent_s:
-        text = f'@urgent({annotations["urgent"] or ""!r}): write a time up to 8 hours, as "30m" or "2h"'
+        text = f'@urgent({annotations["urgent"] or ""!r}): write a duration of up to 8 hours, such as "30m" or "2h"'
         raise PoliciesInvalid([("", text)])
 
 
@@ -335,7 +343,9 @@ def _strip_error_prefix(error: str) -> str:
 
 _LEXEME: Final = re.compile(r'"(?:[^"\\]|\\.)*"|//[^\n]*|;|\n|[^"/;\n]+|.', re.DOTALL)
 _PART: Final = re.compile(r"&&|\|\||[-+*.!(\[{]|\b(?:if|has|when|unless)\b")
-_TOO_LONG: Final = "the rule is too long: make several of it, or write a list, as in `resource in [A, B]`"
+_TOO_LONG: Final = (
+    "the rule is too long: split it into several rules, or use a list, as in `resource in [A, B]`"
+)
 _LINE_END: Final = re.compile(r"\r\n?")
 """Matches carriage returns, which also end a comment in Cedar."""
 _FALSE_LINE_BREAK: Final = re.compile(r"([\x0b\x0c\x85\u2028\u2029])\s*\S")
@@ -369,8 +379,8 @@ def _in_comment(comment: str) -> str:
     if end is None:
         return ""
     return (
-        f"{_describe_character(end[1])} ends no line, "
-        "so what follows it is part of the comment: make it a plain line break"
+        f"{_describe_character(end[1])} does not end a line, so the text after it is part of the comment: "
+        "replace it with a plain line break"
     )
 
 
@@ -379,16 +389,16 @@ def _in_name(quoted: str) -> str:
     if odd is None:
         return ""
     return (
-        f"{quoted[:80]!r} has {_describe_character(odd)}, and so is another name than it seems: type it anew, or write "
-        f"\\u{{{ord(odd):x}}} if that is meant"
+        f"{quoted[:80]!r} contains {_describe_character(odd)}, so it is not the name that it appears to be: "
+        f"retype it, or write \\u{{{ord(odd):x}}} if the character is intended"
     )
 
 
 def _between_names(piece: str) -> str:
     if "#" in piece:
-        return "# means nothing here: a comment begins with //"
+        return "# does not start a comment: use //"
     odd = next((each for each in piece if _is_invisible(each) and not each.isspace()), None)
-    return "" if odd is None else f"there is {_describe_character(odd)}, which cannot be seen: delete it"
+    return "" if odd is None else f"found the invisible character {_describe_character(odd)}: delete it"
 
 
 def _not_ascii(piece: str) -> str:
@@ -396,13 +406,13 @@ def _not_ascii(piece: str) -> str:
     return (
         ""
         if odd is None
-        else f"there is {_describe_character(odd)}: outside of quotes and comments Cedar takes only ASCII"
+        else f"found {_describe_character(odd)}: Cedar allows only ASCII outside quotes and comments"
     )
 
 
 def _curly(piece: str) -> str:
     quote = _CURLY.search(piece)
-    return "" if quote is None else f'there is a curly quote ({quote[0]}): write " instead'
+    return "" if quote is None else f'found a curly quote ({quote[0]}): write " instead'
 
 
 def _is_invisible(character: str) -> bool:

@@ -69,8 +69,8 @@ def step_policy_errors(policy: Any) -> list[str]:
     found = [*_scope_errors(policy), *_equality_errors(policy)]
     if policy.get("annotations", {}).keys() & {"agree", "urgent"}:
         found.append(
-            "a step waits for nobody's agreement: leave @agree and @urgent out, or ask for one to "
-            '`Action::"access:manage"`, by which rules are changed'
+            "steps cannot wait for approval: remove @agree and @urgent, or require approval for "
+            '`Action::"access:manage"`, which controls changes to the rules'
         )
     for kind, id in sorted(set(entities_in([policy["principal"], policy["resource"], policy["conditions"]]))):
         if kind in _CHECKS and (what := _CHECKS[kind](kind, id)):
@@ -86,7 +86,9 @@ def caller_policy_errors(policy: Any) -> list[str]:
         ("Action", action) in named for action in STEP_RESOURCE_TYPES
     ):
         return []
-    return [f"a rule about steps names its action before any `when`, as `action == …` with one of {_ACTIONS}"]
+    return [
+        f"a rule for steps must specify its action before any `when`, as `action == …` with one of {_ACTIONS}"
+    ]
 
 
 def step_limit_errors(policies: Iterable[Any]) -> list[str]:
@@ -100,7 +102,7 @@ def step_limit_errors(policies: Iterable[Any]) -> list[str]:
         ("folders", len({id for _, kind, id in named if kind == "Folder"}), rule_folders_max),
     )
     return [
-        f"the rules name {count} {what} (limit: rule_{what}_max={most})"
+        f"the rules list {count} {what} (limit: rule_{what}_max={most})"
         for what, count, most in counts
         if count > most
     ]
@@ -110,18 +112,18 @@ def _scope_errors(policy: Any) -> Iterator[str]:
     actions = actions_of(policy)
     own = [action for action in actions if action in STEP_RESOURCE_TYPES]
     if not own:
-        prefix = f"a step is not asked for {actions[0][:80]!r}" if actions else "this is about steps"
-        yield f"{prefix}: name what they do, by one or several of {_ACTIONS}"
+        prefix = f"{actions[0][:80]!r} is not a step action" if actions else "this rule applies to steps"
+        yield f"{prefix}: specify one or more of {_ACTIONS}"
         return
     if other := next((action for action in actions if action not in STEP_RESOURCE_TYPES), None):
-        yield f"{own[0]!r} is what steps do, and {other[:80]!r} is not: make two rules of it"
+        yield f"{own[0]!r} is a step action, and {other[:80]!r} is not: split this into two rules"
     if not {"Step", "Workflow", "Tenant"}.issuperset(entity_types_in(policy["principal"])):
-        yield f"{own[0]!r} is what steps do, whoever has started them: write {_PRINCIPAL_EXAMPLE}"
+        yield f"{own[0]!r} applies to steps, regardless of who started them: write {_PRINCIPAL_EXAMPLE}"
     kinds = entity_types_in(policy["resource"])
     for action in own:
         if not {STEP_RESOURCE_TYPES[action], _PARENT_TYPES.get(action)}.issuperset(kinds):
-            more = "" if len(own) == 1 else "make a rule of its own for it, and "
-            yield f"{action!r} is not done to a {kinds[-1][:80]}: {more}write {_RESOURCE_EXAMPLES[action]}"
+            more = "" if len(own) == 1 else "move it to a separate rule, and "
+            yield f"{action!r} does not apply to a {kinds[-1][:80]}: {more}write {_RESOURCE_EXAMPLES[action]}"
 
 
 def _equality_errors(policy: Any) -> Iterator[str]:
@@ -132,7 +134,7 @@ def _equality_errors(policy: Any) -> Iterator[str]:
         if scope["op"] == "==":
             compared.append((side, scope))
         elif (kind := scope.get("entity_type")) in _CONTAINER_TYPES:
-            yield f'no {side} is a {kind}, but it may be in one: write {side} in {kind}::"…"'
+            yield f'a {side} is never a {kind}, but it can be in one: write {side} in {kind}::"…"'
     for part in walk_policy_json(policy["conditions"]):
         for operator in ("==", "!=", "contains") if isinstance(part, dict) else ():
             match part.get(operator):
@@ -141,7 +143,7 @@ def _equality_errors(policy: Any) -> Iterator[str]:
     for side, other in compared:
         for kind, id in entities_in(other):
             if kind in _CONTAINER_TYPES:
-                yield f"no {side} is a {kind}, but it may be in one: write {side} in {_format_entity(kind, id)}"
+                yield f"a {side} is never a {kind}, but it can be in one: write {side} in {_format_entity(kind, id)}"
 
 
 def _format_entity(kind: str, id: str) -> str:
@@ -163,14 +165,14 @@ def _endpoint_error(kind: str, id: str) -> str:
 
 def _explain_correction(kind: str, id: str, canonical_kind: str) -> str:
     if "://" in id:
-        return "a rule names host and port, not a URL"
+        return "use a host and port, not a URL"
     if id.startswith(("*", ".", ":")) and not id.startswith("::"):
-        return "there are no wildcards, and a Domain is a name with all that end in it"
+        return "wildcards are not supported, and a Domain already includes its subdomains"
     if canonical_kind != kind:
-        return "an address is a Host"
+        return "an IP address must be a Host"
     if not re.search(r"(?:^[^:]*|\]):[0-9]+$", id.strip()):
         return "the port is missing"
-    return "each host has one spelling, so that no other gets past a forbid"
+    return "a host must be in canonical form, so that another spelling cannot bypass a forbid"
 
 
 def _canonical_entity(kind: str, text: str) -> tuple[str, str]:
@@ -181,12 +183,16 @@ def _canonical_entity(kind: str, text: str) -> tuple[str, str]:
     if not host:
         return kind, format_endpoint("any", port).removeprefix("any")
     if "*" in host:
-        raise HostInvalid('there are no wildcards: resource in Domain::"example:443" is all that end in it')
+        raise HostInvalid(
+            'wildcards are not supported: resource in Domain::"example:443" includes all subdomains'
+        )
     name = normalize_host(host)
     if is_ip_address(name):
         kind, address = "Host", ip_address(name)
         if address.is_unspecified or address.is_multicast:
-            raise HostInvalid('this is the address of no host; all public ones are in Domain::":443"')
+            raise HostInvalid(
+                'this IP address does not identify a host; for all public hosts, use Domain::":443"'
+            )
     return kind, format_endpoint(name, port)
 
 
@@ -196,25 +202,30 @@ def _host_and_port(text: str) -> tuple[str, int]:
             url = urlsplit(text)
             return url.hostname or "?", url.port or _DEFAULT_PORTS.get(url.scheme, 443)
         except ValueError:
-            raise HostInvalid("a rule names host and port, not a URL, as in api.example:443") from None
+            raise HostInvalid("use a host and port, such as api.example:443, not a URL") from None
     if "/" in text:
-        raise HostInvalid("a rule names one host and its port, without a path or a range of addresses")
+        raise HostInvalid("use a single host and port, without a path or an IP range")
     if ":" not in text or text.endswith("]"):
         return text, 443
     if re.search(r":(\*|[0-9]+ *[-,][-, 0-9]+)$", text):
-        raise HostInvalid("a rule names each port by itself: write a list, as `when { resource in [A, B] }`")
+        raise HostInvalid(
+            "port ranges and wildcards are not supported: list each port, as in `when { resource in [A, B] }`"
+        )
     return split_endpoint(text)
 
 
 def _folder_error(kind: str, id: str) -> str:
     if not id.startswith("/"):
-        return 'a folder is named from the root, as Folder::"/data/out"'
+        return 'a folder must be an absolute path, such as Folder::"/data/out"'
     if "\0" in id or len(id.encode()) > _PATH_BYTES_MAX:
-        return f"a path has no NUL, and {_PATH_BYTES_MAX} bytes at most"
+        return f"a path must have at most {_PATH_BYTES_MAX} bytes and no NUL character"
     if "*" in id:
-        return "there are no wildcards, and a folder is named with all that is in it"
+        return "wildcards are not supported, and a folder already includes its contents"
     if id != (normal := normalize_folder(id)):
-        return f"each folder has one spelling, without `..`, `.` and a last `/`: write {_format_entity(kind, normal)}"
+        return (
+            "a folder must be in canonical form, without `..`, `.` or a trailing `/`: write "
+            f"{_format_entity(kind, normal)}"
+        )
     return ""
 
 
@@ -226,14 +237,17 @@ def normalize_folder(path: str) -> str:
 def _step_error(kind: str, id: str) -> str:
     workflow, slash, step = id.partition("/")
     if not slash or not step:
-        return f"a step is WORKFLOW/STEP_ID; for all of them write principal in {_format_entity('Workflow', workflow)}"
+        return (
+            "a step must be WORKFLOW/STEP_ID; for all steps of a workflow, write principal in "
+            f"{_format_entity('Workflow', workflow)}"
+        )
     if what := _workflow_error("Workflow", workflow):
         return what
     if step == "*":
-        return f"there are no wildcards: write principal in {_format_entity('Workflow', workflow)}"
+        return f"wildcards are not supported: write principal in {_format_entity('Workflow', workflow)}"
     escaped = re.sub(r"%(?!25|2F)", "%25", step.replace("%2f", "%2F")).replace("/", "%2F")
     if escaped != step:
-        return f"in the id of a step / is %2F and % is %25: write {_format_entity(kind, f'{workflow}/{escaped}')}"
+        return f"in a step ID, escape / as %2F and % as %25: write {_format_entity(kind, f'{workflow}/{escaped}')}"
     return ""
 
 
@@ -241,24 +255,22 @@ def _workflow_error(kind: str, id: str) -> str:
     if _WORKFLOW_ID.fullmatch(id):
         return ""
     if "/" in id:
-        return f"one step of a workflow is {_format_entity('Step', id)}"
+        return f"for a single step, write {_format_entity('Step', id)}"
     if "*" in id:
-        return "there are no wildcards: a plain `principal` is every step"
-    return 'the id of a workflow has letters, digits and ._~:- only; one that is sent along is "inline"'
+        return "wildcards are not supported: a plain `principal` matches every step"
+    return 'a workflow ID may contain only letters, digits and ._~:-; for inline workflows, use "inline"'
 
 
 def _secret_error(kind: str, id: str) -> str:
     if _SECRET_NAME.fullmatch(id):
         return ""
-    return "the name of a secret is 1 to 100 letters, digits and _; a plain `resource` is every secret"
+    return "a secret name must have 1 to 100 letters, digits and _; a plain `resource` matches every secret"
 
 
 def _connection_error(kind: str, id: str) -> str:
     if CONNECTION_NAME.fullmatch(id):
         return ""
-    return (
-        "the name of a connection is 1 to 100 letters, digits and _.-; a plain `resource` is every connection"
-    )
+    return "a connection name must have 1 to 100 letters, digits and _.-; a plain `resource` matches every connection"
 
 
 def _audience_error(kind: str, id: str) -> str:

@@ -55,8 +55,8 @@ def check_node_id(node_id: str) -> str:
     """Return the id, or raise `RequestInvalid` if it cannot be used in a certificate."""
     if len(node_id) > _NODE_ID_CHARS_MAX or not _NODE_ID.match(node_id):
         raise RequestInvalid(
-            f"{node_id[:_NODE_ID_CHARS_MAX]!r} is no node id: letters, digits, '.', '_' and '-', at most "
-            f"{_NODE_ID_CHARS_MAX}",
+            f"{node_id[:_NODE_ID_CHARS_MAX]!r} is not a valid node ID: use at most {_NODE_ID_CHARS_MAX} "
+            "letters, digits, '.', '_' and '-'",
             code="node_id_invalid",
         )
     return node_id
@@ -110,7 +110,7 @@ class CertificateAuthority:
         except ValueError as error:
             raise AuthorityInvalid(f"the CA key cannot be read: {error}") from error
         if key.public_key() != certificate.public_key():
-            raise AuthorityInvalid("the CA key is not the key of the cluster's CA certificate")
+            raise AuthorityInvalid("the CA key does not match the cluster's CA certificate")
         return cls(certificate, key)
 
     def key_pem(self) -> bytes:
@@ -272,7 +272,7 @@ def read_certificate(pem: bytes) -> x509.Certificate:
     """Parse exactly one PEM certificate. Raises `ValueError`."""
     found = x509.load_pem_x509_certificates(_bounded(pem))
     if len(found) != 1:
-        raise ValueError(f"{len(found)} certificates where one belongs")
+        raise ValueError(f"expected one certificate, found {len(found)}")
     return found[0]
 
 
@@ -291,9 +291,9 @@ def read_key(pem: bytes) -> ec.EllipticCurvePrivateKey:
     try:
         key = serialization.load_pem_private_key(_bounded(pem), password=None)
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
-        raise ValueError("it is no unencrypted private key in PEM form") from error
+        raise ValueError("it is not an unencrypted private key in PEM format") from error
     if not isinstance(key, ec.EllipticCurvePrivateKey) or not isinstance(key.curve, ec.SECP256R1):
-        raise ValueError("it is no ECDSA P-256 key")
+        raise ValueError("it is not an ECDSA P-256 key")
     return key
 
 

@@ -96,23 +96,23 @@ def verify_signed_head(signed_head: SignedHead, authorities: Sequence[x509.Certi
         raise SignedHeadInvalid(f"its certificate or signature cannot be read: {error}") from error
     if not any(_issued(certificate, authority) for authority in authorities):
         raise SignedHeadInvalid(
-            "the certificate in it was not issued by the given CA: another cluster's, or forged"
+            "its certificate was not issued by the given CA: it belongs to another cluster, or is forged"
         )
     if certificate_node_id(certificate) != head.node:
-        raise SignedHeadInvalid(f"it names node {head.node!r}, and has the certificate of another one")
+        raise SignedHeadInvalid(f"it names node {head.node!r}, but contains the certificate of another node")
     try:
         signed_at = datetime.fromtimestamp(head.at // 1000, UTC)  # certificate dates have whole seconds
     except (ValueError, OverflowError, OSError):
-        raise SignedHeadInvalid("its time is in no calendar") from None
+        raise SignedHeadInvalid("its time is out of range") from None
     if not certificate.not_valid_before_utc <= signed_at <= certificate.not_valid_after_utc:
-        raise SignedHeadInvalid(f"it is of {signed_at:%Y-%m-%d}, when its certificate was not valid")
+        raise SignedHeadInvalid(f"it is dated {signed_at:%Y-%m-%d}, when its certificate was not valid")
     key = certificate.public_key()
     if not isinstance(key, ec.EllipticCurvePublicKey):
-        raise SignedHeadInvalid("its certificate is not for a key of ECDSA")
+        raise SignedHeadInvalid("its certificate is not for an ECDSA key")
     try:
         key.verify(signature, _text_of(head), ec.ECDSA(SHA256()))
     except InvalidSignature:
-        raise SignedHeadInvalid("its signature does not fit what it says") from None
+        raise SignedHeadInvalid("its signature does not match its contents") from None
 
 
 def _issued(certificate: x509.Certificate, authority: x509.Certificate) -> bool:

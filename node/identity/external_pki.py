@@ -1,8 +1,8 @@
 """Uses certificates from the operator's PKI instead of the cluster's CA (`--tls-cert`, `--tls-key`, `--tls-ca`).
 
-A node's id is created with its data directory. `thaiyyal-node cluster certificates request` therefore writes a key and a signing
-request with the node's id and role, and the PKI must preserve both names. The CA must be dedicated to this cluster,
-because any certificate from it that names a node is accepted as that node.
+A node's id is created with its data directory. `thaiyyal-node cluster certificates request` therefore writes a key
+and a signing request with the node's id and role, and the PKI must preserve both names. The CA must be dedicated to
+this cluster, because any certificate from it that names a node is accepted as that node.
 
 The files are watched while the node runs. Valid changes apply to new connections, and invalid ones are rejected.
 """
@@ -64,8 +64,9 @@ class OwnPki:
             _verify_by_handshake(own)
         except (ValueError, OSError) as error:
             raise ExternalPkiInvalid(
-                f"the certificate {self.cert}, its key {self.key} and the CA {self.ca} cannot be used for node "
-                f"{identity.node_id}: {error}. `thaiyyal-node cluster certificates request` makes a key and a request that fit"
+                f"the certificate {self.cert}, its key {self.key} and the CA {self.ca} cannot be used for "
+                f"node {identity.node_id}: {error}. `thaiyyal-node cluster certificates request` creates a "
+                "suitable key and certificate request"
             ) from error
         return own
 
@@ -105,12 +106,12 @@ async def watch_pki_files(
             await identity_manager.change(own.applied_to)
         except (ExternalPkiInvalid, OSError, ValueError) as error:
             log.error(
-                "new certificate files are not taken; those from before stay in use",
+                "rejected the new certificate files; still using the previous ones",
                 extra={"event": "security.own_pki_refused", "reason": str(error)},
             )
         else:
             log.info(
-                "new certificate files are in use",
+                "loaded the new certificate files",
                 extra={
                     "event": "security.certificate_renewed",
                     "expires_at": identity_manager.identity.expires_at().isoformat(),

@@ -140,8 +140,9 @@ def load_identity(data_dir: Path) -> NodeIdentity | None:
         check_identity(identity)
     except (ValueError, OSError) as error:
         raise IdentityDamaged(
-            f"the identity in {directory} is damaged: {error}. Restore the directory from a copy; or remove this node "
-            "from the cluster, move its data directory away and join again as a new node"
+            f"the identity in {directory} is damaged: {error}. Restore the directory from a copy. "
+            "Alternatively, remove this node from the cluster, move its data directory away, and join again "
+            "as a new node"
         ) from error
     if (data_dir / "security.joining").exists():
         forget_pending_keys(data_dir)  # left by a join that was killed just after it succeeded
@@ -160,15 +161,15 @@ def check_identity(identity: NodeIdentity) -> None:
     except ValueError as error:
         raise ValueError(f"node.key: {error}") from error
     if key.public_key() != certificate.public_key():
-        raise ValueError("node.key is not the key of node.crt")
+        raise ValueError("node.key does not match node.crt")
     identity.issuer()
     named = certificate_node_id(certificate)
     if named != identity.node_id:
         raise ValueError(f"node.crt belongs to node {named}, not to {identity.node_id}")
     if not 1 <= len(identity.gossip_keys) <= GOSSIP_KEYS_MAX:
-        raise ValueError(f"gossip.keys has {len(identity.gossip_keys)} keys, not 1 to {GOSSIP_KEYS_MAX}")
+        raise ValueError(f"gossip.keys has {len(identity.gossip_keys)} keys; expected 1 to {GOSSIP_KEYS_MAX}")
     if any(len(key) != GOSSIP_KEY_BYTES for key in identity.gossip_keys):
-        raise ValueError(f"gossip.keys has a key that is not of {GOSSIP_KEY_BYTES} bytes")
+        raise ValueError(f"gossip.keys has a key that is not {GOSSIP_KEY_BYTES} bytes long")
 
 
 def bootstrap_cluster(
@@ -190,8 +191,9 @@ def bootstrap_cluster(
     if existing is not None:
         if existing.node_id != node_id:
             raise IdentityDamaged(
-                f"the identity in {data_dir / 'security'} is of node {existing.node_id}, but the log in this data "
-                f"directory is of node {node_id}: they do not belong together; restore the directory as a whole"
+                f"the identity in {data_dir / 'security'} belongs to node {existing.node_id}, but the log "
+                f"in this data directory belongs to node {node_id}; restore the whole directory from one "
+                "copy"
             )
         return existing
     cluster_id = uuid.uuid4().hex
@@ -210,7 +212,7 @@ def bootstrap_cluster(
         identity, ca_key = certified(identity), None
     _store(data_dir, identity, ca_key=ca_key)
     log.info(
-        "a cluster is founded",
+        "created a new cluster",
         extra={"event": "security.cluster_founded", "cluster_id": cluster_id, "node_id": node_id},
     )
     return identity
@@ -255,11 +257,11 @@ def load_ca_key(data_dir: Path, ca_cert: bytes | None = None) -> bytes | None:
             if not any(_belong_together(each, key) for each in authorities):
                 CertificateAuthority.from_pem(authorities[0], key)
         if not keys:
-            raise ValueError("it holds no key")
+            raise ValueError("it contains no key")
     except (ValueError, OSError, AuthorityInvalid) as error:
         raise IdentityDamaged(
-            f"the CA key in {directory / 'ca.key'} is damaged: {error}. Remove the file: the node gets the key again "
-            "from another voter; restore it from a copy if this was the only one"
+            f"the CA key in {directory / 'ca.key'} is damaged: {error}. Remove the file, and the node will "
+            "fetch the key from another voter. If this was the only voter, restore the file from a copy"
         ) from error
     wanted = ca_cert or authorities[0]
     return next((key for key in keys if _belong_together(wanted, key)), None)
@@ -347,7 +349,7 @@ def _certificate_of(pem: bytes, name: str) -> x509.Certificate:
     try:
         return read_certificate(pem)
     except ValueError as error:
-        raise ValueError(f"{name} is no certificate: {error}") from error
+        raise ValueError(f"{name} is not a certificate: {error}") from error
 
 
 def _authorities_of(pem: bytes) -> list[bytes]:
@@ -358,7 +360,7 @@ def _certificates_of(pem: bytes, name: str) -> list[bytes]:
     try:
         return split_certificates(pem)
     except ValueError as error:
-        raise ValueError(f"{name} is no certificate: {error}") from error
+        raise ValueError(f"{name} is not a certificate: {error}") from error
 
 
 def _keys_from_text(text: bytes) -> tuple[bytes, ...]:
@@ -385,7 +387,7 @@ def _warn_of_expiry(identity: NodeIdentity) -> None:
     certificate, now = read_certificate(identity.node_cert), datetime.now(UTC)
     if is_overdue(certificate, now):
         log.warning(
-            "the node's certificate has ended or ends soon, and should have been renewed long ago",
+            "the node's certificate has expired or expires soon, and its renewal is long overdue",
             extra={
                 "event": "security.certificate_ends",
                 "node_id": identity.node_id,

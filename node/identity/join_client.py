@@ -67,28 +67,29 @@ _HOST_PORT: Final = re.compile(r"[\w.:\[\]-]{1,253}:\d{1,5}", re.ASCII)
 _CALL_TIMEOUT_S: Final = 25.0  # exceeds JOIN_TIMEOUT_S, as the server's error is more informative
 _CONNECT_TIMEOUT_S: Final = 5.0  # also limits the CA request, so one silent address cannot use all the time
 
-_RENEW = "make a new one with `thaiyyal-node cluster tokens create` on a member"
+_RENEW = "create a new token by running `thaiyyal-node cluster tokens create` on a member"
 _ADVICE: Final = {
-    "token_unknown": f"it was mistyped, or is of another cluster. So {_RENEW}",
+    "token_unknown": f"it was mistyped, or belongs to another cluster, so {_RENEW}",
     "token_expired": _RENEW,
     "token_used": (
-        f"{_RENEW} (if this node used it itself and lost its data directory since, it is a new node now)"
+        f"{_RENEW} (if this node used the token and then lost its data directory, it now counts as a new node)"
     ),
-    "token_role": "make one with `thaiyyal-node cluster tokens create --role …`, or start with the token's role",
+    "token_role": "create a token with `thaiyyal-node cluster tokens create --role …`, or start the node with the "
+    "token's role",
     "member_exists": (
-        "a data directory belongs to one node: if this one is a copy, or its `security` folder was lost, start with an "
-        "empty --data-dir (and remove the old node with `thaiyyal-node cluster remove`)"
+        "a data directory belongs to one node: if this one is a copy, or its `security` folder was lost, "
+        "start with an empty --data-dir (and remove the old node with `thaiyyal-node cluster remove`)"
     ),
-    "member_removed": "a removed node does not come back: start with an empty --data-dir and a new token",
+    "member_removed": "a removed node cannot rejoin: start with an empty --data-dir and a new token",
 }
 
 _OWN_PKI: Final = (
-    "the cluster has certificates of its operator's own PKI: get one for this node (`thaiyyal-node cluster certificates request`), and "
-    "start it again with the same token, --tls-cert, --tls-key and --tls-ca"
+    "the cluster uses certificates from an external PKI: get one for this node (`thaiyyal-node cluster "
+    "certificates request`), and restart it with the same token, --tls-cert, --tls-key and --tls-ca"
 )
 _NO_OWN_PKI: Final = (
-    "the cluster signs certificates itself: start this node again with the same token, and without --tls-cert, "
-    "--tls-key and --tls-ca"
+    "the cluster issues its own certificates: restart this node with the same token, and without "
+    "--tls-cert, --tls-key and --tls-ca"
 )
 
 
@@ -162,11 +163,11 @@ async def join_cluster(
     rng = rng or random.Random()  # noqa: S311 - retry jitter
     targets = _targets(addresses, default_port, insecure=insecure)
     if request.node_id != node_id:
-        raise ValueError(f"the request is of node {request.node_id}, the join of {node_id}")
+        raise ValueError(f"the request is for node {request.node_id}, but the joining node is {node_id}")
     if await asyncio.to_thread(load_identity, data_dir) is not None:
         raise JoinRefused(
-            f"the data directory {data_dir} belongs to a node of a cluster already; start it without --join, or start "
-            "a new node with an empty --data-dir",
+            f"the data directory {data_dir} already belongs to a cluster member; start it without --join, "
+            "or start a new node with an empty --data-dir",
             reason="already_joined",
         )
     key, csr = await asyncio.to_thread(pending_key, data_dir, node_id)
@@ -182,7 +183,7 @@ async def join_cluster(
             except _TryAgain as failure:
                 failures[target] = failure
             except TimeoutError:  # overall timeout; an earlier error is more informative
-                failures.setdefault(target, _TryAgain("unreachable", "it gives no answer"))
+                failures.setdefault(target, _TryAgain("unreachable", "it did not respond"))
             else:
                 return await _store_response(
                     data_dir,
@@ -199,13 +200,13 @@ async def join_cluster(
         if not has_warned and loop.time() + wait_s - started_at >= ADVICE_S:
             has_warned = True
             log.warning(
-                "this node has not joined yet, and goes on trying: %s",
+                "this node has not joined yet and is still trying: %s",
                 _describe_failures(failures),
                 extra={"event": "security.join_waits", "seconds_left": round(deadline - loop.time())},
             )
         log.log(
             logging.INFO if attempt == 1 else logging.DEBUG,
-            "the join is tried again",
+            "retrying the join",
             extra={
                 "event": "security.join_retry",
                 "attempt": attempt,
@@ -221,7 +222,7 @@ async def _try_address(target: str, token: JoinToken, call: JoinCall, *, insecur
         ca_cert = await _fetch_ca(target, token, insecure=insecure)
         return await _call(target, ca_cert, call, insecure=insecure)
     except aiohttp.InvalidURL as error:
-        raise _TryAgain("address_invalid", "it is no HOST:PORT", is_final=True) from error
+        raise _TryAgain("address_invalid", "it is not a valid HOST:PORT", is_final=True) from error
     except (aiohttp.ClientError, OSError, ssl.SSLError) as error:
         if speaks_no_tls(error) or isinstance(error, aiohttp.ClientResponseError):
             raise await _not_a_cluster_port(target, insecure=insecure) from error
@@ -230,7 +231,7 @@ async def _try_address(target: str, token: JoinToken, call: JoinCall, *, insecur
             "tls" if explained else "unreachable", explained or _why_unreachable(error)
         ) from error
     except TimeoutError as error:
-        raise _TryAgain("unreachable", "it gives no answer") from error
+        raise _TryAgain("unreachable", "it did not respond") from error
 
 
 async def _fetch_ca(target: str, token: JoinToken, *, insecure: bool) -> bytes:
@@ -248,9 +249,9 @@ async def _fetch_ca(target: str, token: JoinToken, *, insecure: bool) -> bytes:
     if not hmac.compare_digest(found, token.ca_fingerprint):
         raise _TryAgain(
             "wrong_cluster",
-            "its cluster is not the one that the token is for, or has another CA since (the CA's fingerprint differs): "
-            "check the address, and make a new token (`thaiyyal-node cluster tokens create`); if it is refused as well, "
-            "somebody stands between. The token's secret was not sent",
+            "the token is for another cluster, or the cluster's CA has changed (the CA's fingerprint "
+            "differs): check the address, and create a new token (`thaiyyal-node cluster tokens create`). "
+            "If that also fails, someone is intercepting the connection. The token's secret was not sent",
             is_final=True,
         )
     return body
@@ -278,11 +279,11 @@ async def _not_a_cluster_port(target: str, *, insecure: bool) -> _TryAgain:
     if reported is None:
         reported = await _probe_api(target, plain=False)
     if reported is not None:
-        text = "it is the API of a node, and --join wants its cluster port"
+        text = "it is the API port of a node, but --join needs the cluster port"
         place = reported or f"{target.rpartition(':')[0]}:{CLUSTER_PORT}"
         text += f": --join {place}"
         if not reported:
-            text += ", unless that node has another one (`thaiyyal-node cluster members` shows it as ADDRESS)"
+            text += ", unless that node uses a different port (`thaiyyal-node cluster members` shows it as ADDRESS)"
     return _TryAgain("not_a_node", text, is_final=True, place=place)
 
 
@@ -330,14 +331,14 @@ async def _call(target: str, ca_cert: bytes, call: JoinCall, *, insecure: bool) 
             return msgspec.msgpack.decode(body, type=JoinResponse)
         problem = msgspec.msgpack.decode(body, type=JoinProblem)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise _TryAgain("answer_unreadable", f"its answer ({status}) cannot be read") from error
+        raise _TryAgain("answer_unreadable", f"its response ({status}) cannot be parsed") from error
     if problem.again or status >= 500:
         wait_s = min(float(retry_after), 10.0) if retry_after.isdigit() else None
         raise _TryAgain(problem.code, problem.message, wait_s=wait_s)
     if problem.code == "protocol_unknown" and call.request.protocol_min == WITNESS_PROTOCOL:
         problem = JoinProblem(code="witness_too_early", message=WITNESS_TOO_EARLY)
     advice = _ADVICE.get(problem.code)
-    message = f"{target} refuses the join: {problem.message}"
+    message = f"{target} rejected the join: {problem.message}"
     if advice:  # replaces the server's advice
         message = f"{message.partition(';')[0]}; {advice}"
     raise JoinRefused(message, reason=problem.code)
@@ -366,20 +367,20 @@ async def _store_response(
     )
     try:
         if not hmac.compare_digest(fingerprint(response.ca_cert), token.ca_fingerprint):
-            raise ValueError("the CA certificate is another one than the token's")
+            raise ValueError("the CA certificate does not match the token")
         if certified is not None:
             identity = certified(identity)
         check_identity(identity)
     except ValueError as error:
         raise JoinRefused(
-            f"{target} admitted this node and gave an answer that does not fit: {error}; check that node, then start "
-            "this one again with the same token",
+            f"{target} admitted this node but sent an invalid response: {error}; check that node, then "
+            "restart this one with the same token",
             reason="answer_invalid",
         ) from error
     await asyncio.to_thread(store_identity, data_dir, identity)
     await asyncio.to_thread(forget_pending_keys, data_dir)
     log.info(
-        "this node has joined",
+        "this node has joined the cluster",
         extra={
             "event": "security.joined",
             "cluster_id": identity.cluster_id,
@@ -393,7 +394,7 @@ async def _store_response(
 
 def _targets(addresses: Sequence[str], default_port: int, *, insecure: bool) -> list[str]:
     if not 1 <= len(addresses) <= ADDRESSES_MAX:
-        raise JoinRefused(f"1 to {ADDRESSES_MAX} addresses to join are needed", reason="address_invalid")
+        raise JoinRefused(f"specify 1 to {ADDRESSES_MAX} addresses to join", reason="address_invalid")
     targets = []
     for address in addresses:
         try:
@@ -402,8 +403,8 @@ def _targets(addresses: Sequence[str], default_port: int, *, insecure: bool) -> 
             raise JoinRefused(str(error), reason="address_invalid") from error
         if insecure and not is_loopback(host):
             raise JoinRefused(
-                f"{address} is not on loopback: a join without TLS (--insecure) would show the cluster's keys to the "
-                "network",
+                f"{address} is not a loopback address: joining without TLS (--insecure) would expose the "
+                "cluster's keys to the network",
                 reason="tls_required",
             )
         targets.append(format_address(host, port))
@@ -418,8 +419,8 @@ def _final_error(failures: dict[str, _TryAgain], timeout_s: float) -> JoinRefuse
     if all(failure.is_final for failure in failures.values()):
         return JoinRefused(f"the node cannot join: {tried}", reason=reason, place=place)
     return JoinRefused(
-        f"the node has not joined within {timeout_s:g} s: {tried} Start it again with the same token when a member "
-        "answers there (what was granted is granted again), or name another member",
+        f"the node has not joined within {timeout_s:g} s: {tried} Restart it with the same token when a "
+        "member is reachable there (an earlier admission stays valid), or specify another member",
         reason=reason,
         again=True,
         place=place,
@@ -435,7 +436,7 @@ def _describe_failures(failures: dict[str, _TryAgain]) -> str:
 def _why_unreachable(error: BaseException) -> str:
     cause = getattr(error, "os_error", error)
     if isinstance(cause, socket.gaierror):
-        return f"the name cannot be resolved here ({cause.strerror or cause})"
+        return f"the host name cannot be resolved ({cause.strerror or cause})"
     if isinstance(cause, OSError) and cause.errno:
         return os.strerror(cause.errno)
     return _first_line(error)
@@ -456,7 +457,9 @@ async def _read(response: aiohttp.ClientResponse, bytes_max: int) -> bytes:
     async for chunk in response.content.iter_chunked(65536):
         body += chunk
         if len(body) > bytes_max:
-            raise _TryAgain("answer_unreadable", f"its answer has more than {bytes_max} bytes", is_final=True)
+            raise _TryAgain(
+                "answer_unreadable", f"its response is larger than {bytes_max} bytes", is_final=True
+            )
     return bytes(body)
 
 

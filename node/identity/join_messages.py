@@ -22,9 +22,9 @@ PROTOCOL: Final = 1  # the version that voters and workers speak
 WITNESS_PROTOCOL: Final = 2
 """The only protocol version that a witness offers, so that nodes that would mistake it for a voter reject it."""
 WITNESS_TOO_EARLY: Final = (
-    "a witness joins only when all members are of release 0.21 or newer: older ones would take it for a voter, and "
-    "give it keys and the lead. Upgrade or remove them (`thaiyyal-node cluster members` shows the versions), and start it "
-    "again with the same token"
+    "a witness can join only when all members run release 0.21 or newer: older members would treat it as a "
+    "full voter, send it keys and let it become the leader. Upgrade or remove them (`thaiyyal-node cluster "
+    "members` shows the versions), and restart the witness with the same token"
 )
 
 

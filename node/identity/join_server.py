@@ -156,7 +156,7 @@ class JoinServer:
             return self._refusal(error, address)
         except TimeoutError:
             return self._refusal(
-                Unavailable(f"the join was not decided within {JOIN_TIMEOUT_S:g} s; it may be repeated"),
+                Unavailable(f"the join did not complete within {JOIN_TIMEOUT_S:g} s; it is safe to retry"),
                 address,
             )
         self._limit.refund(address, loop.time())
@@ -166,7 +166,7 @@ class JoinServer:
         """Allow joins without TLS (`--insecure`) only over loopback, so that secrets stay on this machine."""
         if not request.secure and not is_loopback(address):
             raise RequestInvalid(
-                "a join without TLS is possible on loopback only", code="tls_required", status=403
+                "joining without TLS is allowed only on loopback", code="tls_required", status=403
             )
 
     def _take_attempt(self, address: str, now: float) -> None:
@@ -175,7 +175,7 @@ class JoinServer:
         wait_s = self._limit.take(address, now)
         if wait_s > 0:
             raise Overloaded(
-                f"too many refused attempts to join from {address}",
+                f"too many rejected join attempts from {address}",
                 limit="attempts_per_s",
                 retry_after_s=wait_s,
             )
@@ -191,7 +191,7 @@ class JoinServer:
         finally:
             self._joins -= 1
         log.info(
-            "a node joins",
+            "a node is joining",
             extra={
                 "event": "security.node_joins",
                 "joining_node_id": call.request.node_id,
@@ -214,7 +214,9 @@ class JoinServer:
             return await self._sign(call.csr, call.request.node_id)
         # a new leader has not applied the admission yet
         except NotFound as error:
-            raise Unavailable(f"the signer does not know of the admission yet ({error.message})") from error
+            raise Unavailable(
+                f"the node that signs certificates has not applied the admission yet ({error.message})"
+            ) from error
 
     def _check(self, request: JoinRequest) -> None:
         check_node_id(request.node_id)
@@ -222,15 +224,16 @@ class JoinServer:
         if request.protocol < lowest or request.protocol_min > highest:
             older = "the new node" if request.protocol < lowest else "the cluster"
             raise RequestInvalid(
-                f"the new node ({request.version or 'unknown version'}) speaks protocol {request.protocol_min} to "
-                f"{request.protocol}, the cluster {lowest} to {highest}: upgrade {older}",
+                f"the new node ({request.version or 'unknown version'}) supports protocol "
+                f"{request.protocol_min} to {request.protocol}, but the cluster supports {lowest} to "
+                f"{highest}: upgrade {older}",
                 code="protocol_unknown",
             )
         host, _, port = request.address.rpartition(":")
         if len(request.address) > _ADDRESS_CHARS_MAX or not host or not _is_port(port):
             raise RequestInvalid(
-                f"{request.address[:_ADDRESS_CHARS_MAX]!r} is no address that other nodes can reach: HOST:PORT "
-                "(see --advertise)",
+                f"{request.address[:_ADDRESS_CHARS_MAX]!r} is not an address that other nodes can reach: "
+                "use HOST:PORT (see --advertise)",
                 code="address_invalid",
             )
         texts = [request.version, request.api_address, *(request.queues or ())]
@@ -242,7 +245,8 @@ class JoinServer:
             or not 0 <= request.slots <= 1_000_000
         ):
             raise RequestInvalid(
-                f"at most {_QUEUES_MAX} queues, {_LABELS_MAX} labels and {_TEXT_CHARS_MAX} characters in each",
+                f"a node can have at most {_QUEUES_MAX} queues and {_LABELS_MAX} labels, each with at most "
+                f"{_TEXT_CHARS_MAX} characters",
                 code="member_invalid",
             )
         try:
@@ -253,7 +257,7 @@ class JoinServer:
     def _refusal(self, error: ThaiyyalError, address: str) -> web.Response:
         code = getattr(error, "detail_code", "") or error.code
         log.warning(
-            "a join is refused",
+            "rejected a join request",
             extra={
                 "event": "security.join_refused",
                 "address": address,
@@ -295,7 +299,7 @@ def _decode(body: bytes) -> JoinCall:
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         # The text of the error names a place in the message, never a value.
         raise RequestInvalid(
-            f"the call cannot be read: {error}", code="join_unreadable", status=400
+            f"cannot parse the request: {error}", code="join_unreadable", status=400
         ) from None
 
 
@@ -305,7 +309,7 @@ async def _read_body(request: web.Request) -> bytes:
         body += chunk
         if len(body) > CALL_BYTES_MAX:
             raise RequestInvalid(
-                f"the call has more than {CALL_BYTES_MAX} bytes", code="join_too_large", status=413
+                f"the request is larger than {CALL_BYTES_MAX} bytes", code="join_too_large", status=413
             )
     return bytes(body)
 

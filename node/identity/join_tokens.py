@@ -37,9 +37,9 @@ class JoinToken:
 
     def __post_init__(self) -> None:
         if len(self.ca_fingerprint) != FINGERPRINT_BYTES:
-            raise TokenInvalid(f"a CA fingerprint has {FINGERPRINT_BYTES} bytes")
+            raise TokenInvalid(f"a CA fingerprint must have {FINGERPRINT_BYTES} bytes")
         if not SECRET_BYTES_MIN <= len(self.secret) <= SECRET_BYTES_MAX:
-            raise TokenInvalid(f"a token's secret has {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} bytes")
+            raise TokenInvalid(f"a token's secret must have {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} bytes")
 
     @property
     def text(self) -> str:
@@ -51,19 +51,19 @@ def parse(text: str) -> JoinToken:
     text = text.strip().lower()
     if not text:
         raise TokenInvalid(
-            "the join token is empty; `thaiyyal-node cluster tokens create` on a member makes one"
+            "the join token is empty; create one by running `thaiyyal-node cluster tokens create` on a member"
         )
     parts = text.split("-") if len(text) <= _TEXT_CHARS_MAX else []
     if len(parts) != 3 or parts[0] != _PREFIX:
         raise TokenInvalid(
-            f"this is no join token: one looks like {_PREFIX}-…-…, and `thaiyyal-node cluster tokens create` on a "
-            "member makes one"
+            f"this is not a join token, which looks like {_PREFIX}-…-…; create one by running "
+            "`thaiyyal-node cluster tokens create` on a member"
         )
     fingerprint, secret = _from_text(parts[1]), _from_text(parts[2])
     if fingerprint is None or len(fingerprint) != FINGERPRINT_BYTES:
-        raise TokenInvalid("the join token is damaged in its middle part; copy it again, as a whole")
+        raise TokenInvalid("the middle part of the join token is damaged; copy the whole token again")
     if secret is None or not SECRET_BYTES_MIN <= len(secret) <= SECRET_BYTES_MAX:
-        raise TokenInvalid("the join token is damaged in its last part; copy it again, as a whole")
+        raise TokenInvalid("the last part of the join token is damaged; copy the whole token again")
     return JoinToken(fingerprint, secret)
 
 

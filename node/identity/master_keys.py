@@ -4,8 +4,8 @@ They exist only where the operator put them and in the memory of nodes. They are
 or a runner.
 
 A file, an environment variable and a command's output all use one format: one key per line (32 bytes in base64), with
-the current one first. `#` starts a comment. Older keys must stay listed until `thaiyyal-node cluster encryption rewrap` has
-run.
+the current one first. `#` starts a comment. Older keys must stay listed until
+`thaiyyal-node cluster encryption rewrap` has run.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class MasterKeys:
         try:
             return AESGCM(key).decrypt(nonce, wrapped[ID_BYTES + _NONCE_BYTES :], name.encode())
         except (InvalidTag, ValueError):
-            raise MasterKeyInvalid("what is stored was damaged or changed") from None
+            raise MasterKeyInvalid("the stored data was damaged or changed") from None
 
     def is_current(self, wrapped: bytes) -> bool:
         """Return whether the value is encrypted with the current key."""
@@ -91,12 +91,13 @@ def parse_keys(text: str) -> MasterKeys:
             key = b""
         if len(key) != KEY_BYTES:
             raise MasterKeyInvalid(
-                f"line {number} is no key: 32 random bytes in base64, as `thaiyyal-node cluster encryption create-key` prints"
+                f"line {number} is not a key: expected 32 random bytes in base64, as printed by "
+                "`thaiyyal-node cluster encryption create-key`"
             )
         keys.append(key)
     if not keys:
         raise MasterKeyInvalid(
-            "there is no key in it; `thaiyyal-node cluster encryption create-key` prints one"
+            "it contains no key; generate one with `thaiyyal-node cluster encryption create-key`"
         )
     if len(keys) > KEYS_MAX:
         raise MasterKeyInvalid(f"there are {len(keys)} keys (limit {KEYS_MAX})")
@@ -117,7 +118,7 @@ def read_master_keys(
         if is_set
     ]
     if len(given) > 1:
-        raise MasterKeyInvalid(f"{' and '.join(given)} both give master keys; keep one of them")
+        raise MasterKeyInvalid(f"{' and '.join(given)} both provide master keys; use only one of them")
     if file is not None:
         source, text = f"the master key file {file}", _text_of_file(file)
     elif command is not None:
@@ -151,14 +152,16 @@ def _text_of_command(command: str) -> str:
             check=False,
         )
     except ValueError as error:
-        raise MasterKeyInvalid(f"--master-key-command cannot be read: {error}") from None
+        raise MasterKeyInvalid(f"--master-key-command cannot be parsed: {error}") from None
     except subprocess.TimeoutExpired:
-        raise MasterKeyInvalid(f"--master-key-command did not end within {COMMAND_TIMEOUT_S:g} s") from None
+        raise MasterKeyInvalid(
+            f"--master-key-command did not finish within {COMMAND_TIMEOUT_S:g} s"
+        ) from None
     except OSError as error:
         raise MasterKeyInvalid(f"--master-key-command cannot be run: {error.strerror}") from None
     if done.returncode:
         stderr = done.stderr.decode("utf-8", "replace").strip()[-300:]
-        raise MasterKeyInvalid(f"--master-key-command ended with status {done.returncode}: {stderr}")
+        raise MasterKeyInvalid(f"--master-key-command exited with status {done.returncode}: {stderr}")
     return _decoded(done.stdout[:TEXT_BYTES_MAX])
 
 

@@ -132,7 +132,7 @@ def may_send(role: NodeRole | None, what: str) -> bool:
 
 def role_forbidden_error(node_id: str, what: str, role: NodeRole | None) -> RequestInvalid:
     """Return the error for a request that the sender's role does not permit."""
-    text = f"node {node_id} does not answer {what[:100]} to a {role}; ask a node that may vote"
+    text = f"node {node_id} does not accept {what[:100]} from a {role}; send the request to a voter"
     return RequestInvalid(
-        f"{text} (`thaiyyal-node cluster members` shows them)", code="role_forbidden", status=403
+        f"{text} (`thaiyyal-node cluster members` lists the voters)", code="role_forbidden", status=403
     )

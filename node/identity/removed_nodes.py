@@ -46,7 +46,7 @@ def _read(path: Path) -> tuple[str, ...]:
         return ()
     except (OSError, ValueError) as error:
         log.warning(
-            "the list of removed nodes cannot be read; a leader will tell it again",
+            "cannot read the list of removed nodes; the leader will send it again",
             extra={"event": "security.removed_unread", "path": str(path), "error": str(error)},
         )
         return ()

@@ -36,7 +36,7 @@ _KEY_BLOCK: Final = re.compile(
 )
 _SIGNATURE_BLOCK: Final = re.compile(r"-----BEGIN SSH SIGNATURE-----([^-]*)-----END SSH SIGNATURE-----")
 _PRIVATE: Final = re.compile(r"PRIVATE KEY ?----|PuTTY-User-Key-File")
-_DAMAGED: Final = "it is cut off or damaged"
+_DAMAGED: Final = "it is truncated or damaged"
 
 _Checker = ed25519.Ed25519PublicKey | ec.EllipticCurvePublicKey | rsa.RSAPublicKey
 
@@ -95,7 +95,7 @@ def fingerprint(blob: bytes) -> str:
 
 def read_key(text: str) -> tuple[SshPublicKey, str]:
     """Parse the single key in a `.pub` or PuTTYgen file, and return it with its comment. Raises `SshFormatError`."""
-    text = _normalize(text, "the file beside it that ends with .pub")
+    text = _normalize(text, "the matching .pub file")
     found = [_in_block(block) for block in _KEY_BLOCK.findall(text)]
     for line in _KEY_BLOCK.sub("", text).split("\n"):
         match = None if line.lstrip().startswith("#") else _KEY_LINE.search(line)
@@ -103,30 +103,30 @@ def read_key(text: str) -> tuple[SshPublicKey, str]:
             continue
         if line[: match.start()].strip():
             raise SshFormatError(
-                "something stands before the key; names and options of authorized_keys or allowed_signers would "
-                "not count here, so give the key alone, as its .pub file has it"
+                "there is text before the key; the names and options of authorized_keys or allowed_signers "
+                "are not supported, so provide only the key, as it appears in its .pub file"
             )
         found.append((match[1], match[2], match[3]))
     if len(found) > 1:
-        raise SshFormatError(f"there are {len(found)} keys: add them one by one")
+        raise SshFormatError(f"found {len(found)} keys: add them one at a time")
     if not found:
         raise SshFormatError(
-            "this is no public key of SSH, a line as `ssh-ed25519 AAAA…`; "
-            "`ssh-keygen -i -m PKCS8 -f FILE` makes one of a key in PEM"
+            "this is not an SSH public key, which is a line such as `ssh-ed25519 AAAA…`; to convert a PEM "
+            "key, run `ssh-keygen -i -m PKCS8 -f FILE`"
         )
     declared_type, encoded, comment = found[0]
     key = _key_of(_decoded(encoded))
     if declared_type not in ("", key.type):
-        raise SshFormatError(f"its line says another type than {key.type}, which it is")
+        raise SshFormatError(f"the type at the start of the line does not match the key, which is {key.type}")
     return key, "".join(filter(str.isprintable, " ".join(comment.split())))[:COMMENT_CHARS_MAX]
 
 
 def read_signatures(text: str) -> list[SshSignature]:
     """Parse the signatures in one `.sig` file, or in several concatenated ones. Raises `SshFormatError`."""
-    text = _normalize(text, "the file that `ssh-keygen -Y sign` has written, which ends with .sig")
+    text = _normalize(text, "the .sig file that `ssh-keygen -Y sign` wrote")
     blocks, header_count = _SIGNATURE_BLOCK.findall(text), text.count("BEGIN SSH SIGNATURE")
     if not header_count:
-        raise SshFormatError("this is no signature of SSH, which begins with -----BEGIN SSH SIGNATURE-----")
+        raise SshFormatError("this is not an SSH signature, which starts with -----BEGIN SSH SIGNATURE-----")
     if len(blocks) != header_count:
         raise SshFormatError(_DAMAGED)
     return [_signature_of(_decoded(block)) for block in blocks]
@@ -135,7 +135,7 @@ def read_signatures(text: str) -> list[SshSignature]:
 def _normalize(text: str, instead: str) -> str:
     if _PRIVATE.search(text):
         raise SshFormatError(
-            f"this is a private key, and it was sent over the network: replace it. Give {instead}"
+            f"this is a private key, and it was sent over the network, so you should replace it. Send {instead} instead"
         )
     return re.sub(r"\r\n?", "\n", text.replace("\ufeff", ""))
 
@@ -188,10 +188,12 @@ def _key_of(blob: bytes) -> SshPublicKey:
     reader = _Reader(blob)
     kind = reader.name()
     if "-cert-" in kind:
-        raise SshFormatError("its key is a certificate, and no authority is trusted here: use the key itself")
+        raise SshFormatError(
+            "its key is a certificate, and SSH certificates are not supported: use the plain key"
+        )
     if kind not in (_RSA, *_EDWARDS, *_CURVES):
-        what = "a DSA key, which is too weak" if kind == "ssh-dss" else "of a type that is not known"
-        raise SshFormatError(f"its key is {what}: make one with `ssh-keygen -t ed25519`")
+        what = "a DSA key, which is too weak" if kind == "ssh-dss" else "of an unknown type"
+        raise SshFormatError(f"its key is {what}: create one with `ssh-keygen -t ed25519`")
     try:
         checker = _checker_of(kind, reader)
     except SshFormatError:
@@ -214,8 +216,8 @@ def _checker_of(kind: str, reader: _Reader) -> _Checker:
     exponent, modulus = reader.number(), reader.number()
     if not RSA_BITS_MIN <= modulus.bit_length() <= RSA_BITS_MAX:
         raise SshFormatError(
-            f"its RSA key has {modulus.bit_length()} bits, and {RSA_BITS_MIN} to {RSA_BITS_MAX} count: "
-            "make one with `ssh-keygen -t ed25519`"
+            f"its RSA key has {modulus.bit_length()} bits, but must have {RSA_BITS_MIN} to {RSA_BITS_MAX}: "
+            "create a key with `ssh-keygen -t ed25519`"
         )
     if exponent.bit_length() > 64:
         raise SshFormatError(_DAMAGED)
@@ -227,7 +229,7 @@ def _signature_of(blob: bytes) -> SshSignature:
     if reader.take(len(_MAGIC)) != _MAGIC:
         raise SshFormatError(_DAMAGED)
     if int.from_bytes(reader.take(4)) != 1:
-        raise SshFormatError("it has another version of the format than 1")
+        raise SshFormatError("its format version is not 1")
     key, namespace, reserved, hash_name = (
         _key_of(reader.string()),
         reader.string(),
@@ -237,14 +239,14 @@ def _signature_of(blob: bytes) -> SshSignature:
     inner = _Reader(reader.string())
     reader.end()
     if hash_name not in ("sha256", "sha512"):
-        raise SshFormatError("it is made with another hash than sha256 or sha512")
+        raise SshFormatError("its hash algorithm is not sha256 or sha512")
     algorithm, value = inner.name(), inner.string()
     if algorithm == key.type == _RSA:
         raise SshFormatError(
-            "it is made with SHA-1, which is broken: sign with OpenSSH 8.1 or newer, and its agent"
+            "it uses SHA-1, which is insecure: sign with OpenSSH 8.1 or newer, including the SSH agent"
         )
     if algorithm not in (_RSA_HASHES if key.type == _RSA else (key.type,)):
-        raise SshFormatError(f"its algorithm is none of a key of the type {key.type}")
+        raise SshFormatError(f"its algorithm does not match the key type {key.type}")
     touch = inner.take(5) if key.application is not None else b""
     inner.end()
     if key.type in _CURVES:

@@ -93,29 +93,30 @@ def explain_tls_error(error: BaseException, address: str) -> str | None:
     if isinstance(cause, ssl.SSLCertVerificationError):
         if cause.verify_code == _EXPIRED:
             return (
-                f"the certificate of the node at {address} has expired (or this machine's clock is ahead): replace "
-                "that node by a new one that joins with a token"
+                f"the certificate of the node at {address} has expired (or this machine's clock is ahead): "
+                "replace that node with a new one that joins with a token"
             )
         if cause.verify_code == _NOT_YET_VALID:
             return f"the certificate of the node at {address} is not valid yet: set this machine's clock"
         if cause.verify_code in _UNKNOWN_CA:
             return f"the node at {address} belongs to another cluster: its certificate is not from this cluster's CA"
-        return f"the certificate of the node at {address} is refused: {cause.verify_message}"
+        return f"the certificate of the node at {address} was rejected: {cause.verify_message}"
     reason = str(getattr(cause, "reason", None) or cause).upper()
     if "CERTIFICATE_EXPIRED" in reason:
         return (
-            f"the node at {address} refuses this node's certificate: it has expired (or that machine's clock is "
-            "ahead); replace this node by a new one that joins with a token"
+            f"the node at {address} rejected this node's certificate: it has expired (or that machine's "
+            "clock is ahead); replace this node with a new one that joins with a token"
         )
     if "UNKNOWN_CA" in reason:
-        return f"the node at {address} belongs to another cluster: it does not know the CA of this node's certificate"
+        return f"the node at {address} belongs to another cluster: it does not trust the CA of this node's certificate"
     if "BAD_CERTIFICATE" in reason or "CERTIFICATE_UNKNOWN" in reason:
-        return f"the node at {address} refuses this node's certificate"
+        return f"the node at {address} rejected this node's certificate"
     if "PROTOCOL_VERSION" in reason or "UNSUPPORTED_PROTOCOL" in reason:
-        return f"{address} does not speak TLS 1.3, which nodes require"
+        return f"{address} does not support TLS 1.3, which nodes require"
     if _is_plain(reason):
         return (
-            f"{address} does not speak TLS: is it a cluster port, and was that node started with --insecure?"
+            f"{address} does not use TLS: check that it is a cluster port, and whether that node was "
+            "started with --insecure"
         )
     return f"TLS with {address} failed: {reason}"
 

@@ -40,9 +40,11 @@ class _ActiveBackups:
 async def backup(
     call: Call,
     *,
-    keys: Annotated[bool, Doc("1: the key file of marked data comes first, if there is any.")] = False,
-    audit: Annotated[bool, Doc("1: with the segments of the audit log that the leader has.")] = False,
-    logs: Annotated[bool, Doc("1: include the step logs.")] = False,
+    keys: Annotated[
+        bool, Doc("1 sends the key file for classified data before the backup, if there is such data.")
+    ] = False,
+    audit: Annotated[bool, Doc("1 includes the audit log segments that the leader stores.")] = False,
+    logs: Annotated[bool, Doc("1 includes the step logs.")] = False,
 ) -> AnyReply:
     """Download a consistent backup of the running cluster.
 
@@ -59,7 +61,7 @@ async def backup(
     backups = call.server.singleton(_ActiveBackups)
     if backups.count >= call.node.settings.backups_max:
         raise Overloaded(
-            "a backup is being read from this node; wait for its end (limit: backups_max)",
+            "a backup is already being downloaded from this node; wait for it to finish (limit: backups_max)",
             limit="backups_max",
             retry_after_s=10.0,
         )
@@ -74,7 +76,7 @@ async def backup(
     if first.startswith(BACKUP_MAGIC) and BackupDecoder(BytesIO(first), "the backup").header.lineage:
         headers = f"{KEYS_HEADER}: left-out\r\n".encode()
         log.warning(
-            "a backup was asked for without its keys; marked data in it opens only with a later key file",
+            "a backup was requested without its keys; its classified data can be decrypted only with a later key file",
             extra={"event": "api.backup_without_keys"},
         )
     return StreamReply(
@@ -106,7 +108,7 @@ class _BackupStream:
             raise
         except ThaiyyalError as error:
             log.warning(
-                "a backup was cut off", extra={"event": "api.backup_cut_off", "reason": error.message}
+                "a backup was interrupted", extra={"event": "api.backup_cut_off", "reason": error.message}
             )
             raise ConnectionResetError("the backup cannot be finished") from error
 

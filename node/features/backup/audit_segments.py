@@ -49,7 +49,7 @@ class BackupAuditSegments:
                     if end == STAMP or segment.archive:
                         continue
                     raise Unavailable(
-                        f"segment {segment.number} of the audit log had to go while the backup was made; make it again"
+                        f"segment {segment.number} of the audit log was deleted during the backup; run the backup again"
                     ) from None
                 with file:
                     while piece := file.read(BLOCK_BYTES):
@@ -67,4 +67,4 @@ def install_segments(data_dir: Path, frames: Iterable[tuple[str, list[list[Any]]
                     with os.fdopen(os.open(data_dir / FOLDER / name, flags, 0o600), "wb") as file:
                         file.write(piece)
                 case _:
-                    raise BackupInvalid("the backup has something among its segments that is none")
+                    raise BackupInvalid("the backup contains an invalid entry among its audit log segments")

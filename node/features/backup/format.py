@@ -225,7 +225,7 @@ class BackupDecoder:
                 (size,) = _FRAME.unpack_from(buffer, at)
                 if size > FRAME_BYTES_MAX:
                     raise self._invalid(
-                        f"a frame would have {size} bytes, at most {FRAME_BYTES_MAX} are allowed"
+                        f"a frame declares {size} bytes, but at most {FRAME_BYTES_MAX} are allowed"
                     )
                 if len(buffer) - at < _FRAME.size + size:
                     break
@@ -256,15 +256,15 @@ class BackupDecoder:
         _, version, length = _HEAD.unpack(fixed)
         if version != FORMAT_VERSION:
             raise BackupInvalid(
-                f"{self._name} has backup format {version}, this version reads {FORMAT_VERSION}; "
+                f"{self._name} has backup format {version}, but this version reads format {FORMAT_VERSION}; "
                 "restore it with the version that wrote it"
             )
         if length > HEADER_BYTES_MAX:
-            raise self._invalid(f"its header would have {length} bytes")
+            raise self._invalid(f"its header declares an invalid size of {length} bytes")
         self._offset = len(fixed)
         rest = self._read(length + _CRC.size)
         if zlib.crc32(rest[:length], zlib.crc32(fixed)) != _CRC.unpack_from(rest, length)[0]:
-            raise self._invalid("the checksum of its head is wrong")
+            raise self._invalid("its header checksum is wrong")
         self._digest.update(fixed + rest)
         try:
             return _header_decoder.decode(rest[:length])
@@ -275,7 +275,7 @@ class BackupDecoder:
         head = self._read(_BLOCK.size + _CRC.size)
         length, number, section, compression = _BLOCK.unpack_from(head)
         if length > BLOCK_BYTES or number != self._blocks:
-            raise self._invalid(f"the head of block {self._blocks} is wrong")
+            raise self._invalid(f"the header of block {self._blocks} is invalid")
         stored = self._read(length)
         if zlib.crc32(stored, zlib.crc32(head[: _BLOCK.size])) != _CRC.unpack_from(head, _BLOCK.size)[0]:
             raise self._invalid(f"the checksum of block {self._blocks} is wrong")
@@ -286,7 +286,7 @@ class BackupDecoder:
             return BackupSection(section), self._decompress(stored, compression)
         except ValueError:
             raise self._invalid(
-                f"block {number} is of a section {section} that this version does not know"
+                f"block {number} belongs to section {section}, which this version does not support"
             ) from None
 
     def _decompress(self, stored: bytes, compression: int) -> bytes:
@@ -296,9 +296,9 @@ class BackupDecoder:
         try:
             data = inflate.decompress(stored, BLOCK_BYTES)
         except zlib.error as error:
-            raise self._invalid(f"a block cannot be unpacked ({error})") from error
+            raise self._invalid(f"a block cannot be decompressed ({error})") from error
         if compression != _DEFLATED or not inflate.eof:
-            raise self._invalid("a block is packed in a way that this version does not know")
+            raise self._invalid("a block uses a compression method that this version does not support")
         return data
 
     def _end(self, data: bytes) -> None:
@@ -307,11 +307,11 @@ class BackupDecoder:
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
             raise self._invalid(f"its trailer cannot be read ({error})") from error
         if trailer.blocks != self._blocks - 1 or trailer.rows != self._rows:
-            raise self._invalid("its trailer tells of other contents")
+            raise self._invalid("its trailer does not match its contents")
         if self._read(_DIGEST_BYTES) != self._digest.digest():
             raise self._invalid("the SHA-256 of its contents is wrong")
         if self._file.read(1):
-            raise self._invalid("it goes on behind its end")
+            raise self._invalid("it has extra data after its end")
         self._summary = BackupSummary(
             header=self.header, rows=dict(self._rows), size=self._offset, digest=self._digest.hexdigest()
         )
@@ -320,7 +320,7 @@ class BackupDecoder:
         data = self._file.read(length)
         self._offset += len(data)
         if len(data) != length:
-            raise self._invalid("it is cut off; copy it again, or use another backup")
+            raise self._invalid("it is truncated; copy it again, or use another backup")
         return data
 
     def _invalid(self, reason: str) -> BackupInvalid:

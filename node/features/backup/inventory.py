@@ -35,8 +35,8 @@ _COUNTED: Final = (
     ("live.data_holds", "legal_holds", "legal holds"),
 )
 _TO_REVIEW: Final = (
-    ("live.access_rules", "access_rules", "access rules", "put the current ones with `access rules set`"),
-    ("live.access_requests", "change_requests", "change requests", "check `decisions`"),
+    ("live.access_rules", "access_rules", "access rules", "set the current ones with `access rules set`"),
+    ("live.access_requests", "change_requests", "change requests", "check `approvals list`"),
     ("live.signers", "signing_keys", "workflow signing keys", "check `access keys list`"),
     ("live.documents", "trusted_documents", "trusted GraphQL documents", "check `access documents list`"),
     ("live.schedules", "webhook_urls", "webhook URLs", "replace a leaked one with `schedules rotate-url`"),
@@ -85,7 +85,7 @@ def inventory(backup: CheckedBackup, *, keep_tokens: bool) -> list[InventoryItem
             items.append(InventoryItem(name, "restored", label, 0))
         elif keep_tokens:
             suspended_note = (
-                "; those that were suspended in the backup stay so" if credentials.suspended else ""
+                "; those that were suspended in the backup remain suspended" if credentials.suspended else ""
             )
             items.append(
                 InventoryItem(

@@ -72,11 +72,11 @@ class BackupPayloads:
                 if not is_needed(digest):
                     continue
                 raise Unavailable(
-                    "this node does not have every payload yet; wait for that, or back up from another voter"
+                    "this node does not have all payloads yet; try again later, or back up from another voter"
                 ) from None
             if hashlib.sha256(data).digest() != digest:
                 raise Unavailable(
-                    f"a piece of a payload is damaged on this node ({digest.hex()}); read it once"
+                    f"a payload chunk is damaged on this node ({digest.hex()}); read the payload once to repair it"
                 )
             yield [data]
 

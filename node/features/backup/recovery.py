@@ -35,8 +35,8 @@ from raft.offline import LogStatus, LogUnsuitable, OfflineLog
 _REASON: Final = "the cluster was recovered from one voter while the step may have been running"
 _SECURITY: Final = "security"
 _WITNESS_LINES: Final = (
-    "a witness: it will lead and run steps, so start it without --role witness, and with the master key and the",
-    "    modules that the others had. It has kept no tables of analytics: they begin anew, with what its history has",
+    "witness: this node will become the leader and run steps, so start it without --role witness, and with the master",
+    "    key and modules of the other nodes. It has no analytics tables; they will be rebuilt from its history",
 )
 
 
@@ -76,15 +76,15 @@ class RecoveryReport:
             (
                 f"node {self.node_id}: log up to entry {self.last_index} of term {self.last_term}, "
                 f"newest command {when}",
-                f"kept: everything in this log; {self.executions_live} live executions",
-                f"may be lost: what the voters {others} acknowledged after that entry without this node",
-                "    (compare entry and term with those of every voter whose disk can still be read; recover the one "
-                "with the highest term, then the highest entry)",
+                f"retained: everything in this log; {self.executions_live} running executions",
+                f"may be lost: later entries that the voters {others} acknowledged without this node",
+                "    (compare the entry and term with those of every voter whose disk is still readable; "
+                "recover the one with the highest term, then the highest entry)",
                 f"unknown outcome: {self.writes_in_doubt} write attempts that may have run on other nodes",
                 *self._suspension_lines(),
-                "afterwards: start it without --join; every other node, workers too, joins it with an empty data",
+                "next: start this node without --join; join every other node, including workers, with an empty data",
                 "    directory and a new token;",
-                "    never start the old voters on their old directories: they would go on as the old cluster",
+                "    never start the old voters on their old directories: they would continue as the old cluster",
                 *(_WITNESS_LINES if self.is_witness else ()),
             )
         )
@@ -94,7 +94,7 @@ class RecoveryReport:
             return []
         return [
             f"suspended: {self.credentials_suspended} API tokens and temporary grants, as revocations may be lost;",
-            "    confirm them with `thaiyyal-node access reactivate`, or keep them active with --keep-tokens",
+            "    reactivate them with `thaiyyal-node access reactivate`, or keep them active with --keep-tokens",
         ]
 
 
@@ -123,7 +123,7 @@ def _inspect_or_recover(data_dir: Path, *, change: bool, keep_tokens: bool) -> R
         raise RecoverRefused(f"{data_dir} is not a directory")
     if not (data_dir / "raft").is_dir():
         raise RecoverRefused(
-            f"{data_dir} has no log: it is not the data directory of a node that may vote (a worker keeps none)"
+            f"{data_dir} has no log, so it is not the data directory of a voter (workers store no log)"
         )
     lock = DirectoryLock(data_dir)
     try:

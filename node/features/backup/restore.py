@@ -83,7 +83,7 @@ def check_backup(file: Path, keys: Path | None = None) -> CheckedBackup:
             for _ in credentials.count_frames(frames, decoder.header.cluster_time):
                 pass
         except (msgspec.DecodeError, ValueError, TypeError, IndexError) as error:
-            raise BackupInvalid(f"the rows of keys or tokens of {file} cannot be read: {error}") from error
+            raise BackupInvalid(f"the keys or tokens in {file} cannot be read: {error}") from error
         return _checked(decoder, key_decoder, merger, credentials)
 
 
@@ -112,7 +112,7 @@ def restore_backup(
             merger = KeyRowMerger(key_decoder)
             _install(decoder, merger, data_dir, keep_tokens=keep_tokens)
             if _checked(decoder, key_decoder, merger, summary.credentials) != summary:
-                raise BackupInvalid(f"{file} has changed while it was read; restore again")
+                raise BackupInvalid(f"{file} changed while it was being read; restore again")
         _sync_all(data_dir)
         mark_complete(data_dir)
     except sqlite3.OperationalError as error:
@@ -136,8 +136,9 @@ def _decoders(file: Path, keys: Path | None) -> Iterator[tuple[BackupDecoder, Ba
             key_decoder = BackupDecoder(key_source, str(keys), KEY_FILE_MAGIC)
             if key_decoder.header.lineage != decoder.header.lineage:
                 raise BackupInvalid(
-                    f"the key file {keys} is of another cluster than {file}, and opens nothing in it; give one of "
-                    "that cluster, or of one that was restored from it"
+                    f"the key file {keys} belongs to a different cluster than {file}, and cannot decrypt "
+                    "it; use a key file from the backup's cluster, or from a cluster that was restored from "
+                    "it"
                 )
             yield decoder, key_decoder
 
@@ -181,17 +182,17 @@ def _install(decoder: BackupDecoder, merger: KeyRowMerger, data_dir: Path, *, ke
             msgspec.DecodeError,
         ) as error:
             raise BackupInvalid(
-                f"the backup's {section.name.lower()} part does not fit together: {error}"
+                f"the backup's {section.name.lower()} section is inconsistent: {error}"
             ) from error
     header = decoder.header
     if state is None or index != header.applied_index:
         raise BackupInvalid(
-            f"the backup should hold the state at entry {header.applied_index}, but holds {index}"
+            f"the backup should contain the state at entry {header.applied_index}, but contains entry {index}"
         )
     try:
         check_invariants(state)
     except AssertionError as error:
-        raise BackupInvalid(f"the backup's state contradicts itself: {error}") from error
+        raise BackupInvalid(f"the backup's state is inconsistent: {error}") from error
     if not has_history:
         install_history(data_dir, (), index)
     if not header.has_step_logs:
@@ -214,8 +215,9 @@ def _check_formats(summary: BackupSummary, file: Path) -> None:
     if header.live_format in LIVE_FORMATS_READ and header.history_format in HISTORY_FORMATS_READ:
         return
     raise BackupInvalid(
-        f"{file} was made by version {header.software}, whose stores have formats {header.live_format} and "
-        f"{header.history_format}, which this version does not read; restore it with that version, then upgrade"
+        f"{file} was created by version {header.software} with the storage formats {header.live_format} and "
+        f"{header.history_format}, which this version cannot read; restore it with that version, then "
+        "upgrade"
     )
 
 
@@ -225,8 +227,8 @@ def _check_empty(data_dir: Path) -> None:
     found = sorted(set(os.listdir(data_dir)) - _IGNORED) if data_dir.exists() else []
     if found:
         raise RestoreRefused(
-            f"{data_dir} is not empty ({', '.join(found[:3])}{', …' if len(found) > 3 else ''}); "
-            "a backup is restored into a directory of its own"
+            f"{data_dir} is not empty ({', '.join(found[:3])}{', …' if len(found) > 3 else ''}); restore "
+            "the backup into an empty directory"
         )
 
 

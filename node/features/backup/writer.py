@@ -66,7 +66,7 @@ async def write_backup(
     """
     if coordinator in _in_progress:
         raise Overloaded(
-            "a backup is being made; wait for its end (limit: backups_max)",
+            "a backup is already running; wait for it to finish (limit: backups_max)",
             limit="backups_max",
             retry_after_s=10.0,
         )
@@ -138,7 +138,9 @@ def _next(pieces: Iterator[bytes]) -> bytes | None:
         raise Unavailable(f"a store could not be read for the backup: {error}") from error
     except OSError as error:
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
-            raise StorageFull(f"the disk has no room for the live part of the backup: {error}") from error
+            raise StorageFull(
+                f"there is not enough free disk space for the live state in the backup: {error}"
+            ) from error
         raise Unavailable(f"the backup could not be written: {error}") from error
 
 

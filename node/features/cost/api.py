@@ -10,4 +10,4 @@ from node.features.cost.report.api import export_cost, get_cost  # noqa: F401
 from node.features.cost.sizes.api import get_node_sizes, get_step_sizes  # noqa: F401
 
 TAG: Final = "cost"
-TAG_ABOUT: Final = "What steps and nodes cost: prices, reports, budgets, sizes."
+TAG_ABOUT: Final = "The cost of steps and nodes: prices, reports, budgets and right-sizing."

@@ -18,7 +18,7 @@ def parse_day(text: str) -> int:
     except ValueError:
         day = -1
     if day < 0:
-        raise ValueError(f"must be a day (UTC) such as 2026-12-01, got {text[:50]!r}")
+        raise ValueError(f"must be a date (UTC) such as 2026-12-01, got {text[:50]!r}")
     return day
 
 

@@ -10,7 +10,7 @@ from typing import Annotated, Final
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from node.api.change_requests.body_classification import execution_field_classifier
-from node.api.openapi.schema import VALIDATED_UPDATE_PROBLEMS, Json
+from node.api.openapi.schema import VALIDATED_UPDATE_PROBLEMS
 from node.api.requests.bodies import AnyValue, encode_raw_json
 from node.api.requests.query_parameters import Cursor, IfInvalid, Limit
 from node.api.responses.json_types import render
@@ -45,7 +45,7 @@ from node.json_fields import Doc, Envelope, from_fields
 from node.pages import Page
 
 TAG: Final = "dead letters"
-TAG_ABOUT: Final = "Steps that failed for good and wait to be decided about"
+TAG_ABOUT: Final = "Steps that failed permanently and wait to be redriven, resolved or purged"
 
 age_s_max: Final = 999_999_999.0
 _EXPORT_PAGE: Final = 200
@@ -89,46 +89,37 @@ class LettersBody(Struct, frozen=True, forbid_unknown_fields=True):
     dry_run: bool = False
 
 
-SCHEMAS: Final[dict[str, Json]] = {
-    "LettersBody": {
-        "properties": {
-            # The route actually accepts a string, the workflow ID. Clients are generated from this schema.
-            "workflow": {
-                "type": "object",
-                "description": "A payload: {nodes: […], edges: […]}, as the editor exports it.",
-            }
-        }
-    },
-}
-
-
 # --- reading ---------------------------------------------------------------------------------------------
 
 
 class FilterParameters(Struct, frozen=True):
     """The query parameters that select dead letters."""
 
-    queue: Annotated[Text | None, Doc("Only those of this queue.")] = None
-    workflow: Annotated[Text | None, Doc("Only those of this workflow.")] = None
-    step: Annotated[Text | None, Doc("Only those of this step.")] = None
-    code: Annotated[Text | None, Doc("Only those of this code.")] = None
-    fingerprint: Annotated[Text | None, Doc("Only those of this fingerprint.")] = None
-    tenant: Annotated[Text | None, Doc("Only those of this tenant.")] = None
-    execution: Annotated[Text | None, Doc("Only those of this execution.")] = None
+    queue: Annotated[Text | None, Doc("Filter by queue.")] = None
+    workflow: Annotated[Text | None, Doc("Filter by workflow ID.")] = None
+    step: Annotated[Text | None, Doc("Filter by step ID.")] = None
+    code: Annotated[Text | None, Doc("Filter by error code.")] = None
+    fingerprint: Annotated[Text | None, Doc("Filter by failure fingerprint.")] = None
+    tenant: Annotated[Text | None, Doc("Filter by tenant.")] = None
+    execution: Annotated[Text | None, Doc("Filter by execution ID.")] = None
     kind: Annotated[
-        DeadLetterKind | None, IfInvalid("must be dead_letter or pause"), Doc("Only those of this kind.")
+        DeadLetterKind | None, IfInvalid("must be dead_letter or pause"), Doc("Filter by kind.")
     ] = None
-    older_than_s: Annotated[AgeS | None, Doc("Waiting for so long.")] = None
-    newer_than_s: Annotated[AgeS | None, Doc("Not waiting longer.")] = None
+    older_than_s: Annotated[
+        AgeS | None, Doc("Select dead letters that have waited at least this many seconds.")
+    ] = None
+    newer_than_s: Annotated[
+        AgeS | None, Doc("Select dead letters that have waited at most this many seconds.")
+    ] = None
     up_to: Annotated[
         str | None,
         Meta(pattern=f"^{_ID_PATTERN.pattern}$"),
-        IfInvalid("must be the id of a dead letter"),
-        Doc("This one and earlier ones."),
+        IfInvalid("must be a dead letter ID"),
+        Doc("Select the dead letter with this ID and earlier ones."),
     ] = None
 
 
-WithInputs = Annotated[bool, Doc("1 adds what the steps get.")]
+WithInputs = Annotated[bool, Doc("1 includes the inputs of the steps.")]
 DeadLetterPage = Annotated[Page[DeadLetterView], Envelope("DeadLetterPage", "dead_letters")]
 
 
@@ -316,7 +307,7 @@ async def purge_all(call: Call, body: LettersBody) -> DeadLetterBulkResult:
 
 async def _change_all(call: Call, body: LettersBody, action: BulkAction) -> DeadLetterBulkResult:
     if body == LettersBody(up_to=body.up_to):  # no other field is set
-        message = "name at least one field that the dead letters have, or say `all`: true"
+        message = "specify at least one filter, or set `all` to true"
         raise ApiError("missing_field", message, problems=[Problem("all", message)])
     return await change_all(call.call_leader, action, await _build_filter(call, body), dry_run=body.dry_run)
 
@@ -337,5 +328,5 @@ async def _build_filter(call: Call, given: FilterParameters | LettersBody) -> De
 def _id(call: Call) -> str:
     id = call.parameters["id"]
     if not _ID_PATTERN.fullmatch(id):
-        raise NotFound(f"no dead letter has the id {id[:100]!r}")
+        raise NotFound(f"there is no dead letter {id[:100]!r}")
     return id

@@ -69,7 +69,7 @@ class ListDeadLetters(Query[Page[DeadLetterView]], frozen=True, tag=1):
         if self.cursor is not None:
             below = number_of(self.cursor)
             if below is None:
-                raise RequestInvalid(f"{self.cursor!r} is not a cursor of this list", status=400)
+                raise RequestInvalid(f"{self.cursor!r} is not a valid cursor for this list", status=400)
         limit = max(1, min(self.limit, leader.settings.list_limit_max))
         items: list[DeadLetterView] = []
         async for dead_letter in _matching(leader, self.filter, below=below):
@@ -212,7 +212,9 @@ class ChangeDeadLetter(Mutation[ExecutionView], frozen=True, tag=40):
         elif self.action == "purge":
             command = c.PurgeDeadLettersCommand([dead_letter.number])
         elif value is None:
-            raise RequestInvalid("a resolve needs the value that is the result", status=400)
+            raise RequestInvalid(
+                "resolving a dead letter requires a value to use as the step's result", status=400
+            )
         else:
             command = c.ResolveDeadLetterCommand(dead_letter.number, value)
         await leader.commands.propose(
@@ -332,7 +334,7 @@ async def change_all(
 def _find(leader: Coordinator, id: str) -> DeadLetter:
     number = number_of(id)
     dead_letter = leader.state.deadletters.letters.get(number) if number is not None else None
-    unknown = NotFound(f"no dead letter {id[:100]!r} waits (any more)")
+    unknown = NotFound(f"dead letter {id[:100]!r} does not exist, or was already handled")
     if dead_letter is None or not may_see(dead_letter.tenant):
         raise unknown
     try:
@@ -381,5 +383,5 @@ def _check_loop_can_redrive(leader: Coordinator, dead_letter: DeadLetter) -> Non
 
 def _check_value(action: DeadLetterAction, value: bytes, bytes_max: int) -> None:
     if action == "purge":
-        raise RequestInvalid("a purge takes no value", status=400)
+        raise RequestInvalid("purging a dead letter does not accept a value", status=400)
     check_replacement_value(value, bytes_max)

@@ -98,28 +98,36 @@ class DeadLetterView(Struct, frozen=True, kw_only=True, array_like=True):
     step_type: str
     path: tuple[Count, ...]
     error: ErrorJson
-    errors: Annotated[list[FailedAttemptView], Doc("The last ones, oldest first.")]
-    attempts: Annotated[Count, Doc("Since the start, or the last redrive.")]
+    errors: Annotated[list[FailedAttemptView], Doc("The most recent errors, oldest first.")]
+    attempts: Annotated[Count, Doc("The number of attempts since the step started or was last redriven.")]
     generation: Annotated[Count, Doc("The number of redrives that changed the idempotency key.")]
-    at: Annotated[Timestamp, JsonName("time"), Doc("Since when it waits.")]
+    at: Annotated[Timestamp, JsonName("time"), Doc("When the dead letter was created.")]
     expires: Annotated[
-        Timestamp | None, JsonName("expires_at"), Doc("When it is purged by its age; null: never.")
+        Timestamp | None,
+        JsonName("expires_at"),
+        Doc("When the dead letter is purged automatically. Null means never."),
     ]
-    fingerprint: Annotated[str, Doc("The same for failures that are alike.")]
+    fingerprint: Annotated[str, Doc("An identifier that similar failures share.")]
     payload: DeadLetterInputsView
     no_edit: Annotated[
-        NullIfEmpty[str], JsonName("input_fixed_because"), Doc("Why no edited input is taken; null: one is.")
+        NullIfEmpty[str],
+        JsonName("input_fixed_because"),
+        Doc("The reason why the input cannot be edited. Null if it can."),
     ] = ""
     no_value: Annotated[
         NullIfEmpty[str],
         JsonName("value_refused_because"),
-        Doc("Why no value can be its result; null: one can."),
+        Doc("The reason why a result cannot be supplied. Null if it can."),
     ] = ""
     inputs: Annotated[
-        OmitIfNone[dict[str, BigValue]], After("writes"), Doc("With ?inputs=1: what the step gets, by step.")
+        OmitIfNone[dict[str, BigValue]],
+        After("writes"),
+        Doc("The step's inputs, keyed by source step. Included only with ?inputs=1."),
     ] = None
     item: Annotated[
-        OmitIfNone[BigValue], After("inputs"), Doc("With ?inputs=1, in a loop: its item and round.")
+        OmitIfNone[BigValue],
+        After("inputs"),
+        Doc("The current item and iteration, if the step is in a loop. Included only with ?inputs=1."),
     ] = None
     in_doubt: Annotated[
         bool, Doc("Whether a write of the step, its loop or its child may have taken effect.")
@@ -140,9 +148,9 @@ class DeadLetterGroup(Struct, frozen=True, kw_only=True, array_like=True):
     workflow_id: str
     step: str
     code: str
-    message: Annotated[str, Doc("Of the newest.")]
+    message: Annotated[str, Doc("The error message of the newest dead letter.")]
     queues: list[str]
-    sample: Annotated[str, Doc("The id of the newest.")]
+    sample: Annotated[str, Doc("The ID of the newest dead letter.")]
 
 
 class DeadLetterGroups(Struct, frozen=True, array_like=True):
@@ -162,9 +170,19 @@ class DeadLetterBulkResult(Struct, frozen=True, kw_only=True, array_like=True):
     """
 
     matched: Count
-    done: Annotated[Count, Doc("By this request; less than `matched` where others were at work.")]
+    done: Annotated[
+        Count,
+        Doc(
+            "The number of dead letters that this request handled. It is less than `matched` if other "
+            "requests handled some."
+        ),
+    ]
     # The newest match. A retry with this number leaves later dead letters alone.
-    up_to: Annotated[int, Convert(letter_id), Doc("Send it with a repetition: later letters are not meant.")]
+    up_to: Annotated[
+        int,
+        Convert(letter_id),
+        Doc("Send this value when you retry the request, to exclude newer dead letters."),
+    ]
     sample: list[DeadLetterView]
     dry_run: Annotated[bool, After("up_to")]
 

@@ -124,8 +124,8 @@ def _check_level(call: Call) -> None:
     """
     if UNANNOUNCED_LEVEL < call.node.level() < LINKED_SECRETS_LEVEL:
         raise Conflict(
-            f"links to stores need feature level {LINKED_SECRETS_LEVEL} of the cluster: upgrade all its members first "
-            "(`thaiyyal-node cluster members` shows their versions)"
+            f"links to secret stores require cluster feature level {LINKED_SECRETS_LEVEL}: upgrade all "
+            "nodes first (`thaiyyal-node cluster members` shows their versions)"
         )
 
 

@@ -118,7 +118,7 @@ class LinkedSecrets(BackgroundService):
                 store = self._links(visit.tenant).get(name, "").partition(":")[0]
                 text = f"the secret {name}: its store {store} {outage or 'has not answered yet'}"
                 if is_urgent and (outage or waited_s >= timeout_s):
-                    advice = "an `async def` step waits for it by `await ctx.asecret(…)`"
+                    advice = "in an `async def` step, use `await ctx.asecret(…)` to wait for it"
                     raise StoreUnavailable(f"{text}; {advice}")
                 if visit.is_cancelled and outage:
                     # This wait has no time limit, so it would block the cancellation.

@@ -39,10 +39,13 @@ class CommandStoreReader:
     async def read(self, who: StepPrincipal, path: str, token: str) -> FetchedSecret:
         status, stdout, stderr = await run_in_daemon_thread(lambda: self._run(who, path, token))
         if status == 0:
-            return FetchedSecret(decode_secret(stdout, "what the program has printed"))
+            return FetchedSecret(decode_secret(stdout, "the program's output"))
         lines = [line.strip() for line in stdout.decode(errors="replace").splitlines()]
         hidden = [text for text in (token, *lines, *self._config.env_values) if len(text) >= PART_CHARS_MIN]
-        text = sanitize_message(stderr.decode(errors="replace"), *hidden) or "it has said nothing"
+        text = (
+            sanitize_message(stderr.decode(errors="replace"), *hidden)
+            or "the program printed no error message"
+        )
         if status < 0:
             raise StoreOutage(f"was ended by signal {-status}", is_whole=False)
         if status in self._config.away_on:
@@ -106,7 +109,7 @@ class CommandStoreReader:
                         pipes.unregister(key.fd)
                 del stderr[SECRET_BYTES_MAX:]
                 if len(stdout) > SECRET_BYTES_MAX:
-                    raise too_large("what the program prints")
+                    raise too_large("the program's output")
                 if status is not None and not ready:
                     return status, bytes(stdout), bytes(stderr)
         raise StoreOutage(f"has not answered within {self._config.timeout_s:g} s", is_whole=False)

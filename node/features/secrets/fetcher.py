@@ -103,7 +103,7 @@ class SecretFetcher:
         except ThaiyyalError as error:
             if not is_retryable_broker_error(error):
                 raise
-            raise StoreOutage(f"wants the step's token: {error.message}", is_whole=False) from None
+            raise StoreOutage(f"needs the step's token: {error.message}", is_whole=False) from None
 
     async def _read(
         self,
@@ -149,8 +149,8 @@ class SecretFetcher:
         declared = self._configs.get(name)
         if declared is None or not declared.serves(tenant):
             raise StoreUnknown(
-                f"this node has no store {name} for tenant {tenant}: its operator declares one in the file of "
-                "`thaiyyal-node start --secret-stores FILE`"
+                f"this node has no store {name} for tenant {tenant}: the operator must declare it in the "
+                "file passed to `thaiyyal-node start --secret-stores FILE`"
             )
         return self._stores[name]
 
@@ -164,7 +164,7 @@ class SecretFetcher:
         self._tasks.discard(task)
         error = None if task.cancelled() else task.exception()
         if error is not None and not isinstance(error, StoreOutage | ThaiyyalError):
-            task.get_loop().call_exception_handler({"message": "a store has failed", "exception": error})
+            task.get_loop().call_exception_handler({"message": "a secret store failed", "exception": error})
 
 
 def _create_reader(name: str, declared: SecretStoreConfig, node_paths: Sequence[str]) -> SecretStoreReader:

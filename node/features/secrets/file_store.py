@@ -81,7 +81,7 @@ class FileStoreReader:
         """Resolve symlinks, and reject a path outside the store without revealing whether it exists."""
         real = Path(os.path.realpath(path))
         if not real.is_relative_to(root):
-            raise SecretDenied("it is a link that leads out of the store's folder")
+            raise SecretDenied("it is a symbolic link that points outside the store's folder")
         for own in (Path(os.path.realpath(each)) for each in self._node_paths):
             if real.is_relative_to(own) and (real == own or own.is_relative_to(root)):
                 raise SecretDenied("it is one of the node's own files")
@@ -106,5 +106,5 @@ class FileStoreReader:
 def _read_text(path: Path, what: str) -> str:
     with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
         if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
-            raise SecretUnusable(f"{what} is no ordinary file")
+            raise SecretUnusable(f"{what} is not a regular file")
         return decode_secret(file.read(SECRET_BYTES_MAX + 1), what)

@@ -39,24 +39,25 @@ def parse_secret_location(text: str) -> SecretLocation:
     store, colon, rest = text.partition(":")
     path, mark, field = rest.partition("#")
     if len(text) > place_chars_max:
-        problem = f"the place has {len(text)} characters (limit: place_chars_max={place_chars_max})"
+        problem = f"the location has {len(text)} characters (limit: place_chars_max={place_chars_max})"
     elif not colon or not STORE_NAME.fullmatch(store) or not path:
         problem = (
-            "a place is STORE:PATH, such as vault:database/creds/refunds, file:refund_db or command:shop/db"
+            "a location must be STORE:PATH, such as vault:database/creds/refunds, file:refund_db or "
+            "command:shop/db"
         )
     elif mark and not (_FIELD.fullmatch(field) and field.isprintable()):
-        problem = "behind # stands the name of one field, or * for all fields of a text in JSON"
+        problem = "# must be followed by one field name, or by * for all fields of a JSON text"
     elif invalid := _INVALID_CHAR.search(path):
-        problem = f"a path has letters, digits and _ . @ + = : , - /, and no {invalid[0]!r}"
+        problem = f"a path may contain letters, digits and _ . @ + = : , - /, but not {invalid[0]!r}"
     elif any(part in ("", ".") or part.startswith("..") for part in path.split("/")):
         problem = (
-            "a path is names with one / between them, below what the node's operator has declared: "
-            "it has no / at its ends, no . and no .."
+            "a path must be relative to the root that the node's operator declared, with a single / between "
+            "names: it cannot start or end with /, or have . or .. as a name"
         )
     elif not (path[0].isalnum() or path[0] in "_."):
-        problem = "a path begins with a letter, a digit, _ or ."
+        problem = "a path must start with a letter, a digit, _ or ."
     elif store == "vault" and path.split("/")[0].lower() in VAULT_SYSTEM_MOUNTS:
-        problem = f"{path.split('/')[0]}/ is Vault's own, and holds no secrets for steps"
+        problem = f"{path.split('/')[0]}/ is internal to Vault, and has no secrets for steps"
     else:
         return SecretLocation(store, path, field)
     raise RequestInvalid(problem, code="secret_place_invalid")

@@ -86,7 +86,7 @@ class StoreOutageTracker:
     def _record(self, key: _Key, text: str) -> None:
         if key not in self._known:
             log.warning(
-                "a store of secrets is away; tasks wait for it",
+                "a secret store is unavailable; tasks are waiting for it",
                 extra={"event": "secrets.store_away", "store": key[0], "reason": text},
             )
             if len(self._known) >= _OUTAGES_MAX:
@@ -96,4 +96,7 @@ class StoreOutageTracker:
     def _clear(self, *keys: _Key) -> None:
         for key in keys:
             if self._known.pop(key, None) is not None:
-                log.info("a store of secrets is back", extra={"event": "secrets.store_back", "store": key[0]})
+                log.info(
+                    "a secret store is available again",
+                    extra={"event": "secrets.store_back", "store": key[0]},
+                )

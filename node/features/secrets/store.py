@@ -135,7 +135,7 @@ def decode_secret(data: bytes, what: str) -> str:
     except UnicodeDecodeError:
         text = None
     if text is None or "\0" in text:  # for example UTF-16 without a byte order mark
-        raise SecretUnusable(f"{what} is no text in UTF-8; keep other bytes as base64")
+        raise SecretUnusable(f"{what} is not UTF-8 text; store binary data as base64")
     return text.removesuffix("\n").removesuffix("\r")
 
 
@@ -152,7 +152,7 @@ def select_field(value: Any, field: str) -> Any:
         try:
             value = msgspec.json.decode(value, type=dict[str, Any])
         except (msgspec.MsgspecError, RecursionError):
-            raise SecretUnusable("it is a text that is no object in JSON, so it has no fields") from None
+            raise SecretUnusable("it is not a JSON object, so it has no fields") from None
     if field and field != ALL_FIELDS:
         if value.get(field) is None:
             raise SecretMissing(
@@ -176,7 +176,9 @@ def select_field(value: Any, field: str) -> Any:
     try:
         msgspec.msgpack.encode(value)
     except (OverflowError, UnicodeEncodeError):
-        raise SecretUnusable("it has a number of more than 64 bits, or a text that is no Unicode") from None
+        raise SecretUnusable(
+            "it contains a number of more than 64 bits, or text that is not valid Unicode"
+        ) from None
     return value
 
 

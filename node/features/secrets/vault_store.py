@@ -98,7 +98,7 @@ class VaultStoreReader:
             try:
                 lease.renew(session)
             except SecretDenied as error:
-                advice = "its role needs the policy `default`, by which a login is renewed and ended"
+                advice = "its role needs the policy `default`, which allows renewing and revoking the login"
                 raise SecretDenied(f"{error.message}; {advice}") from None
         body = session.request("GET", path)
         value = _required_object(body, "data")
@@ -135,10 +135,10 @@ class _Lease:
             try:
                 pause_s = await self._call(self.renew) / 3
             except StoreOutage as error:
-                self._warn("a lease cannot be renewed for now", error.text)
+                self._warn("could not renew a lease; will retry", error.text)
                 pause_s = min(pause_s, 2.0)
             except ThaiyyalError as error:
-                self._warn("a lease is not renewed any more", error.message)
+                self._warn("stopped renewing a lease", error.message)
                 return
             await asyncio.sleep(pause_s)
 
@@ -146,7 +146,7 @@ class _Lease:
         try:
             await self._call(self._end)
         except (StoreOutage, ThaiyyalError) as error:
-            self._warn("a lease was not given back, and ends by its time", str(error))
+            self._warn("could not revoke a lease; it remains valid until it expires", str(error))
 
     def _end(self, session: _VaultSession) -> float:
         try:
@@ -176,7 +176,7 @@ class _Lease:
 
 class _RejectPlainHttp(requests.adapters.HTTPAdapter):
     def send(self, *_: Any, **__: Any) -> requests.Response:
-        raise StoreOutage("leads to an address without TLS: see to its `api_addr`", is_whole=True)
+        raise StoreOutage("redirects to a URL without TLS: check its `api_addr`", is_whole=True)
 
 
 class _VaultSession:
@@ -216,7 +216,7 @@ class _VaultSession:
             message = sanitize_message(error.message, jwt)
             if any(phrase in message for phrase in _KEYS_UNREACHABLE):
                 raise StoreOutage(f"cannot fetch the cluster's keys: {message}", is_whole=True) from None
-            raise SecretDenied(f"the step is not let in{f' as {role}' if role else ''}: {message}") from None
+            raise SecretDenied(f"the step cannot log in{f' as {role}' if role else ''}: {message}") from None
         self._adapter.token = str(login.get("client_token"))
         return login
 
@@ -243,8 +243,8 @@ class _VaultSession:
             body = None
         if not isinstance(body, dict):
             if is_secret_path and status == 200:  # for example `pki/ca/pem`
-                raise SecretUnusable("what is at that path has no fields: Vault gives it as a file")
-            raise StoreOutage(f"answers {status}, and not as Vault does", is_whole=True)
+                raise SecretUnusable("the secret at that path has no fields: Vault returns it as a file")
+            raise StoreOutage(f"answers {status} with a body that is not a Vault response", is_whole=True)
         if 200 <= status < 300:
             return body
         message = sanitize_message("; ".join(map(str, body.get("errors") or ())), self.token)
@@ -273,7 +273,7 @@ def _kv2_path(path: str, mount: dict[str, Any]) -> str:
     """
     before, at, rest = f"/{path}".partition(f"/{mount.get('path')}")
     if not rest:
-        raise SecretMissing("that is an engine, and no secret in it")
+        raise SecretMissing("that path is a secrets engine, not a secret")
     return f"{before}{at}data/{rest.removeprefix('data/')}"[1:]
 
 
@@ -285,4 +285,4 @@ def _is_system_path(path: str, mount: dict[str, Any]) -> bool:
 
 
 def _system_path_error() -> SecretDenied:
-    return SecretDenied("that path is Vault's own, and holds no secrets for steps")
+    return SecretDenied("that path is internal to Vault, and has no secrets for steps")

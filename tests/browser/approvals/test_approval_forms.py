@@ -185,7 +185,9 @@ def test_a_signed_link_works_once_without_a_login_or_javascript(office: Office, 
     worth.fill("4,5")
     worth.press("Enter")  # must not submit the form
     page.get_by_role("button", name="Voucher").click()
-    expect(worth).to_have_accessible_description("This must be a number; decimals have a point: 4.5.")
+    expect(worth).to_have_accessible_description(
+        "This must be a number, with a point for decimals, such as 4.5."
+    )
     expect(worth).to_have_value("4,5")
     expect(page.get_by_label('Keep the "box".png')).to_be_checked()
 

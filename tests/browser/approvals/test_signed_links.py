@@ -39,4 +39,4 @@ def test_a_decision_is_made_with_a_comment_and_only_once(scene: Scene, stranger:
         result = client.wait(id).final_output
         assert (result["approved"], result["comment"], result["by"]) == (False, "too much: 5 > 4", "link")
         stranger.goto(mailed)
-        expect(stranger.get_by_role("heading")).to_have_text("This is over")
+        expect(stranger.get_by_role("heading")).to_have_text("Request closed")

@@ -188,7 +188,7 @@ def test_an_exception_leads_to_its_record_and_the_download_is_signed(
     page.get_by_label("First day").fill(f"{now - timedelta(days=1):%F}")
     page.get_by_label("Last day").fill(f"{now:%F}")
     page.get_by_role("button", name="Make the report").click()
-    exceptions = page.get_by_role("region", name="Exceptions: Access was given under a login of one's own")
+    exceptions = page.get_by_role("region", name="Exceptions: Access was granted with an individual login")
     exceptions.get_by_role("link", name="Record").first.click()
     expect(page.get_by_role("dialog")).to_contain_text("create api token")
     page.keyboard.press("Escape")
@@ -208,7 +208,7 @@ def test_an_unreachable_timestamp_authority_is_reported(visit: Callable[..., Pag
     audited.authority.away = True
     audited.client.register_workflow(ONE_STEP, workflow_id="later")
     audited.client.audit.seal()
-    expect(page.get_by_role("article", name="Outside time")).to_contain_text("gave no whole answer")
+    expect(page.get_by_role("article", name="Outside time")).to_contain_text("sent an incomplete response")
     expect(page.get_by_role("tab", name="Archive failed")).to_be_visible()
 
 

@@ -129,7 +129,7 @@ def test_a_class_written_by_an_editor_is_ignored_until_the_tenant_defines_it(clu
 
 
 def test_invalid_classification_is_rejected_with_a_reason(admin):
-    with pytest.raises(Refused, check=transcribed("class_unknown", "data class put persnal")):
+    with pytest.raises(Refused, check=transcribed("class_unknown", "privacy classes set persnal")):
         admin.register("typo", flow(step("a", "now", {"class": "persnal"}), subject="inputs.who"))
     with pytest.raises(Refused, check=transcribed("iban")):
         admin.start("refund", {"iban": "[payment]"})
@@ -210,7 +210,7 @@ def test_a_fork_takes_nothing_that_an_erasure_would_miss(cluster, admin):
     admin.register("later", flow(step("a", "expression", expression="inputs.email")))
     older = admin.run("later", {"email": "nobody"})
     admin.at(cluster.leader()).send("PUT", "/v1/data/marks/later", {"subjects": ["inputs.email"]})
-    with pytest.raises(Refused, match="data reseal"):
+    with pytest.raises(Refused, match="privacy reclassify"):
         admin.post(f"/v1/executions/{older['id']}/fork", from_step="a", inputs={"email": "somebody"})
 
 

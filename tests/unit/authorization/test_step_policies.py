@@ -83,7 +83,7 @@ def test_a_host_that_cannot_match_is_rejected_with_a_valid_suggestion(written: s
         (rule("", who='== Step::"refund"'), transcribed()),
         (rule("", who='== Step::"refund/*"'), transcribed()),
         (rule("", who='== Step::"refund/a/b"'), transcribed('Step::"refund/a%2Fb"')),
-        (rule("", who='in Workflow::"refund/pay_out"'), transcribed('is Step::"refund/pay_out"')),
+        (rule("", who='in Workflow::"refund/pay_out"'), transcribed('write Step::"refund/pay_out"')),
         (rule("", who='in Workflow::"refund (inline)"'), transcribed()),
         (rule('== Secret::"db"'), transcribed("connect", "Secret")),
         (rule('== Secret::"refund-db"', "secret"), transcribed()),

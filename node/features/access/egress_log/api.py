@@ -33,7 +33,7 @@ from node.json_fields import Count, Doc, NullIfEmpty, Schema, Timestamp, from_fi
 TAG: Final = "access"
 
 _DAY_S: Final = 86400.0
-_NodeCount = Annotated[Count, Doc("Of those that take steps.")]
+_NodeCount = Annotated[Count, Doc("Counts only the nodes that run steps.")]
 
 
 class ReachPlanBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -47,15 +47,23 @@ class StepAccess(Struct, frozen=True):
     """The attempts of one step to access one resource."""
 
     workflow: str
-    step: Annotated[NullIfEmpty[str], Doc("null: steps for which there was no room.")]
+    step: Annotated[
+        NullIfEmpty[str],
+        Doc("The step ID. Null for the combined entry of steps that exceeded the size limit of the log."),
+    ]
     action: StepAction
-    thing: Annotated[NullIfEmpty[str], Doc("null: things for which there was no room.")]
+    thing: Annotated[
+        NullIfEmpty[str],
+        Doc(
+            "The resource. Null for the combined entry of resources that exceeded the size limit of the log."
+        ),
+    ]
     refused: bool
-    rules: Annotated[Sequence[str], Doc("Those that decide; none: no rule speaks of it.")]
+    rules: Annotated[Sequence[str], Doc("The rules that decided the access. Empty if no rule applies.")]
     first_at: Timestamp
     last_at: Timestamp
-    count: Annotated[Count, Doc("Attempts since `first_at`, roughly.")]
-    execution_id: Annotated[str, Doc("The last one.")]
+    count: Annotated[Count, Doc("The approximate number of attempts since `first_at`.")]
+    execution_id: Annotated[str, Doc("The most recent execution that made this access.")]
 
     @classmethod
     def of(cls, use: EgressLogEntry, **more: Any) -> Self:
@@ -74,8 +82,10 @@ class StepAccess(Struct, frozen=True):
 class LoggedAccess(StepAccess, frozen=True):
     """An access, with the decision of the current policies."""
 
-    now: Annotated[Literal["yes", "no"] | None, Doc("By the rules in force; null: not known.")]
-    text: Annotated[str | None, Doc("A refusal in words.")]
+    now: Annotated[
+        Literal["yes", "no"] | None, Doc("The decision under the current rules. Null if it is unknown.")
+    ]
+    text: Annotated[str | None, Doc("A description of the denial.")]
 
 
 class ChangedAccess(StepAccess, frozen=True):
@@ -91,10 +101,14 @@ class EgressReport(Struct, frozen=True):
     since: Timestamp
     tenant: str
     uses: list[LoggedAccess]
-    text: Annotated[str, Doc("Rules that permit what was used; refusals as comments.")]
-    behind_walls: Annotated[bool, Doc("The tenant's Python steps are.")]
+    text: Annotated[str, Doc("Rules that permit the recorded accesses. Denied accesses appear as comments.")]
+    behind_walls: Annotated[bool, Doc("Whether the tenant's Python steps run in a sandbox.")]
     tenants_behind_walls: Annotated[
-        Sequence[str], Doc("Other tenants only for those who may read the cluster; `*`: all.")
+        Sequence[str],
+        Doc(
+            "The tenants whose Python steps run in a sandbox; `*` means all. Other tenants are listed only "
+            "if the caller may read the cluster."
+        ),
     ]
     nodes_with_walls: _NodeCount
 
@@ -112,7 +126,10 @@ class EgressPlan(Struct, frozen=True):
 
     since: Timestamp
     changes: list[ChangedAccess]
-    unjudged: Annotated[Count, Doc("Uses that are not kept by their whole names.")]
+    unjudged: Annotated[
+        Count,
+        Doc("The number of accesses that could not be evaluated, because their full names are not stored."),
+    ]
     behind_walls: SandboxChange
     nodes_with_walls: _NodeCount
 
@@ -128,10 +145,16 @@ class EgressPlan(Struct, frozen=True):
 async def get_egress_log(
     call: Call,
     *,
-    workflow: Annotated[str, Schema(maxLength=200), Doc("Only of this one; `inline`: sent along.")] = "",
-    since_s: Annotated[float, Meta(ge=1, le=31_622_400), Doc("So far back; 30 days without.")] = 30 * _DAY_S,
-    refused: Annotated[bool, Doc("1: only what was refused.")] = False,
-    by_step: Annotated[bool, Doc("1: connections are permitted to each step, not to its workflow.")] = False,
+    workflow: Annotated[
+        str, Schema(maxLength=200), Doc("Filter by workflow ID. Use `inline` for inline workflows.")
+    ] = "",
+    since_s: Annotated[
+        float, Meta(ge=1, le=31_622_400), Doc("How many seconds to look back. The default is 30 days.")
+    ] = 30 * _DAY_S,
+    refused: Annotated[bool, Doc("1 returns only denied accesses.")] = False,
+    by_step: Annotated[
+        bool, Doc("1 generates `connect` rules for each step instead of each workflow.")
+    ] = False,
 ) -> AnyReply:
     """List the resources that steps used or were denied, with matching policies.
 
@@ -207,7 +230,7 @@ async def _fetch_egress_log(call: Call, log_query: GetEgressLog) -> EgressLogVie
     # The leader may be too old to understand the query.
     if UNANNOUNCED_LEVEL < call.node.level() < EGRESS_LOG_LEVEL:
         raise Conflict(
-            f"this needs feature level {EGRESS_LOG_LEVEL} of the cluster: upgrade all of its nodes first"
+            f"the egress log requires cluster feature level {EGRESS_LOG_LEVEL}: upgrade all nodes first"
         )
     with suppress(Unavailable):  # No steps run in this process.
         await call.node.service(EgressLogRecorder).flush()

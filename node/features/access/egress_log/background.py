@@ -149,7 +149,10 @@ class EgressLogRecorder(BackgroundService):
                 self._refused_total[use.action] += 1
                 self._report_denial(use, access, is_new=is_new)
         except ThaiyyalError as error:  # The tenant's keys are unavailable here.
-            log.debug("a use is not kept", extra={"event": "reach.not_kept", "error": error.message})
+            log.debug(
+                "could not record an access in the egress log",
+                extra={"event": "reach.not_kept", "error": error.message},
+            )
 
     def _secrets_of(self, visit: AccessSession) -> list[tuple[str, Any]]:
         return [*visit.fetched_secrets, *self._node.vault.secrets(visit.tenant, visit.kind.secrets).items()]
@@ -259,7 +262,10 @@ class EgressLogRecorder(BackgroundService):
             try:
                 await self._node.call_leader(ReportEgress(self._observations(batch)))
             except ThaiyyalError as error:
-                log.debug("uses were not taken", extra={"event": "reach.not_taken", "error": error.message})
+                log.debug(
+                    "could not send egress log entries to the leader",
+                    extra={"event": "reach.not_taken", "error": error.message},
+                )
                 self._buffer.requeue(batch)
                 return False
             if len(batch) < observations_max:

@@ -119,7 +119,7 @@ def describe_denied_entry(tenant: str, use: EgressLogEntry) -> str:
     """Describe a denial in the same words as the access broker."""
     who = StepPrincipal(tenant, use.workflow, use.step or "…")
     if use.row.thing == OTHERS:
-        return f"step {who} was refused more things ({use.action}) than are kept"
+        return f"step {who} was denied more resources ({use.action}) than the egress log can store"
     return refusal_text(
         who, use.action, use.row.thing, AuthorizationDecision("no", use.row.rules, problem=use.row.problem)
     )
@@ -178,7 +178,7 @@ def _single_policies(
     lines = []
     for resource, uses in resources.items():
         inner = (
-            "; not public: the nodes must allow it, too"
+            "; not a public host, so the node options must also allow it"
             if action == "connect" and not looks_public(resource)
             else ""
         )
@@ -195,7 +195,7 @@ def _combined_policies(principal: str, action: StepAction, resources: Iterable[s
 
 
 def _describe_usage(uses: Sequence[EgressLogEntry]) -> str:
-    steps = [escape_cedar(use.step) or "further steps" for use in uses]
+    steps = [escape_cedar(use.step) or "other steps" for use in uses]
     count, last = (
         sum(use.row.count for use in uses),
         max((use.row for use in uses), key=lambda row: row.last_at),
@@ -212,13 +212,15 @@ def _comment(use: EgressLogEntry, principal: str, now: str | None) -> list[str]:
     """Return the comment lines for an entry that gets no policy."""
     head, row = "// REFUSED " if use.is_refused else "// NO RULE for ", use.row
     if row.thing == OTHERS:
-        return [f"{head}{_describe_usage([use])}: more things ({use.action}) than are kept"]
+        return [
+            f"{head}{_describe_usage([use])}: more resources ({use.action}) than the egress log can store"
+        ]
     reasons = (
         [escape_cedar(refusal_reason(AuthorizationDecision("no", row.rules, problem=row.problem)))]
         if use.is_refused
         else []
     )
-    reasons += ["it has been permitted since"] if use.is_refused and now == "yes" else []
+    reasons += ["the current rules permit it"] if use.is_refused and now == "yes" else []
     if row.problem.startswith(NODE_REFUSAL_PREFIX):
         reasons += [suggest_node_fix(row.problem)] * (now != "yes")
         return [f"{head}{_describe_usage([use])}: {escape_cedar(row.thing)}: {'; '.join(reasons)}"]
@@ -241,7 +243,8 @@ def _comment_out_invalid(lines: list[str]) -> list[str]:
                 lines[int(number) - 1] = f"// NO RULE, {escape_cedar(what)}: {lines[int(number) - 1]}"
             elif not number:
                 whole.append(
-                    f"// TOO MUCH for one tenant, {escape_cedar(what)}: name domains, or ask for one workflow"
+                    f"// TOO LARGE for one tenant, {escape_cedar(what)}: use domains, or request the rules "
+                    "for one workflow"
                 )
         return whole + lines
     return lines

@@ -100,7 +100,11 @@ class GrantBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 @Route("GET /v1/access/rules", "getRules", Permission.ACCESS, problems=(400, 503), is_dry_run=True)
 async def get_rules(
-    call: Call, *, built_in: Annotated[bool, Doc("1: what the roles permit, as rules.")] = False
+    call: Call,
+    *,
+    built_in: Annotated[
+        bool, Doc("1 returns the built-in permissions of the roles, written as rules.")
+    ] = False,
 ) -> PoliciesResponse:
     """Get the source text of the tenant's access policies."""
     if built_in:
@@ -233,24 +237,32 @@ class ExplainParameters(Struct, frozen=True):
     permission: Annotated[
         str,
         Schema(enum=[*map(str, PERMISSION_REQUIREMENTS), *STEP_RESOURCE_TYPES]),
-        Doc("What somebody, or a step, would do."),
+        Doc("The permission of a user, or the action of a step, to evaluate."),
     ] = ""
     who: Annotated[
-        str | None, Schema(maxLength=300), Doc("As approvers are named; whoever asks without it.")
+        str | None,
+        Schema(maxLength=300),
+        Doc("The user to evaluate, in the same format as an approver. The default is the caller."),
     ] = None
-    workflow: Annotated[_ResourceName, Doc("The workflow that it is done to.")] = ""
-    secret: Annotated[_ResourceName, Doc("The secret that it is done to.")] = ""
-    queue: Annotated[_ResourceName, Doc("The queue that it is done to.")] = ""
-    data_class: Annotated[_ResourceName, JsonName("class"), Doc("The class that it is done to.")] = ""
-    connection: Annotated[_ResourceName, Doc("The connection that it is done to.")] = ""
-    role: Annotated[RoleName, Doc("Of somebody who logs in by an issuer.")] = ""
-    groups: Annotated[str, Schema(maxLength=5000), Doc("The same, separated by commas.")] = ""
-    signers: Annotated[str, Doc("Who has signed the workflow, with commas.")] = ""
+    workflow: Annotated[_ResourceName, Doc("The target workflow.")] = ""
+    secret: Annotated[_ResourceName, Doc("The target secret.")] = ""
+    queue: Annotated[_ResourceName, Doc("The target queue.")] = ""
+    data_class: Annotated[_ResourceName, JsonName("class"), Doc("The target data class.")] = ""
+    connection: Annotated[_ResourceName, Doc("The target connection.")] = ""
+    role: Annotated[RoleName, Doc("The role to assume for an SSO user.")] = ""
+    groups: Annotated[
+        str, Schema(maxLength=5000), Doc("The groups to assume for an SSO user, separated by commas.")
+    ] = ""
+    signers: Annotated[str, Doc("The signers of the workflow, separated by commas.")] = ""
     intervention: Annotated[bool, Doc("1 evaluates the rules for a manual intervention.")] = False
-    step: Annotated[str | None, Schema(maxLength=1000), Doc("WORKFLOW/STEP_ID: ask about this step.")] = None
+    step: Annotated[str | None, Schema(maxLength=1000), Doc("The step to evaluate, as WORKFLOW/STEP_ID.")] = (
+        None
+    )
     thing: Annotated[
         str | None,
-        Doc("With `step`: HOST:PORT, the name of a secret or connection, an audience or a folder."),
+        Doc(
+            "The resource that `step` accesses: HOST:PORT, a secret name, a connection name, an audience or a folder."
+        ),
     ] = None
 
 
@@ -280,7 +292,7 @@ async def explain(call: Call, *, parameters: ExplainParameters) -> ExplanationRe
     ]
     if len(given) > 1:
         raise invalid_query(
-            "workflow", "only one thing can be asked about: workflow, secret, connection, queue or class"
+            "workflow", "specify only one resource: workflow, secret, connection, queue or class"
         )
     resource = given[0] if given else CLUSTER if PERMISSION_REQUIREMENTS[permission].everywhere else TENANT
     groups = tuple(group for group in parameters.groups.split(",") if group)[:200]
@@ -297,9 +309,9 @@ async def explain(call: Call, *, parameters: ExplainParameters) -> ExplanationRe
 
 async def _explain_step(call: Call, parameters: ExplainParameters) -> ExplanationResponse:
     if parameters.permission not in STEP_RESOURCE_TYPES:
-        raise invalid_query("permission", f"of a step must be one of {', '.join(STEP_RESOURCE_TYPES)}")
+        raise invalid_query("permission", f"for a step, must be one of {', '.join(STEP_RESOURCE_TYPES)}")
     for name in sorted(call.query().keys() - {"permission", "step", "thing"}):
-        raise invalid_query(name, "is for questions about people; one about a step has `step` and `thing`")
+        raise invalid_query(name, "applies only to users; for a step, use `step` and `thing`")
     action = cast(StepAction, parameters.permission)
     try:
         who = parse_step_name(call.caller.tenant, (parameters.step or "")[:1000])

@@ -145,10 +145,10 @@ def _check_level(leader: Coordinator, policies: tuple[AccessPolicy, ...]) -> Non
         if '"attr": "intervention"' in rule.canonical_json or '"attr": "parent"' in rule.canonical_json:
             what, level = "reads context.intervention or context.parent", LEVEL_0_23
         elif "use" in rule.step_actions or 'type": "Connection"' in rule.canonical_json:
-            what, level = "is about connections", CONNECTIONS_LEVEL
+            what, level = "applies to connections", CONNECTIONS_LEVEL
         elif rule.step_actions or rule.reads_signers:
             what, level = (
-                "is about steps" if rule.step_actions else "asks who has signed",
+                "applies to steps" if rule.step_actions else "reads context.signers",
                 STEP_POLICIES_LEVEL,
             )
         else:
@@ -177,9 +177,7 @@ def _check_approval_policy_changes(
     gone = {name: changed[id] for id, name in names.items() if name not in caller.agreed}
     if gone:
         required = " and ".join(dict.fromkeys(str(rule.agreement) for rule in gone.values()))
-        text = (
-            f"this changes what {', '.join(gone)} says, and needs the agreement that it asks for: {required}"
-        )
+        text = f"changing {', '.join(gone)} requires the approval that the rule specifies: {required}"
         raise AgreementNeeded(text, rules=list(gone), thing=str(resource))
 
 
@@ -198,7 +196,8 @@ def _check_temporary_author(
     new = [rule.id for rule in policies if rule.permits and rule.canonical_json not in meanings]
     if new:
         text = (
-            f"{', '.join(new)} would permit something for longer than your role lasts: an admin has to agree"
+            f"{', '.join(new)} would grant a permission that outlasts your temporary role, so an admin must "
+            "approve it"
         )
         raise AgreementNeeded(text, rules=[GRANTS_RULE], thing=str(resource))
 
@@ -212,19 +211,22 @@ async def _check_approvers_exist(
     new = {
         rule.id: rule.agreement for rule in policies if rule.agreement and rule.canonical_json not in meanings
     }
-    none_here = "logins from outside the cluster, and this node knows none (--oidc-issuer, --api-client-ca)"
+    none_here = "an external login, and this node has none configured (--oidc-issuer, --api-client-ca)"
     for id, agreement in new.items():
         if not agreement.who.startswith(("role:", "token:", "local:")):
-            text = f"nobody could agree for {format_policy_names([id])}: {agreement.who} is for {none_here}"
+            text = (
+                f"nobody could give the approval that {format_policy_names([id])} requires: {agreement.who} "
+                f"needs {none_here}"
+            )
             raise RequestInvalid(text, code="nobody_could_agree", status=403)
     gating = (
         await asyncio.to_thread(_policies_gating_admins, text, leader.consensus_wall_time()) if new else set()
     )
     for id in sorted(gating & new.keys()):
         raise RequestInvalid(
-            f"nobody could agree for {format_policy_names([id])} to the call of an admin: whoever may make API tokens "
-            f"could be two people, so it takes {none_here}. "
-            'Else leave admins out: unless { principal in Role::"admin" }',
+            f"nobody could approve an admin's request under {format_policy_names([id])}: a user who can "
+            f"create API tokens could act as two people, so the approver needs {none_here}. Alternatively, "
+            'exempt admins: unless { principal in Role::"admin" }',
             code="nobody_could_agree",
             status=403,
         )
@@ -268,10 +270,11 @@ def _check_no_lockout(leader: Coordinator, tenant: str, text: str) -> None:
         why = (
             f"{format_policy_names(verdict.rules)} forbids it"
             if verdict.rules
-            else verdict.problem or "nothing permits it"
+            else verdict.problem or "no rule permits it"
         )
         raise RequestInvalid(
-            f"under these rules {caller.subject} could not change the rules any more ({why}), and perhaps nobody could",
+            f"these rules would prevent {caller.subject} from changing the rules again ({why}), and might "
+            "lock out everyone",
             code="locked_out",
         )
 
@@ -299,7 +302,7 @@ class FindUnknownPolicyNames(Query[list[str]], frozen=True, tag=7):
                 continue
             found = state.workflows.get(key_of(caller.tenant, id))
             if found is None:
-                notes.append(f"no workflow {id} is registered")
+                notes.append(f"workflow {id} is not registered")
                 continue
             current = found.current
             known = set(state.definitions[current.plan].plan.step_ids)
@@ -307,7 +310,7 @@ class FindUnknownPolicyNames(Query[list[str]], frozen=True, tag=7):
                 f"version {current.version} of {id} has no step {step}" for step in steps if step not in known
             ]
         if len(self.named) > LOOKED_UP_MAX:
-            notes.append(f"of the {len(self.named)} workflows that are named, {LOOKED_UP_MAX} were looked up")
+            notes.append(f"only {LOOKED_UP_MAX} of the {len(self.named)} workflows in the rules were checked")
         return notes
 
 
@@ -369,7 +372,7 @@ class GrantRoleRequest(Mutation[GrantView], frozen=True, tag=144):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> GrantView:
         caller = current_caller()
         if caller is None:
-            raise NotFound("the node itself needs no role")
+            raise NotFound("a node cannot request a role for itself")
         now = leader.cluster_clock.now()
         until = now + min(self.for_s, GRANT_S_MAX)
         if caller.method != RECOVERY:
@@ -397,7 +400,7 @@ class GrantRoleRequest(Mutation[GrantView], frozen=True, tag=144):
         as_admin = rights.verdict(replace(caller, role=ROLES[-1]), Permission.ACCESS, TENANT)
         rules += as_admin.rules if as_admin.answer == "held" else ()
         if rules:
-            text = f"others have to agree before the role {self.role} is given ({format_policy_names(rules)})"
+            text = f"granting the role {self.role} requires approval ({format_policy_names(rules)})"
             raise AgreementNeeded(text, rules=rules, thing=str(TENANT))
 
 
@@ -452,7 +455,10 @@ class AuthorizationExplanation(Struct, frozen=True, array_like=True):
 
 
 def _suspension_note(kind: str, id: str) -> str:
-    return f"{kind} {id} is suspended after a restore or recovery; an admin can run: thaiyyal-node access reactivate {id}"
+    return (
+        f"{kind} {id} is suspended after a restore or recovery; "
+        f"an admin can run: thaiyyal-node access reactivate {id}"
+    )
 
 
 class ExplainAuthorization(Query[AuthorizationExplanation], frozen=True, tag=5):
@@ -476,7 +482,7 @@ class ExplainAuthorization(Query[AuthorizationExplanation], frozen=True, tag=5):
     async def execute(self, leader: Coordinator) -> AuthorizationExplanation:
         requester = current_caller()
         if requester is None:
-            raise NotFound("the node itself may do everything")
+            raise NotFound("access rules do not apply to the node itself")
         caller = self._resolve_caller(leader, requester) if self.who else requester
         if (token := leader.authorizer.token_of(caller.subject)) is not None and token.suspended:
             return AuthorizationExplanation(

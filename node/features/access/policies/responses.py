@@ -24,7 +24,7 @@ from node.json_fields import (
 
 RoleName = Annotated[str, Schema(enum=list(ROLES))]
 _Outcome = Literal["yes", "no", "held"]
-_Notes = Annotated[Sequence[str], Doc("For people: what else holds for steps.")]
+_Notes = Annotated[Sequence[str], Doc("Human-readable notes on other conditions that apply to steps.")]
 
 
 class PolicySummary(Struct, frozen=True):
@@ -37,7 +37,7 @@ class PolicySummary(Struct, frozen=True):
     step_actions: Annotated[
         Sequence[StepAction],
         JsonName("of_steps"),
-        Doc("The actions of steps that it names; empty: it is about people."),
+        Doc("The step actions that the rule covers. Empty if the rule applies to users."),
     ]
 
 
@@ -70,10 +70,13 @@ class ChangedCall(Struct, frozen=True):
 class PolicyPlan(Struct, frozen=True):
     """The effect of proposed policies on past calls."""
 
-    since: Annotated[Timestamp, Doc("As far back as the audit log was looked at.")]
+    since: Annotated[Timestamp, Doc("The start of the audit log period that was analyzed.")]
     calls: Count
     notes: _Notes
-    without_groups: Annotated[Count, Doc("Callers whose groups are not known: judged as if in none.")]
+    without_groups: Annotated[
+        Count,
+        Doc("The number of callers whose groups are unknown. They are evaluated as members of no group."),
+    ]
     changes: list[ChangedCall]
 
 
@@ -84,19 +87,22 @@ class GrantResponse(Struct, frozen=True):
     id: str
     who: str
     role: RoleName
-    workflows: Annotated[Sequence[str], Doc("Only for these; empty: for all.")]
+    workflows: Annotated[
+        Sequence[str], Doc("The workflows that the grant is limited to. Empty means all workflows.")
+    ]
     rules: Annotated[
         Sequence[str],
-        Doc("After an urgent call: it gives no role, and lets calls go before the agreement of these."),
+        Doc(
+            "Set after a break-glass request. Such a grant gives no role, but lets calls run before the "
+            "approval that these rules require."
+        ),
     ]
     until: Timestamp
     reason: str
     made_at: Timestamp
     made_by: str
-    suspended: Annotated[bool, Doc("The grant has no effect until an admin confirms it.")]
-    used_at: Annotated[
-        NullIfEmpty[Timestamp], Doc("When whoever has it has last called something, to the minute.")
-    ]
+    suspended: Annotated[bool, Doc("The grant has no effect until an admin reactivates it.")]
+    used_at: Annotated[NullIfEmpty[Timestamp], Doc("The time of the holder's last API call, to the minute.")]
 
     @classmethod
     def of(cls, view: GrantView) -> GrantResponse:
@@ -108,14 +114,19 @@ class ExplanationResponse(Struct, frozen=True):
     """An authorization decision, with the policies, role and grants that lead to it."""
 
     who: str
-    answer: Annotated[_Outcome, Doc("held: yes, once others have agreed.")]
-    rules: Annotated[Sequence[str], Doc("Those that have decided.")]
-    permitted_by: Annotated[Sequence[str], Doc("Rules, also if it is held.")]
-    max_age_s: Annotated[int | None, Doc("A login no older than this would do.")]
-    signers: Annotated[
-        Sequence[str] | None, Doc("Signatures would satisfy one of the rules, which name these.")
+    answer: Annotated[_Outcome, Doc("The decision. `held` means that the call is allowed after approval.")]
+    rules: Annotated[Sequence[str], Doc("The rules that determined the decision.")]
+    permitted_by: Annotated[
+        Sequence[str], Doc("The rules that permit the call, even if it still needs approval.")
     ]
-    agree: Annotated[list[str], Doc("Whose agreement is asked for.")]
+    max_age_s: Annotated[
+        int | None, Doc("The call would be allowed if the login were at most this many seconds old.")
+    ]
+    signers: Annotated[
+        Sequence[str] | None,
+        Doc("The signers that the rules name, if signatures would satisfy one of the rules."),
+    ]
+    agree: Annotated[list[str], Doc("The required approvals.")]
     problem: NullIfEmpty[str]
     role: str
     notes: _Notes

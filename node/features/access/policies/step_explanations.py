@@ -27,7 +27,7 @@ _ONLY_PUBLIC: Final = Settings(
     allow_localhost=False, allow_private_ips=False, allow_link_local=False, allow_cloud_metadata=False
 )
 _NO_SANDBOX_NOTE: Final = (
-    "until a rule names `connect` there are no walls, and Python steps write wherever their node may"
+    "the sandbox is off until a rule uses `connect`, so Python steps can write wherever their node can"
 )
 
 
@@ -42,7 +42,7 @@ def parse_step_name(tenant: str, text: str) -> StepPrincipal:
     """Parse `WORKFLOW/STEP_ID`, the format used in policies and denials. Raises `ValueError`."""
     workflow, _, step = text.partition("/")
     if not workflow or not step:
-        raise ValueError("is WORKFLOW/STEP_ID, as refund/pay_out")
+        raise ValueError("must be WORKFLOW/STEP_ID, such as refund/pay_out")
     return StepPrincipal(tenant, "" if workflow == INLINE_WORKFLOW.name else workflow, unquote(step))
 
 
@@ -63,11 +63,11 @@ def parse_step_resource(action: StepAction, text: str) -> str:
         try:
             return normalize_endpoint("" if "://" in text else text)
         except HostInvalid as error:
-            raise ValueError(f"is no HOST:PORT: {error}") from None
+            raise ValueError(f"must be HOST:PORT: {error}") from None
     if action == "write" and not text.startswith("/"):
-        raise ValueError("is a folder, named from the root, as /data/out")
+        raise ValueError("must be the absolute path of a folder, such as /data/out")
     if not text:
-        raise ValueError(f"is required: the {STEP_RESOURCE_TYPES[action].lower()} that the step asks for")
+        raise ValueError(f"is required: the {STEP_RESOURCE_TYPES[action].lower()} that the step accesses")
     return normalize_folder(text) if action == "write" else text
 
 
@@ -85,7 +85,7 @@ def explain_step(
     if evaluator is None or action not in evaluator.restricted_actions:
         verdict = default_decision(action)
         return StepDecisionExplanation(
-            verdict, [f"it is open until a rule names `{action}`"] * (verdict.answer == "yes")
+            verdict, [f"this is allowed by default until a rule uses `{action}`"] * (verdict.answer == "yes")
         )
     if action != "connect":
         return StepDecisionExplanation(evaluator.decide(principal, action, resource), [])
@@ -96,17 +96,18 @@ def explain_step(
         and not is_ip_address(host)
         and evaluator.decide(principal, action, resource).answer != verdict.answer
     ):
-        notes.append(f"this holds while all addresses of {host} are public")
+        notes.append(f"this applies only while all IP addresses of {host} are public")
     if verdict.answer == "yes":
         if not is_public:
             notes.append(
-                "it is no public host: the node has to allow it too (--allow-private, --allow-localhost)"
+                "the host is not public, so the node must also allow it (--allow-private, --allow-localhost)"
             )
         if ":" in host:
-            notes.append("Python steps have no IPv6 behind their walls: they reach it by a name alone")
+            notes.append("the sandbox has no IPv6, so Python steps can reach this host only by name")
         elif port not in evaluator.permissions_for([principal]).ports:
             notes.append(
-                f"for `http` steps alone: Python steps reach the ports that a rule names, and {port} is none"
+                "this applies only to `http` steps: Python steps can reach only the ports listed in a rule, "
+                f"and {port} is not listed"
             )
     return StepDecisionExplanation(verdict, notes)
 
@@ -131,7 +132,7 @@ def step_policy_notes(texts: Sequence[str]) -> list[str]:
     elif "write" in restricted:
         notes.append(_NO_SANDBOX_NOTE)
     notes += [
-        f"no rule permits `{action}`: beside a forbid, all is refused that no permit names"
+        f"no rule permits `{action}`: once a forbid exists, everything without a permit is denied"
         for action in DEFAULT_ALLOWED_ACTIONS
         if action in restricted - permitted
     ]
@@ -139,9 +140,9 @@ def step_policy_notes(texts: Sequence[str]) -> list[str]:
         kinds = {kind for kind, _ in entities_in(policy)}
         if "connect" in actions_of(policy) and kinds.isdisjoint(("Host", "Domain")):
             notes.append(
-                f"{name!r} names no port, and Python steps reach only those that a rule names: "
-                'resource in Domain::":443" is every public host'
+                f"{name!r} specifies no port, and Python steps can reach only the ports listed in a rule: "
+                'use resource in Domain::":443" for all public hosts'
             )
         if "write" in actions_of(policy) and "Folder" not in kinds:
-            notes.append(f"{name!r} names no folder, and only those are opened that a rule names")
+            notes.append(f"{name!r} specifies no folder, and only the folders listed in a rule are writable")
     return notes

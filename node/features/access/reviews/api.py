@@ -62,17 +62,23 @@ class EntryResponse(Struct, frozen=True):
     id: str
     kind: Literal["token", "grant", "person", "signer"]
     who: str
-    tenant: Annotated[str, Doc("`*`: all of them.")]
-    role: Annotated[str, Doc("Empty for a signer, and where it is not known.")]
-    may: Annotated[Sequence[str], Doc("Permissions that it has for something, rules counted.")]
+    tenant: Annotated[str, Doc("The tenant. `*` means all tenants.")]
+    role: Annotated[str, Doc("The role. Empty for a signer, or if the role is unknown.")]
+    may: Annotated[
+        Sequence[str],
+        Doc("The permissions held on at least one resource, including those from access rules."),
+    ]
     groups: Sequence[str]
-    workflows: Annotated[Sequence[str], Doc("Of a role for a time: only for these.")]
+    workflows: Annotated[Sequence[str], Doc("The workflows that a temporary grant is limited to.")]
     given_by: str
     until: NullIfEmpty[Timestamp]
     used_at: Annotated[
-        NullIfEmpty[Timestamp], Doc("Of a person: the last login or record. Not known of a signer.")
+        NullIfEmpty[Timestamp],
+        Doc(
+            "The time of last use. For a person, this is the last login or audit record. It is unknown for a signer."
+        ),
     ]
-    is_own: Annotated[bool, Doc("The caller has come with it.")]
+    is_own: Annotated[bool, Doc("Whether the caller is using this access for the current request.")]
     review: LastReview | None
 
     @classmethod
@@ -86,8 +92,10 @@ class Review(Struct, frozen=True):
 
     tenant: str
     entries: list[EntryResponse]
-    has_all_people: Annotated[bool, Doc("The log's last year was searched for them to its end.")]
-    other_tenants: Annotated[Sequence[str], Doc("Each has a review of its own.")]
+    has_all_people: Annotated[
+        bool, Doc("Whether the last year of the audit log was searched completely for users.")
+    ]
+    other_tenants: Annotated[Sequence[str], Doc("The other tenants, each of which has a separate review.")]
     cursor: str | None
 
 
@@ -110,10 +118,11 @@ async def answer_review(call: Call, body: ReviewBody) -> AnyReply | None:
     """
     keep, take_away = list(dict.fromkeys(body.keep)), list(dict.fromkeys(body.take_away))
     if both := [id for id in keep if id in take_away]:
-        raise invalid_value("take_away", f"{both[0]!r} is also to be kept")
+        raise invalid_value("take_away", f"{both[0]!r} is also listed in `keep`")
     if login_of(call.caller.subject) in take_away:
         raise invalid_value(
-            "take_away", f"{login_of(call.caller.subject)} is your own login: another admin takes it"
+            "take_away",
+            f"{login_of(call.caller.subject)} is your own login: only another admin can revoke it",
         )
     _check_feature_level(call)
     entries = await call.call_leader(FindReviewEntries(keep, take_away))
@@ -146,5 +155,5 @@ def _check_feature_level(call: Call) -> None:
     """Raise `Conflict` if the leader may be too old to understand review requests."""
     if UNANNOUNCED_LEVEL < call.node.level() < COMPLIANCE_LEVEL:
         raise Conflict(
-            f"reviews need feature level {COMPLIANCE_LEVEL} of the cluster: upgrade all its members first"
+            f"access reviews require cluster feature level {COMPLIANCE_LEVEL}: upgrade all nodes first"
         )

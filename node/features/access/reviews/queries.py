@@ -86,13 +86,14 @@ class FindReviewEntries(Query[list[AccessReviewEntry]], frozen=True, tag=2):
                 id in self.take_away and any(each and not each.is_kept for each in before)
             ):
                 raise NotFound(
-                    f"tenant {caller.tenant} has no {id!r} to review: `thaiyyal-node access review` lists all"
+                    f"tenant {caller.tenant} has no review entry {id!r}: `thaiyyal-node access review` "
+                    "lists the entries"
                 )
         people = [id for id in self.take_away if id in known and known[id].kind == "person"]
         request = leader.state.requests.get((caller.tenant, caller.carries))
         if people and request is not None and request.urgent:  # The person could be the required approver.
-            text = "rules change only when others have agreed, however urgent it is"
-            raise Forbidden(f"{people[0]} is taken away by a rule, and {text}")
+            text = "rule changes always need approval first, even in an emergency"
+            raise Forbidden(f"revoking {people[0]} adds an access rule, and {text}")
         if people:
             leader.authorizer.check_without_urgent_grants(TENANT)
         return [known[id] for id in (*self.keep, *self.take_away) if id in known]
@@ -131,7 +132,7 @@ class RecordReviewDecisions(Mutation[None], frozen=True, tag=241):
 def _caller() -> Caller:
     caller = current_caller()
     if caller is None:
-        raise NotFound("the node itself reviews nothing")
+        raise NotFound("a node cannot perform an access review")
     return caller
 
 

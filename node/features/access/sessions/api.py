@@ -91,7 +91,7 @@ async def end_session(call: Call) -> None:
     if credential.startswith(SESSION_PREFIX):
         await call.node.service(SessionService).end(credential)
     elif credential and call.caller.method == "jwt":
-        call.check_level(LEVEL_0_23, "revocations of JWTs")
+        call.check_level(LEVEL_0_23, "JWT revocations")
         service = call.node.service(SessionService)
         claims = jwt.decode(credential, options={"verify_signature": False})  # The login has verified it.
         left_s = max(float(claims["exp"]) - service.wall(), 0.0)

@@ -39,7 +39,7 @@ _CACHED_MAX: Final = 10_000
 _LOOKUPS_PER_S_MAX: Final = 200.0
 """Maximum lookups of session tokens at the leader, so that guessing cannot overload it."""
 _LOCAL_PREFIX: Final = f"{SESSION_PREFIX}local-"
-_ENDED: Final = "the session has expired, or its user has logged out"
+_ENDED: Final = "the session has expired, or the user has logged out"
 
 
 class SessionService(BackgroundService):

@@ -28,14 +28,19 @@ from node.feature_levels import LEVEL_0_23
 from node.json_fields import Doc, Envelope, Rounded, Seconds, from_fields
 
 TAG: Final = "login"
-TAG_ABOUT: Final = "Log people in by the OpenID Connect issuer, for commands and the console"
+TAG_ABOUT: Final = "Single sign-on (OpenID Connect) for the CLI and the console"
 
 LOGINS_PER_S_MAX: Final = 10.0
 """The rate limit per IP address. The CLI polls every five seconds, and a whole office may share one address."""
 
 _Token = Annotated[str, Meta(min_length=1, max_length=CREDENTIAL_CHARS_MAX)]
 _PROBLEMS: Final = (400, 403, 404, 408, 410, 413, 415, 429, 503)
-_Fresh = Annotated[bool, Doc("1: the issuer asks who somebody is, even if it knows them still.")]
+_Fresh = Annotated[
+    bool,
+    Doc(
+        "1 makes the identity provider authenticate the user again, even if they still have a session there."
+    ),
+]
 
 
 class DeviceBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -61,21 +66,28 @@ class RefreshBody(Struct, frozen=True, forbid_unknown_fields=True):
 class BrowserLogin(Struct, frozen=True):
     """A browser login that has started."""
 
-    address: Annotated[str, Doc("Of the issuer, for the browser.")]
-    verifier: Annotated[str, Doc("For `POST /v1/login/browser:finish`; it stays in the tab.")]
+    address: Annotated[str, Doc("The identity provider's URL to open in the browser.")]
+    verifier: Annotated[
+        str, Doc("The value to send to `POST /v1/login/browser:finish`. Store it only in the browser tab.")
+    ]
 
 
 class Login(Struct, frozen=True):
     """The credentials of a completed login."""
 
-    token: Annotated[str, Doc("For `Authorization: Bearer TOKEN`.")]
+    token: Annotated[str, Doc("Send it as `Authorization: Bearer TOKEN`.")]
     expires_in_s: Annotated[Seconds, Rounded(3)]
-    refresh_token: Annotated[str | None, Doc("For `POST /v1/login:renew`; null: log in again.")]
+    refresh_token: Annotated[
+        str | None,
+        Doc("The token to send to `POST /v1/login:renew`. If it is null, the user must log in again."),
+    ]
     subject: str
 
 
 LoginOptions = Annotated[str | None, Envelope("LoginWays", "issuer")]
-LoginEnd = Annotated[bool, Doc("False: the issuer takes nothing back."), Envelope("LoginEnd", "revoked")]
+LoginEnd = Annotated[
+    bool, Doc("False if the identity provider did not revoke the token."), Envelope("LoginEnd", "revoked")
+]
 
 
 @Route("GET /v1/login", "getLogin", Permission.OPEN, problems=(400,))
@@ -174,9 +186,10 @@ def _issuer(call: Call) -> OidcClient:
     if issuer is None:
         raise ApiError(
             "not_found",
-            "this node knows no issuer at which people log in",
-            what_to_do="An operator starts every node with `--oidc-issuer` and `--oidc-client-id`. Until then an admin "
-            "makes you a token (`thaiyyal-node access tokens create NAME`): set THAIYYAL_API_TOKEN.",
+            "SSO is not configured on this node",
+            what_to_do="Ask an operator to start every node with `--oidc-issuer` and `--oidc-client-id`. Until "
+            "then, ask an admin for an API token (`thaiyyal-node access tokens create NAME`) and set "
+            "THAIYYAL_API_TOKEN.",
         )
     _origins(call).check_origin(call.request.headers)
     call.server.rate_limiter.take(

@@ -44,7 +44,7 @@ from node.json_fields import from_fields
 from node.language.policies import policy, resources
 
 TAG: Final = "access"
-TAG_ABOUT: Final = "Who is let in: tokens of the API, quotas of tenants"
+TAG_ABOUT: Final = "API tokens and tenant quotas"
 
 RECOVERY_S: Final = 3600.0
 ttl_s_max: Final = 3650 * 86400.0
@@ -112,7 +112,7 @@ async def get_ca(call: Call) -> AnyReply:
     call.query()
     found = call.node.trusted_certificate()
     if not found:
-        text = "this API speaks plain HTTP, or has a certificate of an authority outside the cluster"
+        text = "this API uses plain HTTP, or a certificate from an external CA"
         raise ApiError("not_found", text)
     return Reply(found.encode(), content_type="application/x-pem-file")
 
@@ -160,7 +160,10 @@ async def recover(call: Call) -> NewApiToken:
     if call.request.body_exists:
         await call.body()
     if call.caller.method != "local":
-        text = "this is for the user that runs the node: `thaiyyal-node access tokens recover --data-dir DIR`"
+        text = (
+            "only the operating system user that runs the node can do this: `thaiyyal-node access tokens "
+            "recover --data-dir DIR`"
+        )
         raise NotFound(text)
     token, text = await call.node.service(ApiAccess).create(
         name="recovered admin",
@@ -242,7 +245,7 @@ async def set_quota(call: Call) -> QuotaResponse:
     """
     tenant = call.parameters["tenant"]
     if not TENANT_NAME.fullmatch(tenant):
-        text = "a tenant's name has letters, digits, '.', '_' and '-', at most 63"
+        text = "a tenant name must have at most 63 characters: letters, digits, '.', '_' and '-'"
         raise ApiError("invalid_value", text, problems=[Problem(path="tenant", message=text)])
     fields = await call.read(QuotaBody)
     given = {
@@ -252,6 +255,6 @@ async def set_quota(call: Call) -> QuotaResponse:
     if given and given.keys().isdisjoint(QUOTA_ADMISSION_FIELDS):
         keep += QUOTA_ADMISSION_FIELDS
     if needs_cost_level(quota, keep):
-        call.check_level(COST_LEVEL, "quotas of processors and memory, and shares,")
+        call.check_level(COST_LEVEL, "CPU quotas, memory quotas and shares")
     stored = await call.node.service(ApiAccess).set_quota(tenant, quota, keep)
     return from_fields(QuotaResponse, stored, tenant=tenant)

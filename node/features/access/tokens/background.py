@@ -171,14 +171,16 @@ class ApiAccess(BackgroundService):
             # The region was partitioned during the request.
             if not is_local_read and self._leader_client.is_cut_off():
                 return await self._find(id, is_local_read=True)
-            raise Unavailable(f"this region cannot tell whether the token is good: {error.message}") from None
+            raise Unavailable(
+                f"this region cannot check whether the token is valid: {error.message}"
+            ) from None
 
     def _count_lookup(self, now: float) -> None:
         second, count = self._lookups
         if int(now) != second:
             second, count = int(now), 0
         if count >= self._settings.lookups_per_s_max:
-            raise Unavailable("too many unknown tokens are shown to this node; try again in a second")
+            raise Unavailable("this node is receiving too many unknown tokens; try again in a second")
         self._lookups = (second, count + 1)
 
     def used(self, token: ApiToken) -> None:
@@ -195,7 +197,10 @@ class ApiAccess(BackgroundService):
             try:
                 await self._call_leader("used", _Used(ids), None, self._settings.patience_s)
             except ThaiyyalError as error:  # Their next use is reported again.
-                log.debug("uses were not told", extra={"event": "access.uses_lost", "reason": error.message})
+                log.debug(
+                    "could not report token usage to the leader",
+                    extra={"event": "access.uses_lost", "reason": error.message},
+                )
 
     # ---- token and quota management ------------------------------------------------------------------------
 
@@ -215,7 +220,7 @@ class ApiAccess(BackgroundService):
         The token bypasses policies for `policy_bypass_s`. Raises `RequestInvalid`, `Forbidden` or `Overloaded`.
         """
         if role not in ROLES:
-            raise RequestInvalid(f"{role!r} is no role; there are {', '.join(ROLES)}")
+            raise RequestInvalid(f"{role!r} is not a role; the roles are {', '.join(ROLES)}")
         if tenant != ALL_TENANTS:
             check_tenant(tenant)
         caller = current_caller()
@@ -322,11 +327,11 @@ class ApiAccess(BackgroundService):
             async def serve(sender: str, payload: bytes) -> bytes:
                 if not registry.is_leading:
                     leader = self._watch.leader_id
-                    raise NotLeader("this node does not lead; nothing was changed", leader_id=leader)
+                    raise NotLeader("this node is not the leader; nothing was changed", leader_id=leader)
                 try:
                     request = decode(payload)
                 except msgspec.MsgspecError as error:
-                    raise RequestInvalid(f"{sender} asked what cannot be read: {error}") from error
+                    raise RequestInvalid(f"cannot parse the request from {sender}: {error}") from error
                 return _encode(await handler(request))
 
             calls.serve(f"access.{method}", serve)
@@ -348,7 +353,7 @@ def check_tenant(tenant: str) -> None:
     """Raise `RequestInvalid` if the tenant name is invalid."""
     if not TENANT_NAME.fullmatch(tenant):
         raise RequestInvalid(
-            f"{printable(tenant, 80)!r} is no name of a tenant: letters, digits, '.', '_' and '-', at most 63"
+            f"{printable(tenant, 80)!r} is not a valid tenant name: use at most 63 letters, digits, '.', '_' and '-'"
         )
 
 
@@ -357,4 +362,6 @@ def _check_may_create(caller: Caller | None, token: ApiToken) -> None:
     if caller is None:
         return
     if not may_see(caller, token):
-        raise Forbidden(f"{caller.subject} is admin of tenant {caller.tenant}, and makes tokens for it only")
+        raise Forbidden(
+            f"{caller.subject} is an admin of tenant {caller.tenant}, and can create tokens only for that tenant"
+        )

@@ -65,11 +65,12 @@ class AccessRegistry:
         own, until = self._coordinator.authorizer.highest_grantable_role(caller)
         if role_rank(role) > role_rank(own):
             text = (
-                f"{caller.subject} makes tokens by a rule, and as {own or 'nobody'} none with the role {role}"
+                f"a rule lets {caller.subject} create tokens, but not with the role {role}, which is above "
+                f"their own ({own or 'no role'})"
             )
             raise Forbidden(text)
         if role == ROLES[-1] and until < math.inf:  # An admin token could create permanent access.
-            raise Forbidden(f"{caller.subject} is admin for a time, and makes no token of an admin")
+            raise Forbidden(f"{caller.subject} is only a temporary admin, and cannot create an admin token")
         return until
 
     async def tokens(self) -> list[ApiToken]:

@@ -55,6 +55,6 @@ def _require_permanent_admin(leader: Coordinator, *, of_cluster: bool) -> None:
     if caller is None:
         return
     if leader.authorizer.highest_grantable_role(caller) != (ROLES[-1], math.inf):
-        raise Forbidden("only a permanent admin can confirm a suspended token or grant")
+        raise Forbidden("only a permanent admin can reactivate a suspended token or grant")
     if of_cluster and not caller.everywhere:
-        raise Forbidden("an admin of all tenants gave this grant, so only such an admin can confirm it")
+        raise Forbidden("an admin of all tenants gave this grant, so only such an admin can reactivate it")

@@ -17,10 +17,10 @@ class WhoAmI(Struct, frozen=True):
     """The caller's identity and permissions."""
 
     subject: str
-    person: Annotated[str, Doc("The same after a new login; drafts go by it.")]
+    person: Annotated[str, Doc("A user ID that is stable across logins. Drafts are stored under this ID.")]
     method: Literal["none", "local", "token", "jwt", "certificate", "recovery"]
     tenant: str
-    everywhere: Annotated[bool, Doc("The role holds for every tenant.")]
+    everywhere: Annotated[bool, Doc("Whether the role applies to all tenants.")]
     role: RoleName
     permissions: Sequence[Permission]
 
@@ -31,21 +31,25 @@ class TokenResponse(Struct, frozen=True):
 
     id: str
     name: str
-    tenant: Annotated[str, Doc("`*`: all of them.")]
+    tenant: Annotated[str, Doc("The tenant. `*` means all tenants.")]
     role: RoleName
     created_at: Timestamp
     created_by: str
     expires_at: Timestamp
-    used_at: Annotated[NullIfEmpty[Timestamp], Doc("To the minute; null: never.")]
-    requests_per_s_max: Annotated[float, Doc("On each node; 0: no limit of its own.")]
-    documents_only: Annotated[bool, Doc("It runs trusted documents, and nothing else.")]
-    suspended: Annotated[bool, Doc("The token is rejected until an admin confirms it.")]
+    used_at: Annotated[
+        NullIfEmpty[Timestamp], Doc("The time of last use, to the minute. Null if the token was never used.")
+    ]
+    requests_per_s_max: Annotated[
+        float, Doc("The rate limit on each node. 0 means that the token has no limit of its own.")
+    ]
+    documents_only: Annotated[bool, Doc("Whether the token can run only trusted GraphQL documents.")]
+    suspended: Annotated[bool, Doc("The token is rejected until an admin reactivates it.")]
 
 
 class NewApiToken(TokenResponse, frozen=True):
     """A new API token with its secret."""
 
-    text: Annotated[str, Doc("The token; shown only here.")]
+    text: Annotated[str, Doc("The token. It is returned only in this response.")]
 
 
 @schema_name("Quota")
@@ -60,12 +64,14 @@ class QuotaResponse(Struct, frozen=True):
     millicpu_max: Annotated[
         Count | None,
         Doc(
-            "Thousandths of processors that its running steps have at once: what those with "
-            "`resources` reserve, and one processor for each computing step without."
+            "The CPU limit for the tenant's running steps, in thousandths of a core. A step with "
+            "`resources` counts what it reserves, and any other compute step counts as one core."
         ),
     ]
-    memory_bytes_max: Annotated[Count | None, Doc("That its running steps reserve at once.")]
-    share: Annotated[float | None, Doc("Its weight among tenants that wait; null: 1.")]
+    memory_bytes_max: Annotated[
+        Count | None, Doc("The limit on the total memory that the tenant's running steps reserve.")
+    ]
+    share: Annotated[float | None, Doc("The tenant's scheduling weight among waiting tenants. Null means 1.")]
 
 
 ApiTokens = Annotated[list[TokenResponse], Envelope("ApiTokens", "tokens")]

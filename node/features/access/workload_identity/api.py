@@ -20,7 +20,7 @@ from node.features.access.workload_identity.spiffe_ids import common_name, spiff
 from node.json_fields import Doc, JsonName, NullIfEmpty, OmitIfNone, Timestamp
 
 TAG: Final = "names"
-TAG_ABOUT: Final = "Names of steps, and the keys that others verify them by"
+TAG_ABOUT: Final = "Workload identity for steps, and the public keys that verify it"
 
 _PROBLEMS: Final = (409, 503)
 
@@ -44,7 +44,10 @@ class Identity(Struct):
     """The issuer and its keys. The optional fields are set on request."""
 
     issuer: str
-    issuer_node: Annotated[NullIfEmpty[str], Doc("Whose address the issuer is, unless it was chosen.")]
+    issuer_node: Annotated[
+        NullIfEmpty[str],
+        Doc("The node whose URL is used as the issuer. Null if the issuer was configured explicitly."),
+    ]
     trust_domain: str
     keys: list[PublishedKey]
     name: OmitIfNone[str] = None
@@ -90,18 +93,20 @@ async def get_identity(
     call: Call,
     *,
     workflow: Annotated[
-        str | None, Doc("The id of a registered workflow; without it one that is sent along.")
+        str | None, Doc("The ID of a registered workflow. Omit it for an inline workflow.")
     ] = None,
-    step: Annotated[str | None, Doc("The id of a step: the answer has its name.")] = None,
+    step: Annotated[
+        str | None, Doc("A step ID. If it is set, the response includes the step's workload identity.")
+    ] = None,
     with_documents: Annotated[
         str | None,
         JsonName("documents"),
-        Doc("With any value: the answer has what stands below /.well-known."),
+        Doc("If it is set to any value, the response includes the documents under /.well-known."),
     ] = None,
 ) -> Identity:
     """Get the issuer, trust domain and published keys for workload identity."""
     if workflow is not None and step is None:
-        raise invalid_query("workflow", "goes with `step`: only steps have names")
+        raise invalid_query("workflow", "requires `step`, because only steps have a workload identity")
     found = await _published(call)
     identity = _identity(found)
     if step is not None:

@@ -98,8 +98,8 @@ class WorkloadIdentityService(BackgroundService):
             visit.at_end(lambda: self._request_times.__delitem__(visit))
         if len(times) == names_per_s_max and now - times[0] < 1.0:
             raise Overloaded(
-                f"the attempt asks for more than {names_per_s_max} tokens and certificates a second (limit: "
-                f"names_per_s_max={names_per_s_max}); keep one, and use it until it ends",
+                f"the attempt requested more than {names_per_s_max} tokens and certificates per second "
+                f"(limit: names_per_s_max={names_per_s_max}); reuse each one until it expires",
                 limit="names_per_s_max",
             )
         times.append(now)
@@ -108,9 +108,8 @@ class WorkloadIdentityService(BackgroundService):
         # The leader may be too old to understand the request.
         if UNANNOUNCED_LEVEL < self._node.level() < WORKLOAD_IDENTITY_LEVEL:
             raise Conflict(
-                f"names for steps need feature level {WORKLOAD_IDENTITY_LEVEL} of the cluster: "
-                "upgrade all its members first "
-                "(`thaiyyal-node cluster members` shows their versions)"
+                f"workload identity requires cluster feature level {WORKLOAD_IDENTITY_LEVEL}: upgrade all "
+                "nodes first (`thaiyyal-node cluster members` shows their versions)"
             )
         try:
             return await self._leader_client.call(method, payload, patience_s=timeout_s, repeatable=True)
@@ -149,7 +148,9 @@ class WorkloadIdentityService(BackgroundService):
             self._last = _decode_published(await self._call_leader(PUBLISHED, b"", _REFRESH_TIMEOUT_S))
         known = self._known()
         if known is None:
-            raise Unavailable("the keys of steps' names were withdrawn, and no leader has made new ones yet")
+            raise Unavailable(
+                "the workload identity keys were revoked, and the leader has not created new ones yet"
+            )
         return known
 
     def _known(self) -> PublishedWorkloadKeys | None:

@@ -96,7 +96,7 @@ class WorkloadKeyManager:
 
     async def _wait_for_reconcile(self, deadline: float) -> None:
         if not self._coordinator.is_leading:
-            raise NotLeader(f"{self._node.node_id} does not lead; nothing was signed")
+            raise NotLeader(f"{self._node.node_id} is not the leader; nothing was signed")
         self._is_needed = True
         if not self._problem:  # After a failure, waiting callers must not speed up the retries.
             self._wake.set()
@@ -104,8 +104,8 @@ class WorkloadKeyManager:
             async with asyncio.timeout_at(deadline):
                 await self._reconciled.wait()
         except TimeoutError:
-            reason = self._problem or "they are being made"
-            raise Unavailable(f"the leader has no keys for the names of steps: {reason}") from None
+            reason = self._problem or "they are still being created"
+            raise Unavailable(f"the leader has no workload identity keys: {reason}") from None
 
     # ---- reconciliation ------------------------------------------------------------------------------------
 
@@ -123,7 +123,7 @@ class WorkloadKeyManager:
             except ThaiyyalError as error:
                 if error.message != self._problem:
                     log.warning(
-                        "the keys of steps' names are not as they should be; it will be tried again",
+                        "could not update the workload identity keys; will retry",
                         extra={"event": "names.keys_wait", "reason": error.message},
                     )
                 self._problem = error.message
@@ -144,7 +144,7 @@ class WorkloadKeyManager:
         if self._coordinator.is_leading:
             await self._advance_rotation(lost)
         self._missed_since = {id: at for id, at in self._missed_since.items() if id in required}
-        self._problem = "the voters that have them are away" if self._missed_since else ""
+        self._problem = "the voters that store them are unreachable" if self._missed_since else ""
         await self._delete_unused()
 
     def _voters(self) -> list[str]:
@@ -212,7 +212,8 @@ class WorkloadKeyManager:
         if step is not None:
             if lost:
                 log.error(
-                    "no voter has a key of steps' names; its successor signs without notice",
+                    "no voter has a required workload identity key; switching to the next key without "
+                    "advance publication",
                     extra={"event": "names.key_lost", "keys": lost},
                 )
             await self._propose(step)
@@ -264,7 +265,7 @@ class WorkloadKeyManager:
             for call in calls:
                 call.cancel()
         if lacking > witnesses:
-            raise Unavailable(f"fewer than a majority of the voters keep a new key: {reason}")
+            raise Unavailable(f"could not store the new key on a majority of the voters: {reason}")
 
     async def _send_keys(self, voter: str, keys: WorkloadPrivateKeys) -> str:
         """Send the keys to one voter. Return the error message, or "" on success."""
@@ -279,7 +280,7 @@ class WorkloadKeyManager:
             SetWorkloadIssuerState(issuer_state), size=1200 * len(issuer_state.published())
         )
         log.info(
-            "the keys of steps' names have changed",
+            "the workload identity keys have changed",
             extra={
                 "event": "names.keys_changed",
                 "signs": issuer_state.now and issuer_state.now.id,
@@ -298,7 +299,7 @@ class WorkloadKeyManager:
 
     async def _on_store(self, caller: str, payload: bytes) -> bytes:
         if caller != self._node.watch.leader_id:
-            raise Unavailable(f"{self._node.node_id} does not know {caller} as its leader")
+            raise Unavailable(f"{self._node.node_id} does not recognize {caller} as its leader")
         await self._store(await _parse_keys(payload))
         return b""
 
@@ -307,13 +308,13 @@ class WorkloadKeyManager:
         await self._coordinator.commands.read_barrier()
         if caller not in self._voters():
             raise Forbidden(
-                f"{caller} has no vote, or is a witness, so it is not given the keys of steps' names"
+                f"{caller} cannot receive workload identity keys, because it is not a voter or is a witness"
             )
         keys = await self._keyring.get(payload.decode(errors="replace"))
         if keys is None:
-            raise NotFound("these keys are not here")
+            raise NotFound("this node does not have the requested keys")
         log.info(
-            "a voter is given keys of steps' names",
+            "sending workload identity keys to a voter",
             extra={"event": "names.key_given", "to": caller, "key": keys.id},
         )
         return keys.pem()

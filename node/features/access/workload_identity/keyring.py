@@ -43,7 +43,7 @@ class WorkloadKeyring:
         except (OSError, ValueError) as error:
             self.ids.discard(id)
             log.warning(
-                "a key of steps' names cannot be read; other voters are asked for it",
+                "cannot read a workload identity key; requesting it from other voters",
                 extra={"event": "names.key_damaged", "file": str(self._path(id)), "reason": str(error)},
             )
 
@@ -54,7 +54,7 @@ class WorkloadKeyring:
                 await asyncio.to_thread(self._write_file, keys)
             except OSError as error:
                 raise Unavailable(
-                    f"the keys of steps' names cannot be kept in {self._folder}: {error.strerror or error}"
+                    f"cannot store the workload identity keys in {self._folder}: {error.strerror or error}"
                 ) from error
             self._loaded[keys.id] = keys
             self.ids.add(keys.id)
@@ -76,7 +76,7 @@ class WorkloadKeyring:
         with self._path(id).open("rb") as file:
             keys = WorkloadPrivateKeys.from_pem(file.read(PEM_BYTES_MAX))
         if keys.id != id:
-            raise ValueError("it holds other keys than its name says")
+            raise ValueError("the keys in the file do not match its name")
         return keys
 
     def _write_file(self, keys: WorkloadPrivateKeys) -> None:

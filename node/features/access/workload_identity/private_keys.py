@@ -73,9 +73,9 @@ class WorkloadPrivateKeys:
             first, second = split_keys(pem)
             token_key = serialization.load_pem_private_key(first, password=None)
         except (ValueError, TypeError, UnsupportedAlgorithm):
-            raise ValueError("it does not hold two private keys in PEM form") from None
+            raise ValueError("expected two private keys in PEM format") from None
         if not isinstance(token_key, rsa.RSAPrivateKey):
-            raise ValueError("its first key is no RSA key")
+            raise ValueError("the first key is not an RSA key")
         return cls(token_key, read_key(second))
 
     def pem(self) -> bytes:

@@ -110,7 +110,7 @@ class WorkloadCredentialSigner:
         if self._coordinator.is_leading:
             await self._coordinator.commands.read_barrier()
         if not self._coordinator.is_leading:
-            raise NotLeader(f"{self._node.node_id} does not lead; nothing was signed")
+            raise NotLeader(f"{self._node.node_id} is not the leader; nothing was signed")
 
     def _authorize(self, caller: str, request: WorkloadCredentialRequest) -> WorkloadSubject:
         """Authorize a request and return its subject. Raises `StepRefused` (audited), `AttemptOver` or
@@ -137,14 +137,14 @@ class WorkloadCredentialSigner:
         if ready is None:
             is_in_takeover = leader.recovery.takeover is not None and key in leader.recovery.takeover
             if is_in_takeover or (worker is None and leader.scheduler.waiting(key) is not None):
-                raise Unavailable(f"{caller} has not told this leader yet what it runs")
-            raise AttemptElsewhere(f"node {caller} does not run this attempt of execution {key[0][:64]}")
+                raise Unavailable(f"{caller} has not reported its running tasks to this leader yet")
+            raise AttemptElsewhere(f"node {caller} is not running this attempt of execution {key[0][:64]}")
         attempt, plan = ready.attempt, ready.program.plan
         if all(plan.step_ids[step] != request.step for step in plan.segments[attempt.segment].steps):
-            raise AttemptElsewhere(f"step {request.step[:100]!r} is none of this task")
+            raise AttemptElsewhere(f"step {request.step[:100]!r} is not part of this task")
         is_live = attempt.number == ready.number and ready.scope.attempts.get(attempt.segment) is attempt
         if not is_live or ready.execution.status:
-            raise AttemptOver("the attempt is over, and gets no name any more")
+            raise AttemptOver("the attempt is over, so it can no longer get a workload identity")
         return ready
 
     def _check_policies(self, who: StepPrincipal, audience: str) -> None:
@@ -171,11 +171,13 @@ class WorkloadCredentialSigner:
 
 def _parse_request(payload: bytes) -> WorkloadCredentialRequest:
     if len(payload) > _REQUEST_BYTES_MAX:
-        raise RequestInvalid(f"the question has {len(payload)} bytes; give the step a shorter id")
+        raise RequestInvalid(
+            f"the signing request is too large ({len(payload)} bytes); use a shorter step ID"
+        )
     try:
         request = _decode(payload)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise RequestInvalid(f"the question cannot be read: {error}") from None
+        raise RequestInvalid(f"cannot parse the signing request: {error}") from None
     if len(request.audience) > thing_chars_max:
         raise RequestInvalid(f"the audience is too long (limit: thing_chars_max={thing_chars_max})")
     return request

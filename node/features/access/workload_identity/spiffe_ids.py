@@ -21,8 +21,8 @@ def spiffe_id(domain: str, who: StepPrincipal) -> str:
     found = f"spiffe://{domain}/{_path(who)}"
     if len(found) > id_bytes_max:
         raise RequestInvalid(
-            f"the name of step {str(who)[:100]} would have {len(found)} characters (limit: id_bytes_max="
-            f"{id_bytes_max}); give the step a shorter id"
+            f"the workload identity of step {str(who)[:100]} would have {len(found)} characters (limit: "
+            f"id_bytes_max={id_bytes_max}); use a shorter step ID"
         )
     return found
 

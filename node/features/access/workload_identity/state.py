@@ -88,7 +88,7 @@ class SetWorkloadIssuerState(InternalCommand, frozen=True, tag=166):
 
     def apply(self, context: ApplyContext) -> None:
         if self.names.revision != get_issuer_state(context.state).revision + 1:
-            raise Refusal("conflict", "the keys of steps' names have changed meanwhile")
+            raise Refusal("conflict", "the workload identity keys were changed concurrently")
         WORKLOAD_ISSUER.of(context.state)[_ROW_KEY] = self.names
 
 

@@ -41,7 +41,7 @@ from node.features.approvals.conversations.responses import ApprovalResponse
 from node.json_fields import Doc
 
 TAG: Final = "decisions"
-TAG_ABOUT: Final = "Calls that others have to agree to"
+TAG_ABOUT: Final = "Change requests: API calls that need a second person's approval"
 
 
 class DecisionBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -58,7 +58,7 @@ class UrgentBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 @Route("GET /v1/decisions", "listDecisions", Permission.LOOK, problems=(400, 503), resource="Tenant")
 async def list_change_requests(
-    call: Call, *, all: Annotated[bool, Doc("1: those that have ended, too.")] = False
+    call: Call, *, all: Annotated[bool, Doc("1 also returns closed requests.")] = False
 ) -> ApprovalInbox:
     """List the newest 200 change requests that the caller submitted or is asked to approve.
 
@@ -188,6 +188,7 @@ def _request_number(call: Call) -> int:
     id = call.parameters["id"].removeprefix("rq-")
     if not (id.isascii() and id.isdigit() and len(id) < 16):
         raise ApiError(
-            "not_found", f"there is no request {call.parameters['id'][:100]!r}; they are called rq-17"
+            "not_found",
+            f"there is no request {call.parameters['id'][:100]!r}; change request IDs look like rq-17",
         )
     return int(id)

@@ -176,7 +176,7 @@ class ChangeRequestService(BackgroundService):
             with acting_as(_node_caller(tenant)):
                 return await self._void(number, error.message)
         if view.is_sent_again:
-            return f"agreed: {view.caller.subject} sends it again"
+            return f"approved: {view.caller.subject} must send the request again"
         caller = _approved_caller(view.caller, view)
         with acting_as(view.caller):
             try:
@@ -198,7 +198,7 @@ class ChangeRequestService(BackgroundService):
             if reply.status >= 400:
                 return await self._void(number, describe_failed_reply(reply))
         log.info(
-            "a call was carried out that others have agreed to",
+            "executed an approved change request",
             extra={"event": "decisions.done", "number": number},
         )
         return f"done ({reply.status})"
@@ -217,7 +217,7 @@ class ChangeRequestService(BackgroundService):
             with acting_as(None):  # decrypted only to execute it, and shown to nobody
                 view = await decrypt_request_body(self._api.node.opening, view)
         if view.encrypted_body:
-            raise Conflict("marked data in it is erased")
+            raise Conflict("classified data in the request is erased")
         return view
 
     async def _require_more_approvals(self, view: ChangeRequestView, error: AgreementNeeded) -> str:
@@ -229,12 +229,12 @@ class ChangeRequestService(BackgroundService):
             return await self._void(view.number, conflict.message)
         if more.status == AGREED:  # the existing approvals satisfy the new rules too
             return await self.execute(view.caller.tenant, view.number)
-        return f"it waits on: {error.message}"
+        return f"still waiting: {error.message}"
 
     async def _describe_retry(self, number: int, reason: str) -> str:
         if await self._call_leader(GetChangeRequestStatus(number)) != AGREED:
-            return f"done, and then: {reason}"
-        return f"it could not be carried out yet: {reason}"
+            return f"executed, but then an error occurred: {reason}"
+        return f"it could not be executed yet: {reason}"
 
     async def _void(self, number: int, reason: str) -> str:
         try:
@@ -264,7 +264,7 @@ class ChangeRequestService(BackgroundService):
             _log_delay(error)
         except Exception:
             log.exception(
-                "a call that all have agreed to cannot be carried out",
+                "could not execute an approved change request",
                 extra={"event": "decisions.fault", "tenant": tenant, "number": number},
             )
 
@@ -353,6 +353,6 @@ def _node_caller(tenant: str) -> Caller:
 
 def _log_delay(error: ThaiyyalError) -> None:
     log.warning(
-        "calls that all have agreed to wait",
+        "the execution of approved change requests is delayed",
         extra={"event": "decisions.wait", "error": error.message},
     )

@@ -48,6 +48,6 @@ async def approval_from_list(call: Call, query: GetApproval) -> ApprovalRequestV
                 may_reply=False,
             )
     raise NotFound(
-        f"step {query.step[:200]} of execution {query.execution_id} does not wait for your decision; other questions "
-        f"are shown once every node has feature level {APPROVAL_FORMS_LEVEL}"
+        f"step {query.step[:200]} of execution {query.execution_id} is not waiting for your approval; "
+        f"viewing other approvals requires cluster feature level {APPROVAL_FORMS_LEVEL}"
     )

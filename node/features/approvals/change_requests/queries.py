@@ -109,8 +109,9 @@ class SubmitChangeRequest(Mutation[ChangeRequestView], frozen=True, tag=154):
         required = _required_approvals(leader, caller.tenant, self.rules)
         if not self.outside and may_create_tokens(leader.state, leader.authorizer, caller):
             raise RequestInvalid(
-                f"nobody could agree to this: {caller.subject} may make API tokens, and so could be two people. Only "
-                "logins from outside the cluster count then, and this node knows none (--oidc-issuer, --api-client-ca)",
+                f"nobody could approve this request: {caller.subject} can create API tokens, and so could "
+                "act as two people. The approver therefore needs an external login, and this node has none "
+                "configured (--oidc-issuer, --api-client-ca)",
                 code="nobody_could_agree",
                 status=403,
             )
@@ -231,7 +232,7 @@ class ApproveChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, tag
         if in_doubt and any(each.by == caller.subject for each in view.agreed):
             return view
         if view.status != WAITING:
-            raise Conflict(f"rq-{self.number} is {view.status} already")
+            raise Conflict(f"rq-{self.number} is already {view.status}")
         if not view.may_agree:
             raise Forbidden(view.why_not)
         rules = rules_approvable_by(leader, caller, view.thing, view.asked)
@@ -264,15 +265,18 @@ class ExpediteChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, ta
             return view
         if view.status != WAITING or view.urgent:
             raise Conflict(
-                f"rq-{self.number} {'was carried out' if view.urgent else f'is {view.status}'} already"
+                f"rq-{self.number} {'was already executed' if view.urgent else f'is already {view.status}'}"
             )
-        _check_own(caller, view, "say that it is urgent")
+        _check_own(caller, view, "execute it before approval")
         if view.operation in RULE_OPERATIONS:  # the new rules could remove the need for approval
-            raise Forbidden("rules change only when others have agreed, however urgent it is")
+            raise Forbidden("rule changes always need approval first, even in an emergency")
         rules = [required.rule for required in view.asked]
         urgent_s = leader.authorizer.urgent_s(caller.tenant, rules)
         if not urgent_s:
-            text = f"{', '.join(rules)} lets nothing go before its agreement; a rule that does says @urgent"
+            text = (
+                f"{', '.join(rules)} does not allow break-glass calls before approval; a rule needs @urgent "
+                "to allow them"
+            )
             raise Forbidden(text)
         until = leader.cluster_clock.now() + urgent_s
         command = ExpediteChangeRequest(caller.tenant, self.number, self.reason, until, _audit_summary(view))
@@ -325,23 +329,23 @@ class GetApprovedChangeRequest(Query[ChangeRequestView], frozen=True, tag=3):
     async def execute(self, leader: Coordinator) -> ChangeRequestView:
         request = leader.state.requests.get((self.tenant, self.number))
         if request is None or request.status != AGREED:
-            raise Conflict(f"rq-{self.number} is not to be carried out")
+            raise Conflict(f"rq-{self.number} is not awaiting execution")
         if reason := void_reason(leader.state, self.tenant, request):
             raise Conflict(reason)
         if (key_scope := key_scope_of(request.encrypted_body)) is not None and leader.state.extensions.only(
             ValueProtection
         ).why_unusable(leader.state, [key_scope.row]):
-            raise Conflict("marked data in it is erased, or is to be")
+            raise Conflict("classified data in the request is erased or awaiting erasure")
         for required in request.asked:
             now = leader.authorizer.approval_requirement(self.tenant, required.rule)
             if now is not None and (now.needed, now.who) != (required.needed, required.who):
-                raise Conflict(f"rule {required.rule} asks for {now} by now: ask for it again")
+                raise Conflict(f"rule {required.rule} now requires {now}: submit a new request")
         if leader.cluster_clock.now() >= request.agreed_at + REQUEST_TTL_S:
-            reason = "it was not sent again" if request.is_sent_again else "it could not be carried out"
-            raise Conflict(f"{reason} within a day after the agreement: ask for it again")
+            reason = "it was not sent again" if request.is_sent_again else "it could not be executed"
+            raise Conflict(f"{reason} within a day of its approval: submit a new request")
         caller = leader.authorizer.refresh_caller(request.caller)
         if caller is None:
-            raise Conflict(f"{request.caller.subject}, who asked for this, is let in no more")
+            raise Conflict(f"the requester, {request.caller.subject}, no longer has access")
         # the login counts as being as fresh as it was at submission
         since = leader.cluster_clock.now() - request.at
         caller = replace(caller, login_at=caller.login_at + since)
@@ -450,7 +454,7 @@ def _required_approvals(
     for rule in rules:
         agreement = leader.authorizer.approval_requirement(tenant, rule)
         if agreement is None:
-            raise Conflict("the rules have changed meanwhile; send it again")
+            raise Conflict("the rules have changed; send the request again")
         required.append(RequiredApproval(rule, agreement.needed, agreement.who))
     return tuple(required)
 
@@ -458,14 +462,16 @@ def _required_approvals(
 def _check_role_request_limits(leader: Coordinator, caller: Caller, size: int, now: float) -> None:
     """Limit the size and number of role requests, so that a guest cannot use up the tenant's capacity."""
     if size > ROLE_BYTES_MAX:
-        raise TooLarge(f"a request for a role has {size} bytes (limit: role_bytes_max={ROLE_BYTES_MAX})")
+        raise TooLarge(
+            f"the role request is too large ({size} bytes; limit: role_bytes_max={ROLE_BYTES_MAX})"
+        )
     own = sum(
         tenant == caller.tenant and request.caller.subject == caller.subject
         for (tenant, _), request in leader.state.requests.items()
         if request.status == WAITING and request.until > now and request.operation == _GRANT_ROLE_OPERATION
     )
     if own >= ROLES_ASKED_MAX:
-        text = f"{caller.subject} waits for {own} roles already; withdraw some (limit {ROLES_ASKED_MAX})"
+        text = f"{caller.subject} already has {own} pending role requests; withdraw some (limit {ROLES_ASKED_MAX})"
         raise Overloaded(text, limit="roles_asked_max", retry_after_s=60.0)
 
 
@@ -490,4 +496,4 @@ def _audit_summary(view: ChangeRequestView) -> str:
 
 def _check_own(caller: Caller, view: ChangeRequestView, what: str) -> None:
     if not is_same_person(caller, view.caller):
-        raise Forbidden(f"rq-{view.number} was asked for by {view.caller.subject}: only they can {what}")
+        raise Forbidden(f"rq-{view.number} was requested by {view.caller.subject}: only they can {what}")

@@ -64,8 +64,10 @@ class RequestedLabelMove(Struct, frozen=True):
     label: str
     from_version: NullIfEmpty[int]
     to_version: NullIfEmpty[int]
-    before: Annotated[Any, Doc("The definition that the label leaves; of a new label, the live one.")]
-    after: Annotated[Any, Doc("The definition that it would point to.")]
+    before: Annotated[
+        Any, Doc("The definition that the label points to now. For a new label, the live definition.")
+    ]
+    after: Annotated[Any, Doc("The definition that the label would point to.")]
 
     @classmethod
     def of(cls, move: LabelMovePreview) -> RequestedLabelMove:
@@ -88,23 +90,28 @@ class ChangeRequestResponse(Struct, frozen=True):
     until: Timestamp
     ended_at: NullIfEmpty[Timestamp]
     outcome: str | None
-    urgent: Annotated[NullIfEmpty[str], Doc("Why it was carried out before all had agreed.")]
+    urgent: Annotated[
+        NullIfEmpty[str], Doc("The reason given for executing the request before it was approved.")
+    ]
     may_agree: bool
     why_not: NullIfEmpty[str]
     is_sent_again: Annotated[
         bool,
         JsonName("send_again"),
-        Doc("It is not carried out for whoever sent it: once it is `agreed` they send it again."),
+        Doc(
+            "Whether the requester must send the call again once its status is `agreed`. Otherwise it is "
+            "executed automatically."
+        ),
     ]
     answer: Annotated[
         Json | UnsetType | None,
         Doc(
-            "For whoever sent it: `status` and `body` of what it has answered; `whole` is false where "
-            "only the short fields of a big body are left."
+            "The `status` and `body` of the call's response, shown only to the requester. `whole` is false "
+            "if only the short fields of a large body were stored."
         ),
     ]
     request: OmitIfNone[RequestedCall]
-    before: Annotated[Any | UnsetType, Doc("What the body would take the place of.")]
+    before: Annotated[Any | UnsetType, Doc("The current value that the request body would replace.")]
     move: OmitIfNone[RequestedLabelMove]
 
     @classmethod
@@ -145,16 +152,20 @@ class WaitingApproval(Struct, frozen=True):
     execution_id: str
     workflow_id: str
     step: str
-    signal: Annotated[str, Doc("What decides it, by `signalExecution`.")]
-    path: Annotated[Sequence[Count], Doc("In loops: for which items it asks.")]
+    signal: Annotated[str, Doc("The signal to send with `signalExecution` to approve or reject.")]
+    path: Annotated[
+        Sequence[Count], Doc("The loop items that the approval is for, if the step is in a loop.")
+    ]
     title: str | None
     at: Timestamp
     since: Timestamp
     until: NullIfEmpty[Timestamp]
     agreed: Sequence[str]
-    missing: Annotated[Count, Doc("So many more have to agree.")]
+    missing: Annotated[Count, Doc("The number of approvals that are still needed.")]
     may_answer: bool
-    may_reply: Annotated[bool, Doc("The caller has started it, and was asked back.")]
+    may_reply: Annotated[
+        bool, Doc("Whether the caller started the execution and can reply to a question from an approver.")
+    ]
 
     @classmethod
     def of(cls, view: PendingApprovalView) -> WaitingApproval:

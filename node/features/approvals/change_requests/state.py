@@ -87,7 +87,7 @@ class AddChangeApproval(Command, frozen=True, tag=151):
         request = t.state.requests.require_status(self.tenant, self.number, WAITING)
         valid = [each for each in request.agreed if each.by not in self.lost]
         if any(self.agreed.may_be_same_person(each) for each in valid):
-            raise Refusal("conflict", f"{self.agreed.by} has agreed already")
+            raise Refusal("conflict", f"{self.agreed.by} has already approved")
         request = replace(request, agreed=(*valid, replace(self.agreed, at=t.now)))
         if request.urgent and not request.missing():  # it has already been executed
             request = replace(request, status=DONE, ended_at=t.now, body=b"")
@@ -116,7 +116,7 @@ class ExpediteChangeRequest(Command, frozen=True, tag=157):
     def apply(self, t: Transition) -> CommandResponse:
         request = t.state.requests.require_status(self.tenant, self.number, WAITING)
         if request.urgent:
-            raise Refusal("conflict", f"rq-{self.number} was carried out already")
+            raise Refusal("conflict", f"rq-{self.number} was already executed")
         request = replace(
             request, status=AGREED, urgent=self.reason, agreed_at=t.now, urgent_until=self.until
         )
@@ -148,9 +148,7 @@ class CloseChangeRequest(Command, frozen=True, tag=152):
         )
         is_unsent = request.is_sent_again and request.status == AGREED
         if request.urgent and self.status == "withdrawn" and not is_unsent:
-            text = (
-                f"rq-{self.number} was urgent, and is carried out: others have to agree to it, or refuse it"
-            )
+            text = f"rq-{self.number} was already executed as a break-glass call: an approver must approve or reject it"
             raise Refusal("conflict", text)
         revoke_urgent_grant(t, self.tenant, self.number)
         request = replace(request, status=self.status, outcome=self.outcome, ended_at=t.now, body=b"")

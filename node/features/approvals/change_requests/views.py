@@ -113,7 +113,7 @@ def require_caller() -> Caller:
     """Return the current caller. Raises NotFound if the node is acting on its own behalf."""
     caller = current_caller()
     if caller is None:
-        raise NotFound("the node itself asks for no agreement")
+        raise NotFound("a node cannot use change requests on its own behalf")
     return caller
 
 
@@ -188,29 +188,35 @@ def lapsed_approvers(leader: Coordinator, view: ChangeRequestView) -> tuple[str,
 def _why_cannot_approve(leader: Coordinator, caller: Caller, request: ChangeRequest) -> str:
     """Return why the caller may not approve the request, or "" if they may."""
     if is_same_person(caller, request.caller):
-        return "nobody agrees to their own call"
+        return "you cannot approve your own request"
     new = approval_by(leader, caller)
     for agreed in request.agreed:
         if not _names(caller).isdisjoint(names_of_login(agreed.by)):
-            return "you have agreed already"
+            return "you have already approved"
         if new.may_be_same_person(agreed):
             return (
-                f"{agreed.by} has agreed, and could be you, since one of you may make API tokens: only logins from "
-                "outside the cluster count then (OpenID Connect, client certificates)"
+                f"{agreed.by} has approved and could be the same person as you, because one of you can "
+                "create API tokens: only an external login can approve (OpenID Connect, client certificates)"
             )
     if not rules_approvable_by(leader, caller, request.thing, request.missing()):
-        return f"this is for {' and '.join(dict.fromkeys(required.who for required in request.missing()))}"
+        return (
+            "this needs approval from "
+            f"{' and '.join(dict.fromkeys(required.who for required in request.missing()))}"
+        )
     if caller.method not in _EXTERNAL_LOGIN_METHODS and may_create_tokens(
         leader.state, leader.authorizer, request.caller
     ):
         return (
-            f"{request.caller.subject} may make API tokens, and so could be two people: only logins from outside the "
-            "cluster count (OpenID Connect, client certificates)"
+            f"{request.caller.subject} can create API tokens, and so could act as two people: only an "
+            "external login can approve (OpenID Connect, client certificates)"
         )
     # an admin can grant a role alone
     is_for_role = all(required.rule == GRANTS_RULE for required in request.asked)
     if not is_for_role and not _token_creator_names(leader, request.caller).isdisjoint(new.names):
-        return f"{request.caller.subject} is a token that you have made, or its maker yours: somebody else agrees"
+        return (
+            f"{request.caller.subject} is a token that you created, or its creator also created your token: "
+            "someone else must approve"
+        )
     return ""
 
 

@@ -68,7 +68,7 @@ async def delegate(call: Call, body: HandOnBody) -> ApprovalResponse:
     """Delegate an approval that the caller may decide. With several approvers, the delegate acts for the caller."""
     to = body.to.strip()
     if not to or not to.isprintable():
-        raise invalid_value("to", "must be a name as `approvers` has them, such as ann or group:finance")
+        raise invalid_value("to", "must be a name in the format of `approvers`, such as ann or group:finance")
     return await _post_message(call, DELEGATED, to, body)
 
 

@@ -82,27 +82,45 @@ class ApprovalResponse(Struct, frozen=True):
     execution_id: Annotated[str, JsonName("execution")]
     workflow_id: str
     step: str
-    path: Annotated[list[Count], Doc("In loops: for which items it asks.")]
-    signal: Annotated[str, Doc("What answers it, by `signalExecution` with `step` and `path`.")]
+    path: Annotated[list[Count], Doc("The loop items that the approval is for, if the step is in a loop.")]
+    signal: Annotated[
+        str,
+        Doc(
+            "The signal that responds to the approval. Send it with `signalExecution`, along with `step` and `path`."
+        ),
+    ]
     status: Annotated[str, Schema(enum=_STATUSES)]
     title: str | None
-    text: Annotated[Any, Doc("A text or null; one of many megabytes is the name of a payload.")]
-    show: Annotated[list[ShownValue], Doc("Big values are names of payloads.")]
-    form: Annotated[list[FormField], Doc("Declared fields, in their order.")]
-    choices: Annotated[NullIfEmpty[list[str]], Doc("Null: approved or not.")]
-    link: Annotated[bool, Doc("Whoever has its link may answer.")]
+    text: Annotated[
+        Any, Doc("The approval's text, or null. A text of many megabytes is replaced by a payload reference.")
+    ]
+    show: Annotated[
+        list[ShownValue],
+        Doc("The values to show to the approver. Large values are replaced by payload references."),
+    ]
+    form: Annotated[list[FormField], Doc("The declared form fields, in order.")]
+    choices: Annotated[
+        NullIfEmpty[list[str]], Doc("The available choices. Null if the approver can only approve or reject.")
+    ]
+    link: Annotated[bool, Doc("Whether anyone with the signed link can respond.")]
     since: Timestamp
     until: NullIfEmpty[Timestamp]
     closed_at: NullIfEmpty[Timestamp]
     approvers: Annotated[
-        Sequence[str], Doc("With deputies, and whom it was handed on to. None: whoever may send signals.")
+        Sequence[str],
+        Doc(
+            "The approvers, including deputies and delegates. If there are none, anyone who may send "
+            "signals can respond."
+        ),
     ]
     needed: Count
-    decisions: Annotated[list[ApproverDecision], Doc("Oldest first.")]
+    decisions: Annotated[list[ApproverDecision], Doc("The decisions, oldest first.")]
     may_answer: bool
     why_not: NullIfEmpty[str]
-    may_reply: Annotated[bool, Doc("The caller has started it, and was asked back.")]
-    talk: Annotated[list[MessageResponse], Doc("Oldest first.")]
+    may_reply: Annotated[
+        bool, Doc("Whether the caller started the execution and can reply to a question from an approver.")
+    ]
+    talk: Annotated[list[MessageResponse], Doc("The messages, oldest first.")]
 
     @classmethod
     def of(cls, view: ApprovalRequestView) -> ApprovalResponse:

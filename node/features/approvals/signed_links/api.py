@@ -40,7 +40,7 @@ from node.language.values import Value
 from node.values.signed_links import PATH, LinkClaims, verify_link_token
 
 TAG: Final = "links"
-TAG_ABOUT: Final = "Addresses by which others send a signal without a login"
+TAG_ABOUT: Final = "Signed links: URLs that send a signal without a login"
 
 SENT_PER_S_MAX: Final = 10.0
 """The rate limit for signals to one execution. Its steps wait for only a few, and each is a log entry."""
@@ -56,7 +56,9 @@ _PATH: Final = f"{PATH}/{{id}}/{{signal}}/{{token}}"
     Permission.OPEN,
     {200: ""},
     content="text/html",
-    parameters=(query("file", TEXT, "A picture or a file of the question, as its page names it."),),
+    parameters=(
+        query("file", TEXT, "The image or file of the approval to return, as named in the approval page."),
+    ),
     problems=(404, 410, 429, 503),
 )
 async def show_link(call: Call) -> AnyReply:
@@ -112,7 +114,7 @@ async def send_by_link(call: Call) -> approval_page.LinkTaken | AnyReply:
     except ThaiyyalError as error:
         return _error_reply(call, error)
     if pages.is_for_browser(call):
-        return pages.message_page("Thank you", "This was received. You can close the page.")
+        return pages.message_page("Thank you", "Your response was received. You can close the page.")
     return approval_page.LinkTaken()
 
 
@@ -129,11 +131,11 @@ async def _verify_link(call: Call) -> LinkClaims:
         await vault.catch_up(CLUSTER)  # The key that this node knows may have been replaced.
         claims = read()
     if claims is None:
-        who = f"wrong addresses from {call.caller.address}"
+        who = f"invalid links from {call.caller.address}"
         call.server.rate_limiter.take(who, FAILED_LOGINS_PER_S_MAX, limit="failed_logins_per_s_max")
         await vault.catch_up(CLUSTER)  # the link may use a newer key than this node knows
         if (claims := read()) is None:
-            raise NotFound("nothing is at this address")
+            raise NotFound("this link is invalid or has expired")
     return claims
 
 
@@ -221,27 +223,27 @@ async def _public_error(call: Call, error: Conflict | RequestInvalid, claims: Li
     """Convert the rejection of a signal to an error that is safe to show without a login."""
     code = error.detail_code if isinstance(error, RequestInvalid) else error.code
     if code == "decision_invalid":
-        return ApiError(code, f"this takes a decision: {DECISION_FORMAT_HINT}")
+        return ApiError(code, f"this link expects an approval decision: {DECISION_FORMAT_HINT}")
     if code not in ("not_an_approver", "path_required", "not_waiting", "signal_unknown", "conflict"):
-        return invalid_value("the body", "cannot be taken")
+        return invalid_value("the body", "cannot be accepted")
     takes = (await _link_target(call, claims)).takes
     if takes == "login" or code in ("not_an_approver", "path_required"):
         return ApiError(
             "not_an_approver",
-            "somebody decides this who is logged in",
-            what_to_do="Log in, and decide there.",
+            "this approval requires a login",
+            what_to_do="Log in to respond.",
         )
     return _gone() if takes == "nothing" else _try_later()
 
 
 def _gone() -> ApiError:
-    return ApiError("gone", "nobody waits for this any more")
+    return ApiError("gone", "this link is no longer active")
 
 
 def _try_later() -> ApiError:
     return ApiError(
         "unavailable",
-        "this cannot be taken now",
+        "the request cannot be processed right now",
         what_to_do="Send it again in a minute.",
         headers={"Retry-After": "60"},
     )
@@ -250,10 +252,10 @@ def _try_later() -> ApiError:
 def _error_reply(call: Call, error: ThaiyyalError) -> Reply:
     """Return an error page for a browser, or raise the error for an API client, without internal details."""
     if isinstance(error, NotFound):
-        error = ApiError("not_found", "nothing is at this address", what_to_do="Ask for a new one.")
+        error = ApiError("not_found", "this link is invalid or has expired", what_to_do="Ask for a new link.")
     elif isinstance(error, Overloaded):
         error = Overloaded(
-            "too much comes to this address", limit=error.limit, retry_after_s=error.retry_after_s
+            "too many requests to this link", limit=error.limit, retry_after_s=error.retry_after_s
         )
     elif not isinstance(error, ApiError):
         error = _try_later()
@@ -269,10 +271,10 @@ def _error_reply(call: Call, error: ThaiyyalError) -> Reply:
 
 
 _ERROR_PAGES: Final = {
-    "not_found": ("Nothing is here", "The address is wrong, or too old."),
-    "gone": ("This is over", "Nobody waits for this any more."),
-    "not_an_approver": ("Please log in", "Somebody decides this who is logged in."),
-    "too_large": ("This is too much", "Nothing was changed. Go back, and send less."),
-    "invalid_value": ("This was not understood", "Nothing was changed."),
-    "unavailable": ("Please try again", "This cannot be taken now. Try it again in a minute."),
+    "not_found": ("Link not found", "The link is invalid or has expired."),
+    "gone": ("Request closed", "This link is no longer active."),
+    "not_an_approver": ("Please log in", "You must log in to respond to this request."),
+    "too_large": ("Submission too large", "Nothing was changed. Go back and submit less data."),
+    "invalid_value": ("Invalid submission", "Nothing was changed."),
+    "unavailable": ("Please try again", "The request cannot be processed right now. Try again in a minute."),
 }

@@ -83,11 +83,13 @@ def not_open_yet_reply(call: Call) -> Reply:
     """
     is_post = call.request.method == "POST"
     if is_post and not pages.is_for_browser(call):
-        text, advice = "this is not asked yet", "Send it again in a moment."
+        text, advice = "this approval is not open yet", "Send it again in a moment."
         raise ApiError("unavailable", text, what_to_do=advice, headers={"Retry-After": "5"})
-    body = pages.paragraph("The workflow has not come to this question. Keep the link: it works once it has.")
-    again = '<p><a class="file" href="?">Look again</a></p>'
-    return pages.page("This is not asked yet", body + again, status=503 if is_post else 200)
+    body = pages.paragraph(
+        "The workflow has not reached this approval yet. Keep the link and try again later."
+    )
+    again = '<p><a class="file" href="?">Check again</a></p>'
+    return pages.page("Not open yet", body + again, status=503 if is_post else 200)
 
 
 async def show_approval(call: Call, view: ApprovalRequestView) -> AnyReply:
@@ -122,7 +124,7 @@ async def submit_response(call: Call, view: ApprovalRequestView) -> AnyReply:
         return await _page(call, view, form_data, errors)
     summary = "; ".join(f"{name} {message}" for name, message in errors.items())
     problems = [Problem(name, message) for name, message in errors.items()]
-    raise ApiError("decision_invalid", f"this is no answer: {summary}", problems=problems)
+    raise ApiError("decision_invalid", f"the response is invalid: {summary}", problems=problems)
 
 
 def _form_spec(view: ApprovalRequestView) -> ApprovalSpec:
@@ -187,7 +189,7 @@ async def _page(
     text = str(await reader.value(view.text) or "")
     shown = [(await reader.render(place)).html for place in range(len(view.values))]
     parts = [
-        f'<p class="hint">Please answer by {_format_time(view.until)}.</p>' if view.until else "",
+        f'<p class="hint">Please respond by {_format_time(view.until)}.</p>' if view.until else "",
         errors_html(spec, errors),
         pages.paragraph(text if len(text) <= text_chars_max else f"{text[:text_chars_max]}…"),
         f'<dl class="card">{"".join(shown)}</dl>' if shown else "",
@@ -206,15 +208,15 @@ def _confirmation_reply(call: Call, view: ApprovalRequestView, response: dict[st
 
 def _closed_reply(call: Call, view: ApprovalRequestView) -> Reply:
     """Return the page for a closed approval. Raises ApiError for an API client."""
-    heading, text = "This is over", "nobody waits for an answer any more"
+    heading, text = "Request closed", "this approval no longer accepts responses"
     outcome = codec.decode(with_json_references(view.outcome))
     if view.status == DECIDED and type(outcome) is dict:  # `skip` can set any value
         heading, text = (
-            "This is decided",
+            "Already decided",
             f"{_display_name(str(outcome.get('by')))} {_describe_outcome(outcome)}",
         )
     elif view.status == TIMED_OUT:
-        text = "nobody decided in time"
+        text = "the approval timed out without a decision"
     if not pages.is_for_browser(call):
         raise ApiError("gone", text)
     sentence = f"{text[0].upper()}{text[1:]}." if text.startswith(("nobody", "somebody")) else f"{text}."

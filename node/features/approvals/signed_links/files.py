@@ -70,14 +70,14 @@ class ApprovalValueReader:
         try:
             found = (await node.payloads.look(name, tenant)).view.size
             if found > self._bytes_left:
-                return f"({size_text(found)}: too much to be shown here)"
+                return f"({size_text(found)}: too large to display)"
             self._bytes_left -= found
             async with self._call.server.singleton(PayloadTransferLimits).converting:
                 data = b"".join([piece async for piece in node.payloads.read(name, tenant)])
                 (encoded,) = await decrypt_shown_values(self._call, [from_store(data)])
                 return await asyncio.to_thread(codec.decode, encoded)
         except NotFound:
-            return "(this is not kept any more)"
+            return "(no longer stored)"
 
 
 async def file_reply(call: Call, view: ApprovalRequestView, place: str) -> StreamReply:
@@ -86,7 +86,7 @@ async def file_reply(call: Call, view: ApprovalRequestView, place: str) -> Strea
     is_value = found is not None and int(found[1]) < len(view.values)
     files = (await ApprovalValueReader(call, view).render(int(found[1]))).files if found and is_value else []
     if found is None or int(found[2]) >= len(files):
-        raise NotFound("the question has no such file")
+        raise NotFound("the approval has no such file")
     file = files[int(found[2])]
     # Always an attachment, because a file shown as a page would run in this server's origin. An <img> still displays
     # it.

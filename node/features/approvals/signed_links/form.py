@@ -27,10 +27,10 @@ _PLAIN_NAME: Final = re.compile(r"[\w.-]+", re.ASCII)
 _DECIMAL: Final = re.compile(r"[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)")
 _LOCAL_DATETIME: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}(?::[0-9]{2})?")
 _TYPE_ERRORS: Final = {
-    "number": "must be a number; decimals have a point: 4.5",
+    "number": "must be a number, with a point for decimals, such as 4.5",
     "boolean": "must be true or false",
-    "array": "must be an array in JSON, such as [1, 2]",
-    "object": 'must be an object in JSON, such as {"size": 2}',
+    "array": "must be a JSON array, such as [1, 2]",
+    "object": 'must be a JSON object, such as {"size": 2}',
     "bytes": "must be a file",
 }
 
@@ -129,7 +129,7 @@ def parse_response(
             if (value := _value_of(control, form_data)) is not None:
                 response[control.spec.name] = value
         except (ValueError, RecursionError, OverflowError):
-            otherwise = "must be a date and a time, with a zone"
+            otherwise = "must be a date and time with a time zone"
             errors.setdefault(control.spec.name, _TYPE_ERRORS.get(control.spec.type or "", otherwise))
     others = {name: "" for name in form_data.texts if name not in known}
     files = {name: Bytes(b"") for name in form_data.files}
@@ -241,7 +241,7 @@ def errors_html(approval_spec: ApprovalSpec, errors: Mapping[str, str]) -> str:
         for name, error in errors.items()
     ]
     items = "".join(f"<li>{line}</li>" for line in lines)
-    return f'<div class="note" role="alert"><strong>Nothing is decided yet.</strong><ul>{items}</ul></div>'
+    return f'<div class="note" role="alert"><strong>Your response was not submitted.</strong><ul>{items}</ul></div>'
 
 
 def _field(
@@ -251,7 +251,7 @@ def _field(
     needed = " and ".join(ports[port] for port in control.required_when)
     size = f"up to {size_text(PAYLOAD_BYTES_MAX)}" if spec.type == "bytes" else ""
     in_json = "in JSON" if spec.type in ("array", "object") and not spec.choices else ""
-    hint = "; ".join(filter(None, (spec.description, needed and f"needed for {needed}", size, in_json)))
+    hint = "; ".join(filter(None, (spec.description, needed and f"required for {needed}", size, in_json)))
     note = f'<span class="bad">This {escape(error)}.</span>' if error else escape(hint)
     below = tag("small", {"id": f"{control.id}-hint"}, note) if note else ""
     label = escape(control.label) + (" *" if spec.required else "")

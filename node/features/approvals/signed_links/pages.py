@@ -68,7 +68,7 @@ def is_for_browser(call: Call) -> bool:
 def signal_page() -> Reply:
     """Return the page with the button that sends a signal."""
     form = '<form method="post"><div class="choices"><button class="primary">Continue</button></div></form>'
-    return page("Continue", paragraph("Nothing has happened yet. Press the button to go on.") + form)
+    return page("Continue", paragraph("Nothing has been sent yet. Press the button to continue.") + form)
 
 
 def decision_page() -> Reply:
@@ -79,4 +79,4 @@ def decision_page() -> Reply:
         '<div class="choices"><button class="danger" name="approved" value="false">Reject</button>'
         '<button class="primary" name="approved" value="true">Approve</button></div></form>'
     )
-    return page("Your decision", paragraph("Nothing is decided yet.") + form)
+    return page("Your decision", paragraph("No decision has been made yet.") + form)

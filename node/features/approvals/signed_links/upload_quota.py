@@ -30,7 +30,7 @@ class LinkUploadQuota:
             return _quota_message(f"{held_files_max} files", "held_files_max", "send it later")
         if size + sum(each for _, each in files) > held_bytes_max:
             return _quota_message(
-                size_text(held_bytes_max), "held_bytes_max", "send a smaller one, or this one later"
+                size_text(held_bytes_max), "held_bytes_max", "send a smaller file, or send this one later"
             )
         self._files[approval] = [*files, (now, size)]
         self._files.move_to_end(approval)
@@ -38,4 +38,4 @@ class LinkUploadQuota:
 
 
 def _quota_message(maximum: str, limit: str, advice: str) -> str:
-    return f"was not taken: this link takes up to {maximum} in an hour (limit: {limit}); {advice}"
+    return f"was not accepted: this link accepts up to {maximum} per hour (limit: {limit}); {advice}"

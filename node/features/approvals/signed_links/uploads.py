@@ -64,7 +64,7 @@ async def read_multipart_form(
             raise ApiError("request_timeout", text) from None
         # aiohttp raises AssertionError for a truncated form
         except (ValueError, AssertionError, RuntimeError, HttpProcessingError, web.RequestPayloadError):
-            raise ApiError("malformed_http", "the body is no form, or it breaks off") from None
+            raise ApiError("malformed_http", "the body is not a valid form, or is truncated") from None
 
 
 def restore_previous_files(call: Call, controls: list[FormControl], form_data: ApprovalFormData) -> None:
@@ -80,7 +80,7 @@ def restore_previous_files(call: Call, controls: list[FormControl], form_data: A
             assert reference is not None, "the proof is ours"
             form_data.files[name] = UploadedFormFile(reference, encoded[REFERENCE_BYTES:].decode(), proof)
         else:
-            form_data.errors[name] = "has to be chosen again"
+            form_data.errors[name] = "must be selected again"
 
 
 async def drop_expired(call: Call, tenant: str, form_data: ApprovalFormData) -> dict[str, str]:
@@ -91,7 +91,7 @@ async def drop_expired(call: Call, tenant: str, form_data: ApprovalFormData) -> 
             await call.node.payloads.look(file.reference.hash, tenant)
         except NotFound:
             del form_data.files[name]
-            errors[name] = "is not kept any more, and has to be chosen again"
+            errors[name] = "is no longer stored, and must be selected again"
     return errors
 
 
@@ -126,7 +126,9 @@ class _MultipartReader:
                 await self._file(self._file_fields.pop(name), part)
             else:
                 self._form_data.texts.setdefault(name, []).append(await self._text(name, part))
-        raise ApiError("too_large", f"a form has up to {answer_parts_max} parts (limit: answer_parts_max)")
+        raise ApiError(
+            "too_large", f"a form can have at most {answer_parts_max} parts (limit: answer_parts_max)"
+        )
 
     async def _pieces(self, part: BodyPartReader) -> AsyncIterator[bytes]:
         while not part.at_eof():
@@ -156,7 +158,7 @@ class _MultipartReader:
             head = codec.encode_bytes_header(min(size, PAYLOAD_BYTES_MAX), kind or None, name or None)
             if size + len(head) > PAYLOAD_BYTES_MAX:
                 maximum = size_text(PAYLOAD_BYTES_MAX)
-                self._form_data.errors[field] = f"must be smaller than {maximum}, and has {size_text(size)}"
+                self._form_data.errors[field] = f"must be smaller than {maximum}, but is {size_text(size)}"
                 return
             if error := self._call.server.singleton(LinkUploadQuota).reserve(
                 self._approval, size, asyncio.get_running_loop().time()
@@ -206,4 +208,4 @@ def _file_name_and_type(filename: str, headers: Mapping[str, str]) -> tuple[str,
 
 
 def _too_large(limit: str, size: int) -> ApiError:
-    return ApiError("too_large", f"the answer has more than {size_text(size)} (limit: {limit})")
+    return ApiError("too_large", f"the submission is larger than {size_text(size)} (limit: {limit})")

@@ -79,7 +79,7 @@ class RenderedValue:
     def _file(self, file: Bytes) -> str:
         name = self._text(file.name or "file")
         if len(self.files) >= files_max:
-            return f"{name} {_aside('(too many files to be shown here)')}"
+            return f"{name} {_aside('(too many files to display)')}"
         url = f"?file={self._place}.{len(self.files)}"
         self.files.append(file)
         link = tag("a", {"class": "file", "href": url}, name) + f" {_aside(size_text(len(file.data)))}"

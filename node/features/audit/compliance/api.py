@@ -35,14 +35,21 @@ from node.features.audit.compliance.standards import STANDARDS
 from node.json_fields import Doc, Schema, schema_name
 
 TAG: Final = "compliance"
-TAG_ABOUT: Final = "What the audit log and the state show of a period, by the controls of a standard"
+TAG_ABOUT: Final = (
+    "Compliance reports, which map evidence from the audit log and the cluster state to the controls of a "
+    "standard"
+)
 
 organization_chars_max: Final = 200
 _DAY: Final[Json] = {"type": "string", "format": "date"}
 _PERIOD: Final = (
-    {**query("from", _DAY, "The first day, in UTC."), "required": True},
-    {**query("to", _DAY, "The last day; it is in the period."), "required": True},
-    query("tenant", TEXT, "Only this tenant. Without it: all that the caller is an admin of."),
+    {**query("from", _DAY, "The first day of the period, in UTC."), "required": True},
+    {**query("to", _DAY, "The last day of the period, inclusive."), "required": True},
+    query(
+        "tenant",
+        TEXT,
+        "Limit the report to this tenant. By default, it covers all tenants that the caller administers.",
+    ),
     query(
         "organization",
         {"type": "string", "maxLength": organization_chars_max},
@@ -81,7 +88,7 @@ class ReportFiles(Struct, frozen=True):
     """The signed files of a report, or the progress of their generation."""
 
     progress: _Progress
-    files: Annotated[dict[str, str] | None, Doc("Texts by name.")]
+    files: Annotated[dict[str, str] | None, Doc("The contents of the report's files, keyed by file name.")]
 
 
 @Route("GET /v1/compliance/standards", "listStandards", Permission.AUDIT, problems=(400,))
@@ -128,7 +135,7 @@ async def _report_reply(call: Call, name: str, *, as_files: bool) -> Reply:
     """Build the reply from the JSON that the leader has already encoded, because a report can be large."""
     standard, parameters = call.parameters["standard"], call.query()
     if standard not in STANDARDS:
-        raise ApiError("not_found", f"there is no report {standard[:50]!r}; there are {', '.join(STANDARDS)}")
+        raise ApiError("not_found", f"unknown standard {standard[:50]!r}; use one of {', '.join(STANDARDS)}")
     period = ReportPeriod(
         _visible_tenant(call, parameters),
         _parse_day(parameters, "from"),
@@ -139,7 +146,7 @@ async def _report_reply(call: Call, name: str, *, as_files: bool) -> Reply:
     # An older leader cannot decode the query. Level 1 means not yet known.
     if UNANNOUNCED_LEVEL < call.node.level() < COMPLIANCE_LEVEL:
         raise Conflict(
-            f"reports need feature level {COMPLIANCE_LEVEL} of the cluster: upgrade all its members first"
+            f"compliance reports require cluster feature level {COMPLIANCE_LEVEL}: upgrade all nodes first"
         )
     cluster = str(call.node.facts().get("cluster_id", ""))
     result = await call.call_leader(
@@ -159,7 +166,9 @@ def _parse_day(parameters: Mapping[str, str], name: str) -> int:
     if re.fullmatch("2[0-9]{3}-[0-9]{2}-[0-9]{2}", text):
         with suppress(ValueError):
             return int(datetime.fromisoformat(text).replace(tzinfo=UTC).timestamp()) * 1000
-    raise invalid_query(name, f"must be a day from the year 2000 on, such as 2026-03-31, got {text[:50]!r}")
+    raise invalid_query(
+        name, f"must be a date in the year 2000 or later, such as 2026-03-31, got {text[:50]!r}"
+    )
 
 
 def _organization(parameters: Mapping[str, str]) -> str:
@@ -173,9 +182,11 @@ def _organization(parameters: Mapping[str, str]) -> str:
 def _visible_tenant(call: Call, parameters: Mapping[str, str]) -> str | None:
     requested, caller = parameters.get("tenant"), call.caller
     if requested is not None and not TENANT_NAME.fullmatch(requested):
-        raise invalid_query("tenant", "a tenant's name has letters, digits, '.', '_' and '-', at most 63")
+        raise invalid_query(
+            "tenant", "a tenant name must have at most 63 characters: letters, digits, '.', '_' and '-'"
+        )
     if caller.everywhere and permits(caller, Permission.AUDIT):  # A role in one tenant is not enough.
         return requested
     if requested not in (None, caller.tenant):
-        raise ApiError("not_found", f"there is no tenant {requested!r} that you may see the records of")
+        raise ApiError("not_found", f"tenant {requested!r} does not exist, or you may not read its records")
     return caller.tenant

@@ -13,9 +13,9 @@ from node.json_fields import Internal
 
 EvidenceBasis = Literal["log", "state", "none"]
 
-OPERATOR: Final = "whoever runs the cluster"
-_ISSUER: Final = "whoever runs the issuer of logins"
-_CONTROLLER: Final = "whoever answers for the personal data"
+OPERATOR: Final = "the cluster's operator"
+_ISSUER: Final = "the operator of the identity provider"
+_CONTROLLER: Final = "the data controller"
 
 
 class ComplianceCheck(NamedTuple):
@@ -41,18 +41,20 @@ def _controls(**controls: str) -> dict[str, tuple[str, ...]]:
 
 
 _LOGINS, _RIGHTS, _CHANGES = "Logins", "Rights", "Changes"
-_KEYS, _STEPS, _DATA = "Secrets and keys", "What steps reach", "Personal data"
+_KEYS, _STEPS, _DATA = "Secrets and keys", "Step permissions", "Personal data"
 _CLUSTER, _LOG = "The cluster", "The audit log"
 _INTERVENTIONS: Final = "Manual interventions"
-_ADMINISTERED: Final = "That is access, workflows, secrets, data and members; not starts, nor reads."
-_LAST_HOURS: Final = "The last two hours, and records that are in no segment yet, are not looked at."
-_EARLIER_ONE: Final = "If the period has none, the last one before it counts."
+_ADMINISTERED: Final = (
+    "This covers changes to access, workflows, secrets, data and members. It excludes starts and reads."
+)
+_LAST_HOURS: Final = "The check excludes the last two hours, and records that are not yet in a segment."
+_EARLIER_ONE: Final = "If there is none in the period, the most recent earlier one counts."
 
 CHECKS: Final = (
     ComplianceCheck(
         "login-needed",
         _LOGINS,
-        "Nothing was administered without a login.",
+        "Every administrative change was authenticated.",
         "log",
         _controls(soc2="CC6.1", iso27001="A.8.5", hipaa="164.312(d)", pci="8.2.1 8.3.1", gdpr="32(1)(b)"),
         "changes",
@@ -61,16 +63,16 @@ CHECKS: Final = (
     ComplianceCheck(
         "own-login",
         _LOGINS,
-        "Access was given under a login of one's own, not under the account that runs a node.",
+        "Access was granted with an individual login, not with the account that runs a node.",
         "log",
         _controls(soc2="CC6.2", iso27001="A.5.16", hipaa="164.312(a)(2)(i)", pci="8.2.1 8.2.2"),
-        "tokens, roles and rules given",
-        "Whether people share a token cannot be seen.",
+        "token, role and rule assignments",
+        "The check cannot detect shared tokens.",
     ),
     ComplianceCheck(
         "no-recovery",
         _LOGINS,
-        "Nothing was administered with a recovery token, which no rule binds.",
+        "No administrative change used a recovery token, which bypasses access rules.",
         "log",
         _controls(soc2="CC6.3", iso27001="A.8.2", hipaa="164.312(a)(2)(ii)", pci="8.2.2 10.2.1.2"),
         "changes",
@@ -79,17 +81,18 @@ CHECKS: Final = (
     ComplianceCheck(
         "failed-logins",
         _LOGINS,
-        "No address failed to log in 10 times or more in one hour of the clock.",
+        "No IP address had 10 or more failed logins in one clock hour.",
         "log",
         _controls(soc2="CC6.6 CC7.2", iso27001="A.8.5 A.8.16", hipaa="164.312(d)", pci="8.3.4 10.2.1.4"),
         "failed logins",
-        "Failures at the issuer of logins are in its own log. Behind a proxy all have its address.",
+        "Failures at the identity provider appear only in its own log. Behind a proxy, all callers have the "
+        "proxy's IP address.",
         of_cluster=True,
     ),
     ComplianceCheck(
         "tokens-expire",
         _LOGINS,
-        "No API token is good for more than a year, and none of an admin for more than 90 days.",
+        "No API token is valid for more than a year, and no admin token for more than 90 days.",
         "state",
         _controls(soc2="CC6.1", iso27001="A.5.17 A.8.2", hipaa="164.312(d)", pci="8.6.3"),
         "tokens",
@@ -97,7 +100,7 @@ CHECKS: Final = (
     ComplianceCheck(
         "tokens-used",
         _LOGINS,
-        "No API token that is still good has been idle for 90 days.",
+        "No valid API token has been unused for 90 days.",
         "state",
         _controls(soc2="CC6.2", iso27001="A.5.18", hipaa="164.312(a)(1)", pci="8.2.6"),
         "tokens",
@@ -106,7 +109,7 @@ CHECKS: Final = (
     ComplianceCheck(
         "second-factor",
         _LOGINS,
-        "People log in with a second factor, and their idle sessions end.",
+        "Users log in with a second factor, and idle sessions expire.",
         "none",
         _controls(soc2="CC6.1", iso27001="A.8.5", hipaa="164.312(a)(2)(iii) 164.312(d)", pci="8.2.8 8.4.2"),
         shown_by=_ISSUER,
@@ -114,7 +117,7 @@ CHECKS: Final = (
     ComplianceCheck(
         "leavers",
         _LOGINS,
-        "People get their login and groups by approval, and lose them when they leave.",
+        "Logins and group memberships require approval, and are removed when a user leaves.",
         "none",
         _controls(soc2="CC6.2", iso27001="A.5.16", hipaa="164.312(a)(1)", pci="8.2.4 8.2.5", gdpr="32(4)"),
         shown_by=_ISSUER,
@@ -122,51 +125,53 @@ CHECKS: Final = (
     ComplianceCheck(
         "denied-calls",
         _RIGHTS,
-        "No caller was denied 10 times or more in one hour of the clock.",
+        "No caller was denied 10 or more times in one clock hour.",
         "log",
         _controls(soc2="CC7.2", iso27001="A.8.16", hipaa="164.312(b)", pci="10.2.1.4", gdpr="32(1)(b)"),
         "denied calls",
-        "Calls of a flood that are only counted have no caller: their record is an exception of the cluster.",
+        "During a flood, denied calls are only counted, without their callers. Such a record is an "
+        "exception for the cluster.",
     ),
     ComplianceCheck(
         "rules-agreed",
         _RIGHTS,
-        "Every change of the rules of access had a second person.",
+        "A second person approved every change to the access rules.",
         "log",
         _controls(soc2="CC6.3 CC8.1", iso27001="A.5.3 A.5.15", hipaa="164.312(a)(1)", pci="7.2.3"),
-        "changes of rules",
+        "rule changes",
     ),
     ComplianceCheck(
         "roles-agreed",
         _RIGHTS,
-        "Nobody gave a role to their own login without a second person.",
+        "No user granted a role to their own login without a second person's approval.",
         "log",
         _controls(soc2="CC6.3", iso27001="A.5.3 A.5.18", hipaa="164.312(a)(1)", pci="7.2.3 8.2.4"),
-        "roles given",
-        "A role given to a group that the giver is in is not seen as their own.",
+        "role grants",
+        "A grant to a group that includes the granting user is not detected as a self-grant.",
     ),
     ComplianceCheck(
         "admins-briefly",
         _RIGHTS,
-        "No role for a time makes somebody admin for more than a day.",
+        "No temporary grant gives the admin role for more than a day.",
         "state",
         _controls(soc2="CC6.3", iso27001="A.8.2", hipaa="164.312(a)(1)", pci="7.2.2"),
-        "roles for a time",
-        "Roles that were taken back are not in the state any more.",
+        "temporary grants",
+        "Revoked grants are no longer in the cluster state.",
     ),
     ComplianceCheck(
         "reviews-held",
         _RIGHTS,
-        "No more than 92 days passed without an answer in an access review.",
+        "No more than 92 days passed without an access review decision.",
         "log",
         _controls(soc2="CC6.2 CC6.3", iso27001="A.5.18", hipaa="164.312(a)(1)", pci="7.2.4", gdpr="32(1)(d)"),
         "answers",
-        f"A review has the people whom the cluster has seen; the issuer may let in more. {_EARLIER_ONE}",
+        "A review lists only the users that the cluster has seen; the identity provider may admit others. "
+        f"{_EARLIER_ONE}",
     ),
     ComplianceCheck(
         "tokens-reviewed",
         _RIGHTS,
-        "Every API token older than 92 days was kept by a review in the last 92 days of the period.",
+        "Every API token older than 92 days was confirmed by a review in the last 92 days of the period.",
         "state",
         _controls(soc2="CC6.2", iso27001="A.5.18", hipaa="164.312(a)(1)", pci="7.2.5.1", gdpr="32(1)(d)"),
         "tokens",
@@ -174,7 +179,7 @@ CHECKS: Final = (
     ComplianceCheck(
         "reviews-by-others",
         _RIGHTS,
-        "No login kept its own access in a review.",
+        "No user confirmed their own access in a review.",
         "log",
         _controls(soc2="CC6.3", iso27001="A.5.3", pci="7.2.4"),
         "answers",
@@ -182,27 +187,28 @@ CHECKS: Final = (
     ComplianceCheck(
         "reviews-followed",
         _RIGHTS,
-        "Nobody whose access a review had taken away administered anything afterwards.",
+        "No user made an administrative change after a review revoked their access.",
         "log",
         _controls(soc2="CC6.2", iso27001="A.5.18", hipaa="164.312(a)(1)", pci="7.2.4 8.2.5", gdpr="32(4)"),
-        "logins taken away",
+        "revoked logins",
         _ADMINISTERED,
     ),
     ComplianceCheck(
         "workflows-agreed",
         _CHANGES,
-        "Every change of a protected workflow had a second person, who agreed to it or signed it.",
+        "A second person approved or signed every change to a protected workflow.",
         "log",
         _controls(soc2="CC8.1", iso27001="A.5.3 A.8.32", hipaa="164.312(c)(1)", gdpr="32(1)(b)"),
-        "changes of protected workflows",
-        "The log has no texts of rules. A workflow counts as protected from when a change of it first had to wait, "
-        "or from when the rules of the state were put, if they ask for an agreement. Releases, rollbacks and "
-        "moves of labels are changes; what a release does by itself is none.",
+        "changes to protected workflows",
+        "The audit log does not contain the text of rules. A workflow counts as protected from the first "
+        "time that a change to it needed approval, or from the time that the current rules were set, if "
+        "they require approval. Releases, rollbacks and label moves count as changes; the automatic actions "
+        "of a release do not.",
     ),
     ComplianceCheck(
         "workflows-signed",
         _CHANGES,
-        "A workflow that had a signed version got no unsigned one.",
+        "No unsigned version was registered for a workflow that had a signed version.",
         "log",
         _controls(soc2="CC6.8 CC8.1", iso27001="A.8.19 A.8.32", hipaa="164.312(c)(1)"),
         "versions of signed workflows",
@@ -210,16 +216,16 @@ CHECKS: Final = (
     ComplianceCheck(
         "urgent-agreed",
         _CHANGES,
-        "Somebody agreed within a day to every call that went ahead as urgent.",
+        "Every break-glass call was approved within a day.",
         "log",
         _controls(soc2="CC8.1", iso27001="A.8.32", hipaa="164.312(a)(2)(ii)", pci="7.2.3"),
-        "urgent calls",
-        "A call counts in the period in which it was answered, or its day ran out.",
+        "break-glass calls",
+        "A call counts in the period in which it was approved or rejected, or in which its one-day deadline passed.",
     ),
     ComplianceCheck(
         "skips-agreed",
         _INTERVENTIONS,
-        "No step was skipped, and no dead letter purged, without a second person.",
+        "A second person approved every skipped step and every purged dead letter.",
         "log",
         _controls(soc2="PI1.3", iso27001="A.5.3", hipaa="164.312(c)(1)", pci="10.2.1.2", gdpr="32(1)(b)"),
         "skips and purges",
@@ -243,26 +249,27 @@ CHECKS: Final = (
     ComplianceCheck(
         "secrets-replaced",
         _KEYS,
-        "No secret that the cluster keeps has gone unwritten for more than a year.",
+        "Every secret that the cluster stores was updated within the last year.",
         "state",
         _controls(soc2="CC6.1", iso27001="A.5.17", hipaa="164.312(d)", pci="8.6.3"),
         "secrets",
-        "To set the same value again, or to seal it under a new master key, counts as writing. Linked secrets are "
-        "their store's. Of one that was written after the period, only the log tells the time before.",
+        "Setting the same value again, or re-encrypting it with a new master key, counts as an update. "
+        "Linked secrets are the responsibility of their external store. If a secret was updated after the "
+        "period, its previous update is known only from the audit log.",
     ),
     ComplianceCheck(
         "data-keys",
         _KEYS,
-        "Every tenant with workflows has a data key, and its newest is at most a year old.",
+        "Every tenant with workflows has a data key, and its newest key is at most a year old.",
         "state",
         _controls(soc2="CC6.1", iso27001="A.8.24", hipaa="164.312(a)(2)(iv)", gdpr="32(1)(a)"),
         "tenants",
-        "Unmarked values are sealed under it only by nodes that run with --encrypt-payloads.",
+        "Unclassified values are encrypted with this key only on nodes that run with --encrypt-payloads.",
     ),
     ComplianceCheck(
         "one-master-key",
         _KEYS,
-        "No secret or key is left under another master key than the one used last.",
+        "Every secret and key is encrypted with the most recently used master key.",
         "state",
         _controls(soc2="CC6.1", iso27001="A.8.24", hipaa="164.312(a)(2)(iv)", pci="8.3.2", gdpr="32(1)(a)"),
         "secrets and keys",
@@ -271,81 +278,81 @@ CHECKS: Final = (
     ComplianceCheck(
         "trust-replaced",
         _KEYS,
-        "No replacement of the cluster's CA or gossip keys is due or half done.",
+        "No rotation of the cluster's CA or gossip keys is pending or incomplete.",
         "state",
         _controls(soc2="CC6.1 CC6.7", iso27001="A.8.24", hipaa="164.312(e)(1)", gdpr="32(1)(a)"),
-        "kinds of keys",
+        "key types",
         of_cluster=True,
     ),
     ComplianceCheck(
         "transport",
         _KEYS,
-        "Calls to the API, and of steps to other systems, are encrypted all the way.",
+        "API calls, and calls from steps to other systems, are encrypted end to end.",
         "none",
         _controls(soc2="CC6.7", iso27001="A.8.20", hipaa="164.312(e)(2)(ii)", pci="8.3.2", gdpr="32(1)(a)"),
-        shown_by="whoever runs the network and its proxies",
+        shown_by="the operator of the network and its proxies",
     ),
     ComplianceCheck(
         "steps-walled",
         _STEPS,
-        "In every tenant with workflows, rules say where steps may connect; so its Python steps run behind walls.",
+        "Every tenant with workflows has an egress policy, so its Python steps run in a sandbox.",
         "state",
         _controls(soc2="CC6.6 CC6.7", iso27001="A.8.12 A.8.20", hipaa="164.312(e)(1)", gdpr="5(1)(f)"),
         "tenants",
-        "How much these rules permit is not judged.",
+        "The check does not assess how permissive the rules are.",
     ),
     ComplianceCheck(
         "steps-secrets",
         _STEPS,
-        "In every tenant with secrets, rules say which steps may read them.",
+        "Every tenant with secrets has rules that control which steps may read them.",
         "state",
         _controls(soc2="CC6.3", iso27001="A.8.3", hipaa="164.312(a)(1)", pci="7.2.5"),
         "tenants",
-        "How much these rules permit is not judged.",
+        "The check does not assess how permissive the rules are.",
     ),
     ComplianceCheck(
         "steps-refused",
         _STEPS,
-        "No step reached for something that the rules refuse it.",
+        "No step attempted an access that the rules deny.",
         "log",
         _controls(soc2="CC7.2", iso27001="A.8.12 A.8.16", hipaa="164.312(b)", pci="10.2.1.4", gdpr="5(1)(f)"),
         "refusals",
-        "Equal refusals are one exception, with the first record.",
+        "Identical denials count as one exception, which cites the first record.",
     ),
     ComplianceCheck(
         "reads-with-reason",
         _DATA,
-        "Whoever saw marked values gave a reason.",
+        "Every user who viewed classified data gave a reason.",
         "log",
         _controls(
             soc2="C1.1", iso27001="A.5.34 A.8.3", hipaa="164.312(b)", pci="10.2.1.1", gdpr="5(1)(b) 32(4)"
         ),
         "looks",
-        "Whether it was a good one is not judged. Values that nobody has marked leave no record.",
+        "The check does not assess the reason. Viewing unclassified values leaves no record.",
     ),
     ComplianceCheck(
         "erasures-in-time",
         _DATA,
-        "Every erasure was done, or withdrawn, within 30 days.",
+        "Every erasure was completed or withdrawn within 30 days.",
         "log",
         _controls(soc2="C1.2 P4.3", iso27001="A.5.34 A.8.10", gdpr="17"),
         "erasures",
-        "From when the cluster was asked, in the period in which it ended or its time ran out. A hold may be the "
-        "reason for an exception.",
+        "The 30 days start when the cluster receives the request. An erasure counts in the period in which "
+        "it ended or became overdue. A legal hold may explain an exception.",
     ),
     ComplianceCheck(
         "erasures-whole",
         _DATA,
-        "No receipt of an erasure names a node that left before its disk was scrubbed.",
+        "No erasure receipt lists a node that left before its disk was scrubbed.",
         "log",
         _controls(soc2="C1.2 P4.3", iso27001="A.8.10", gdpr="5(2) 17"),
         "receipts",
-        "Backups, and the hosts that steps sent data to, are not reached by an erasure.",
+        "An erasure does not affect backups, or the hosts that steps sent data to.",
     ),
     ComplianceCheck(
         "marks-kept",
         _DATA,
-        "No marks or class were deleted, and no hold released, without a second person.",
+        "A second person approved every deletion of a classification or data class, and every release of a legal hold.",
         "log",
         _controls(soc2="C1.1", iso27001="A.5.33 A.5.34", hipaa="164.312(c)(1)", gdpr="5(1)(f) 18"),
         "deletions and releases",
@@ -353,7 +360,7 @@ CHECKS: Final = (
     ComplianceCheck(
         "classes-expire",
         _DATA,
-        "Every class of data that a workflow handles has a time of its own after which it is erased.",
+        "Every data class that a workflow handles has its own retention period.",
         "state",
         _controls(soc2="C1.1 P4.2", iso27001="A.8.10", gdpr="5(1)(e) 30"),
         "classes",
@@ -361,7 +368,7 @@ CHECKS: Final = (
     ComplianceCheck(
         "holds-end",
         _DATA,
-        "No hold has kept data from erasure for more than a year.",
+        "No legal hold has prevented erasure for more than a year.",
         "state",
         _controls(soc2="P4.2", iso27001="A.8.10", gdpr="5(1)(e) 18"),
         "holds",
@@ -369,24 +376,24 @@ CHECKS: Final = (
     ComplianceCheck(
         "subjects-named",
         _DATA,
-        "Every workflow with marked data says whom it is about, so that a person's data is found and erased.",
+        "Every workflow with classified data identifies its data subjects, so that their data can be found and erased.",
         "state",
         _controls(soc2="P4.3 P5.1", iso27001="A.5.34", gdpr="15 17"),
-        "workflows with marked data",
+        "workflows with classified data",
     ),
     ComplianceCheck(
         "recipients-named",
         _DATA,
-        "No workflow sends marked data to an address that is computed while it runs.",
+        "No workflow sends classified data to a URL that is computed at run time.",
         "state",
         _controls(soc2="CC6.7", iso27001="A.5.14 A.8.12", hipaa="164.312(e)(1)", gdpr="15 30"),
-        "workflows with marked data",
-        "Where Python steps send it is up to the rules about steps.",
+        "workflows with classified data",
+        "For Python steps, the egress policy determines the destinations.",
     ),
     ComplianceCheck(
         "lawful",
         _DATA,
-        "All personal data is marked, has a purpose and a legal ground, and people are told of it.",
+        "All personal data is classified and has a purpose and a legal basis, and data subjects are informed.",
         "none",
         _controls(soc2="C1.1", iso27001="A.5.34", gdpr="5(1)(a) 5(1)(b) 30"),
         shown_by=_CONTROLLER,
@@ -394,7 +401,7 @@ CHECKS: Final = (
     ComplianceCheck(
         "requests-answered",
         _DATA,
-        "People who ask to see, correct or restrict their data get an answer in time.",
+        "Requests to access, correct or restrict personal data get a timely response.",
         "none",
         _controls(soc2="P5.1 P5.2", iso27001="A.5.34", gdpr="15 16 18"),
         shown_by=_CONTROLLER,
@@ -402,48 +409,50 @@ CHECKS: Final = (
     ComplianceCheck(
         "backups-taken",
         _CLUSTER,
-        "No more than 7 days passed without a backup being begun.",
+        "A backup was started at least every 7 days.",
         "log",
         _controls(soc2="A1.2", iso27001="A.8.13", hipaa="164.312(c)(1)", gdpr="32(1)(c)"),
         "backups",
-        f"Whether it was read to its end, and where it is kept, cannot be seen. {_EARLIER_ONE}",
+        f"The check cannot tell whether a backup was downloaded completely, or where it is stored. {_EARLIER_ONE}",
         of_cluster=True,
     ),
     ComplianceCheck(
         "three-voters",
         _CLUSTER,
-        "At least three members may vote, so that one can fail.",
+        "The cluster has at least three voters, so it tolerates the failure of one.",
         "state",
         _controls(soc2="A1.2", iso27001="A.8.14", gdpr="32(1)(b)"),
         "members",
-        "Whether they share a machine or a room cannot be seen.",
+        "The check cannot tell whether the voters share a machine or a location.",
         of_cluster=True,
     ),
     ComplianceCheck(
         "joins-refused",
         _CLUSTER,
-        "No node tried to join and was refused.",
+        "No attempt to join the cluster was rejected.",
         "log",
         _controls(soc2="CC6.6 CC7.2", iso27001="A.8.16 A.8.20", hipaa="164.312(d)", pci="10.2.1.4"),
         "joins",
-        "Equal refusals are one exception, with the first record.",
+        "Identical denials count as one exception, which cites the first record.",
         of_cluster=True,
     ),
     ComplianceCheck(
         "settings-same",
         _CLUSTER,
-        "No node started with other settings, or another release, than it had before.",
+        "No node restarted with different settings or a different release.",
         "log",
         _controls(soc2="CC7.1 CC8.1", iso27001="A.8.9 A.8.32", pci="10.2.1.2", gdpr="32(1)(b)"),
-        "changes of settings",
-        "Who agreed to such a change is not known here. A node's first start is not a change, but the records of "
-        "releases up to 0.22 do not distinguish it from one. Releases up to 0.11 did not record settings.",
+        "setting changes",
+        "The cluster does not know who approved such a change. A node's first start is not a change, but "
+        "the records of releases up to 0.22 do not distinguish it from one. Releases up to 0.11 did not "
+        "record settings.",
         of_cluster=True,
     ),
     ComplianceCheck(
         "no-rollback",
         _CLUSTER,
-        "The cluster did not go on from a backup, or from one voter, which may lose changes and their records.",
+        "The cluster was not restored from a backup or recovered from one voter. Either can lose changes "
+        "and their records.",
         "log",
         _controls(soc2="CC7.5", iso27001="A.5.33", hipaa="164.312(c)(1)", pci="10.2.1.6", gdpr="5(1)(f)"),
         "restores and recoveries",
@@ -453,7 +462,7 @@ CHECKS: Final = (
     ComplianceCheck(
         "restores-tried",
         _CLUSTER,
-        "A backup was restored for a trial, and incidents were answered by a plan.",
+        "A backup restore was tested, and incidents were handled according to a plan.",
         "none",
         _controls(soc2="CC7.4 CC7.5 A1.3", iso27001="A.5.26 A.8.13", gdpr="32(1)(c) 32(1)(d)"),
         shown_by=OPERATOR,
@@ -461,17 +470,17 @@ CHECKS: Final = (
     ComplianceCheck(
         "machines",
         _CLUSTER,
-        "Machines, disks and master keys are guarded, and the clocks are set.",
+        "Machines, disks and master keys are protected, and clocks are synchronized.",
         "none",
         _controls(
             soc2="CC6.4", iso27001="A.7.2 A.8.17", hipaa="164.312(a)(1)", pci="10.6.1", gdpr="32(1)(b)"
         ),
-        shown_by="whoever runs the machines",
+        shown_by="the operator of the machines",
     ),
     ComplianceCheck(
         "log-whole",
         _LOG,
-        "No record of the period is gone.",
+        "No audit record of the period is missing.",
         "log",
         _controls(
             soc2="CC7.2", iso27001="A.5.33 A.8.15", hipaa="164.312(b)", pci="10.2.1 10.5.1", gdpr="5(2)"
@@ -481,57 +490,58 @@ CHECKS: Final = (
     ComplianceCheck(
         "log-kept",
         _LOG,
-        "The leader is set to keep records for a year.",
+        "The leader is configured to retain audit records for a year.",
         "state",
         _controls(soc2="CC7.2", iso27001="A.8.15", hipaa="164.312(b)", pci="10.5.1", gdpr="5(2)"),
         "settings",
-        "Without an archive a full disk, or audit_keep_max, ends that sooner.",
+        "Without an archive, a full disk or audit_keep_max can delete records sooner.",
         of_cluster=True,
     ),
     ComplianceCheck(
         "log-archived",
         _LOG,
-        "The records of the 92 days up to the period's end are in an archive.",
+        "The records of the 92 days up to the period's end are archived.",
         "state",
         _controls(
             soc2="CC7.2", iso27001="A.5.33 A.8.15", hipaa="164.312(b)", pci="10.3.3 10.5.1", gdpr="5(2)"
         ),
         "segments",
-        f"{_LAST_HOURS} That the archive still has them, and who can change it, is up to its store.",
+        f"{_LAST_HOURS} The archive's storage determines whether the records still exist and who can change them.",
         of_cluster=True,
     ),
     ComplianceCheck(
         "log-stamped",
         _LOG,
-        "The records of the 92 days up to the period's end got a time stamp from outside within a day.",
+        "The records of the 92 days up to the period's end received an external timestamp within a day.",
         "state",
         _controls(soc2="CC7.2", iso27001="A.5.28 A.5.33", hipaa="164.312(b)", pci="10.3.2", gdpr="5(2)"),
         "segments",
-        f"{_LAST_HOURS} Whether the authority is to be trusted is not judged.",
+        f"{_LAST_HOURS} The check does not assess whether the timestamp authority is trustworthy.",
         of_cluster=True,
     ),
     ComplianceCheck(
         "log-streamed",
         _LOG,
-        "A stream that is not paused is set to send records to another system.",
+        "An active audit stream is configured to send records to another system.",
         "state",
         _controls(soc2="CC7.2", iso27001="A.8.15 A.8.16", hipaa="164.312(b)", pci="10.3.3 10.4.1"),
         "streams",
-        "What its filter leaves out, and whether somebody looks at it there, is not judged.",
+        "The check does not assess the stream's filter, or whether anyone monitors the destination.",
     ),
     ComplianceCheck(
         "log-uninterrupted",
         _LOG,
-        "No archive, time stamping or stream of the log failed, or was stopped.",
+        "No archiving, timestamping or streaming of the audit log failed or was stopped.",
         "log",
         _controls(soc2="CC7.2", iso27001="A.8.15", hipaa="164.312(b)", pci="10.2.1.6 10.7.2"),
         "starts, stops and failures",
-        "A tenant's report sees that tenant's streams alone.",
+        "A tenant's report covers only that tenant's streams.",
     ),
     ComplianceCheck(
         "log-verified",
         _LOG,
-        "The log is unchanged, as verify.py finds on a copy that the cluster cannot write to, and it is read daily.",
+        "Running verify.py on a copy that the cluster cannot write to shows that the audit log is "
+        "unchanged, and the log is reviewed daily.",
         "none",
         _controls(
             soc2="CC7.2",
@@ -540,6 +550,6 @@ CHECKS: Final = (
             pci="10.3.2 10.3.4 10.4.1",
             gdpr="5(2)",
         ),
-        shown_by="the auditor, and whoever watches the log: the cluster's own word proves nothing here",
+        shown_by="the auditor and the team that monitors the log, because the cluster cannot prove this about itself",
     ),
 )

@@ -66,12 +66,14 @@ async def find_period_extent(
     shortfalls = []
     if lost:
         named = ", ".join(f"{first} to {end}" for first, end in lost[:_LISTED_GAPS_MAX])
-        shortfalls.append(f"records {named}{' and others' if len(lost) > _LISTED_GAPS_MAX else ''} are gone")
+        shortfalls.append(
+            f"records {named}{' and others' if len(lost) > _LISTED_GAPS_MAX else ''} are missing"
+        )
     shortfalls += map(_describe_rollback, rollbacks[:_LISTED_GAPS_MAX])
     if begins is None:
         shortfalls.append("it has no record up to the period's end")
     elif begins > period.since:
-        shortfalls.append(f"it begins on {format_time(begins)} UTC")
+        shortfalls.append(f"it starts on {format_time(begins)} UTC")
     if not is_over:
         shortfalls.append("the period is not over")
     text = (
@@ -87,7 +89,7 @@ async def find_period_extent(
     covered_ms = 0 if begins is None else min(period.until, now + 1) - begins // DAY_MS * DAY_MS
     gaps = ComplianceFinding(looked_at=max(math.ceil(covered_ms / DAY_MS), 0))
     for first, end in lost:
-        gaps.add(ExceptionCase(None, None, CLUSTER, "", f"records {first} to {end} are gone"))
+        gaps.add(ExceptionCase(None, None, CLUSTER, "", f"records {first} to {end} are missing"))
     for record in rollbacks:
         gaps.add(ExceptionCase(record.number, record.at, CLUSTER, "", _describe_rollback(record)))
     quarter = await log.last_before(max(period.since - REVIEW_MS, 0))

@@ -70,7 +70,7 @@ def _exceptions(report: ComplianceReport) -> Iterable[Sequence[object]]:
             listed = (" ".join(map(str, group.records)), " | ".join(group.targets))
             yield check.id, *first, controls, group.count, group.last_at, *listed
         if more := check.ungrouped_count:
-            what = f"and {more} more, which are not named"
+            what = f"and {more} more, which are not listed"
             yield check.id, None, None, "", "", what, controls, more, None, "", ""
 
 
@@ -89,7 +89,7 @@ def _interventions(report: ComplianceReport) -> Iterable[Sequence[object]]:
         origin = (each.record, each.at, each.tenant, each.who)
         yield *origin, each.kind, each.execution, each.what, " | ".join(each.approved_by)
     if more := report.interventions_count - len(report.interventions):
-        yield None, None, "", "", "", "", f"and {more} more, which are not named", ""
+        yield None, None, "", "", "", "", f"and {more} more, which are not listed", ""
 
 
 def _table(columns: str, rows: Iterable[Sequence[object]]) -> str:

@@ -160,7 +160,7 @@ class EvidenceCollector:
         if found.texts:
             if position is not None and found.start.number == position.number and found.start != position:
                 raise report_corruption(
-                    f"record {position.number + 1} of the audit log does not fit its chain"
+                    f"record {position.number + 1} of the audit log does not match the hash chain"
                 )
             await log.check(found)
             self._checked = found.end
@@ -211,7 +211,7 @@ async def collect_evidence(leader: Coordinator, period: ReportPeriod) -> ReportE
     Raises `Unavailable` or `Overloaded`, and `Conflict` if the log was modified on this node's disk.
     """
     if not leader.history_complete:
-        raise Unavailable("this node copies the audit log from another one; ask again in a moment")
+        raise Unavailable("this node is still copying the audit log from another node; try again in a moment")
     clock = asyncio.get_running_loop().time
     deadline = clock() + WORK_S
     known = _running.setdefault(leader, {})
@@ -224,7 +224,7 @@ async def collect_evidence(leader: Coordinator, period: ReportPeriod) -> ReportE
         extent = await find_period_extent(leader.singleton(AuditLog), period, now)
         own = sum(each.tenant == period.tenant for each in known)
         if own >= under_way_max or len(known) >= running_total_max:
-            text = f"reports of {len(known)} periods are being made; wait for one of them"
+            text = f"reports for {len(known)} periods are already being generated; wait for one to finish"
             raise Overloaded(text, limit="reports.under_way_max", retry_after_s=5.0)
         known.setdefault(period, EvidenceCollector(proxy(leader), period, extent, now))
     collector = known[period]

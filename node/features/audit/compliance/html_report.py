@@ -100,14 +100,14 @@ def _facts(report: ComplianceReport) -> str:
     coverage = report.coverage
     facts = {
         "Cluster": f"<code>{escape(report.cluster)}</code>",
-        "Tenant": escape(report.tenant or "all, and the cluster itself"),
+        "Tenant": escape(report.tenant or "all tenants and the cluster"),
     }
     if coverage.hash is not None:
         facts["Records"] = (
-            f"{coverage.first} to {coverage.last}; the chain's hash there is <code>{coverage.hash}</code>"
+            f"{coverage.first} to {coverage.last}; the chain hash at the last record is <code>{coverage.hash}</code>"
         )
     facts["Signature"] = (
-        "<code>thaiyyal-node audit compliance verify FOLDER --ca ca.crt</code> checks it, and all files"
+        "<code>thaiyyal-node audit compliance verify FOLDER --ca ca.crt</code> verifies the signature and all files"
     )
     return _definitions(facts)
 
@@ -142,7 +142,7 @@ def _check(check: ComplianceCheckOutcome, *, with_tenant: bool) -> str:
     if not any(row[1] or row[2] for row in rows):
         columns, rows = ("Record", "What"), [(row[0], row[3]) for row in rows]
     more = check.ungrouped_count
-    rest = f'<p class="exceptions">And {more} more, which are not named.</p>' if more else ""
+    rest = f'<p class="exceptions">And {more} more, which are not listed.</p>' if more else ""
     cases = f'<div class="cases">{_table(columns, rows)}{rest}</div>' if rows else ""
     return f'<div class="check" id="{check.id}">{head}{cases}</div>'
 
@@ -172,14 +172,14 @@ def _interventions(report: ComplianceReport) -> str:
         for each in report.interventions
     ]
     more = report.interventions_count - len(rows)
-    rest = f"<p>And {more} more, which are not named.</p>" if more else ""
+    rest = f"<p>And {more} more, which are not listed.</p>" if more else ""
     table = _table(("Record", "Time", "Who", "What", "Approved by"), rows)
     return f'{title}<div class="card table">{table}{rest}</div>'
 
 
 def _processing(activities: Sequence[ProcessingActivity], day: str | None) -> str:
     if not activities:
-        return "<h2>Record of processing</h2><p>No workflow has marked data.</p>"
+        return "<h2>Record of processing</h2><p>No workflow has classified data.</p>"
     rows = [
         (
             _lines([each.workflow], f"version {each.version}, tenant {each.tenant}", each.purpose),
@@ -191,12 +191,12 @@ def _processing(activities: Sequence[ProcessingActivity], day: str | None) -> st
         for each in activities
     ]
     table = _table(
-        ("Workflow and purpose", "Class of data", "Who may see it", "Where it goes", "How long it stays"),
+        ("Workflow and purpose", "Data class", "Who can read it", "Recipients", "Retention"),
         rows,
     )
     about = (
-        f"Of each registered workflow its last version up to the period's end, with the marks and rules of {day}. "
-        "Data that nobody has marked, and workflows that are sent along with their start, are not in it."
+        "This table covers the last version of each registered workflow up to the period's end, with the "
+        f"classifications and rules as of {day}. It excludes unclassified data and inline workflows."
     )
     return (
         f'<h2>Record of processing</h2><p class="quiet">{about}</p><div class="card table ways">{table}</div>'

@@ -80,8 +80,8 @@ _EVENTS: Final = {
     **dict.fromkeys(("startAuditArchive", "startAuditStamps", "putAuditStream"), ("log-uninterrupted", "")),
     "failAuditArchive": ("log-uninterrupted", "the archive {target} failed"),
     "stopAuditArchive": ("log-uninterrupted", "the archive {target} was stopped"),
-    "failAuditStamps": ("log-uninterrupted", "time stamps of {target} failed"),
-    "stopAuditStamps": ("log-uninterrupted", "time stamps of {target} were stopped"),
+    "failAuditStamps": ("log-uninterrupted", "timestamping by {target} failed"),
+    "stopAuditStamps": ("log-uninterrupted", "timestamping by {target} was stopped"),
     "auditStreamDown": ("log-uninterrupted", "stream {target} failed"),
     "pauseAuditStream": ("log-uninterrupted", "stream {target} was paused"),
     "deleteAuditStream": ("log-uninterrupted", "stream {target} was deleted"),
@@ -194,7 +194,7 @@ class AuditLogChecker:
             self._refusal("joins-refused", record, f"was refused ({record.outcome}) from {record.address}")
         elif record.action == "several":
             self._count_failures(
-                "denied-calls", record, record.who, "calls were refused, of too many kinds to name,"
+                "denied-calls", record, record.who, "calls were denied, of too many kinds to list,"
             )
         elif record.outcome == "unauthenticated":
             self._count_failures(
@@ -209,7 +209,7 @@ class AuditLogChecker:
             self._check_deadline("urgent-agreed", request, DAY_MS, None, _describe_unapproved(request))
         for erasure in self._erasures.values():
             self._check_deadline(
-                "erasures-in-time", erasure, _ERASURE_MS, None, f"{erasure.target} was not done"
+                "erasures-in-time", erasure, _ERASURE_MS, None, f"{erasure.target} was not completed"
             )
         for cases in self._emergency_cases.values():
             for check, case in cases:
@@ -222,7 +222,7 @@ class AuditLogChecker:
         for failure in self._failing.values():
             what = _EVENTS[failure.action][1].format(target=failure.target)
             self._found["log-uninterrupted"].record_result(
-                case_from_record(failure, f"{what}, and was not back when the period began")
+                case_from_record(failure, f"{what}, and had not recovered when the period started")
             )
         for check in _RECURRING_CHECKS:
             self._check_gap(check, self._until, "")
@@ -251,7 +251,7 @@ class AuditLogChecker:
         )
         if review is not None and record.at >= self._since:
             self._found["reviews-followed"].add(
-                case_from_record(record, f"{description} after record {review} took the access")
+                case_from_record(record, f"{description} after record {review} revoked the access")
             )
 
     def _role_given(self, record: AuditRecord) -> None:
@@ -266,7 +266,7 @@ class AuditLogChecker:
         holder = record.about.partition(" for ")[2] or record.target
         is_own = is_kept and holder in names_of_login(record.who)
         self._record_result(
-            "reviews-by-others", record, f"kept {TARGET}, which is their own" if is_own else ""
+            "reviews-by-others", record, f"confirmed {TARGET}, which is their own access" if is_own else ""
         )
         if is_kept:
             self._track(self.recertified_at, record.target, record.at)
@@ -354,7 +354,7 @@ class AuditLogChecker:
             self._emergency_cases.pop(key, None)
         if record.action == "refuseDecision" and self._since <= record.at < request.at + DAY_MS:
             self._found["urgent-agreed"].record_result(
-                case_from_record(request, f"{request.target} went ahead, and was refused")
+                case_from_record(request, f"{request.target} ran before approval, and was then rejected")
             )
         elif agrees or record.action == "refuseDecision":  # Withdrawn and void requests were not executed.
             self._check_deadline("urgent-agreed", request, DAY_MS, record.at, _describe_unapproved(request))
@@ -362,7 +362,7 @@ class AuditLogChecker:
     # ---- personal data ----------------------------------------------------------------------------------------
 
     def _data_read(self, record: AuditRecord) -> None:
-        what = f"saw {record.about} of {TARGET} without a reason"
+        what = f"viewed {record.about} of {TARGET} without a reason"
         self._record_result("reads-with-reason", record, "" if ": " in record.about else what)
 
     def _erasure_requested(self, record: AuditRecord) -> None:
@@ -373,7 +373,7 @@ class AuditLogChecker:
         request = self._erasures.pop((record.tenant, record.target), None)
         if request is not None:
             self._check_deadline(
-                "erasures-in-time", request, _ERASURE_MS, record.at, f"{request.target} was not done"
+                "erasures-in-time", request, _ERASURE_MS, record.at, f"{request.target} was not completed"
             )
         if record.receipt:
             removed = msgspec.json.decode(record.receipt, type=_Signed).receipt.removed
@@ -458,4 +458,4 @@ def _describe_action(record: AuditRecord) -> str:
 
 def _describe_unapproved(request: AuditRecord) -> str:
     what = request.about.rpartition(" by ")[0] or request.about
-    return f"{request.target} ({what}) went ahead, and nobody agreed"
+    return f"{request.target} ({what}) ran before approval, and was never approved"

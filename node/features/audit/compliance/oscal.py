@@ -36,14 +36,14 @@ def build_assessment_results(report: ComplianceReport) -> dict[str, Any]:
         {
             "uuid": id_of(f"control {control.id}"),
             "title": f"{control.id}: {control.about}",
-            "description": f"Checks that speak to it have exceptions: {', '.join(checks)}.",
+            "description": f"These checks for the control have exceptions: {', '.join(checks)}.",
             "target": {
                 "type": "objective-id",
                 "target-id": _control_id(report.standard, control.id),
                 "status": {
                     "state": "not-satisfied",
                     "reason": "other",
-                    "remarks": "Until somebody has judged these.",
+                    "remarks": "Pending a review of the exceptions.",
                 },
             },
             "related-observations": [{"observation-uuid": id_of(id)} for id in checks],

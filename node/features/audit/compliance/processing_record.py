@@ -114,11 +114,14 @@ class ProcessingRecordBuilder:
             # A child inherits its parent's subject.
             has_subject = bool(subjects) or (tenant, id) in self._inherited_classes
             state_checker.record_result(
-                "subjects-named", "" if has_subject else f"{id} has no subject", tenant, origin
+                "subjects-named", "" if has_subject else f"{id} has no data subject", tenant, origin
             )
             computed = ", ".join(each.step for each in flow.exits if each.to == COMPUTED)
             state_checker.record_result(
-                "recipients-named", computed and f"{id} computes it in step {computed}", tenant, origin
+                "recipients-named",
+                computed and f"{id} computes the destination in step {computed}",
+                tenant,
+                origin,
             )
             for name in flow.classes:
                 if (tenant, name) not in seen_by:
@@ -129,7 +132,7 @@ class ProcessingRecordBuilder:
                     what = (
                         ""
                         if self._retention_s(tenant, name) is not None
-                        else f"class {name} is kept as the history is"
+                        else f"class {name} has no retention period of its own"
                     )
                     state_checker.record_result("classes-expire", what, tenant, ("putClass", name))
                 destinations = _truncate_list(
@@ -170,7 +173,11 @@ class ProcessingRecordBuilder:
     def _describe_retention(self, tenant: str, workflow: str, name: str) -> str:
         own = self._retention_s(tenant, name)
         span = format_duration(to_milliseconds(self._leader.settings.history_keep_s if own is None else own))
-        return f"{span} after the end of an execution{', as its history' if own is None else ''}, unless it is held"
+        return (
+            f"{span} after the end of an "
+            f"execution{' (the history retention period)' if own is None else ''}, unless it is under a "
+            "legal hold"
+        )
 
 
 def live_version_at(workflow: StoredWorkflow, at_ms: int) -> StoredVersion | None:
@@ -219,7 +226,7 @@ def describe_readers(texts: tuple[str, ...], tenant: str, name: str) -> list[str
                 "".join(f"{kind.lower()} {id}" for kind, id in _scope_entities(policy["principal"]))
                 or "anybody"
             )
-            how = f"rule {rule.id}{', under conditions' if policy['conditions'] else ''}"
+            how = f"rule {rule.id}{', with conditions' if policy['conditions'] else ''}"
             found.append(clean(f"{'' if rule.permits else 'not '}{who} ({how})"))
     return found
 

@@ -51,11 +51,11 @@ class GenerateComplianceReport(Query[ComplianceReportResult], frozen=True, tag=1
             return ComplianceReportResult(1.0, await asyncio.to_thread(_compress_json, report))
         files = await asyncio.to_thread(render_report_files, report)
         if leader.signer is None:
-            raise Unavailable("this node has no key to sign a report with")
+            raise Unavailable("this node has no key for signing reports")
         try:
             signer = leader.signer()
         except ValueError as error:
-            raise Unavailable(f"a report cannot be signed with the key of this node: {error}") from error
+            raise Unavailable(f"cannot sign the report with this node's key: {error}") from error
         files = sign_report_files(files, signer, leader.state.audit.number, wall=leader.clock.wall())
         return ComplianceReportResult(1.0, await asyncio.to_thread(_compress_json, files))
 

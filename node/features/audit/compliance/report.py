@@ -34,10 +34,11 @@ RESULTS: Final[Mapping[CheckStatus, str]] = {
     "not_ours": "Not ours",
 }
 DISCLAIMER: Final = (
-    "This is evidence about one system, for an auditor to judge. It does not say that a control is met, and has only "
-    "the controls that some check speaks to. The words beside their numbers are not those of the standard."
+    "This report is evidence about one system, for an auditor to assess. It does not state that a control "
+    "is met, and it lists only the controls that at least one check relates to. The descriptions of the "
+    "controls are not the wording of the standard."
 )
-_WITHOUT_RECORDS: Final = "whoever has records of this period: the cluster has none"
+_WITHOUT_RECORDS: Final = "anyone who has records of this period, because the cluster has none"
 
 
 class ReportPeriod(Struct, frozen=True, array_like=True):
@@ -61,7 +62,7 @@ class AuditLogCoverage(Struct, frozen=True):
     text: Annotated[str, Doc("Says whether the audit log covers the period.")]
     first: Count | None
     last: Count | None
-    hash: Annotated[str | None, Doc("Of the chain, behind the last record.")]
+    hash: Annotated[str | None, Doc("The chain hash after the last record.")]
 
 
 class ReportEvidence(Struct, frozen=True):
@@ -85,7 +86,7 @@ class ReportEvidence(Struct, frozen=True):
 class ReportedException(Struct, frozen=True):
     """The public form of an `ExceptionCase`."""
 
-    record: Annotated[Count | None, Doc("Its number in the audit log.")]
+    record: Annotated[Count | None, Doc("The number of the audit record.")]
     at: TimeText | None
     tenant: str
     who: str
@@ -103,12 +104,15 @@ class ComplianceCheckOutcome(Struct, frozen=True):
     says: str
     result: CheckStatus
     basis: EvidenceBasis
-    evidence: Annotated[str, Doc("From what, and how much was looked at; or who has to show it.")]
-    limit: Annotated[str, Doc("What it does not show.")]
+    evidence: Annotated[
+        str,
+        Doc("The source of the evidence and the number of examined items, or who must provide the evidence."),
+    ]
+    limit: Annotated[str, Doc("The limitations of the check.")]
     shown_by: str
     controls: tuple[str, ...]
     looked_at: Count
-    exceptions_count: Annotated[Count, Doc("May be more than are named.")]
+    exceptions_count: Annotated[Count, Doc("The total number of exceptions, including unlisted ones.")]
     exceptions: list[ReportedException]
     exception_groups: Annotated[
         list[ExceptionGroup], Doc("The exceptions, with the repetitions of each combined into one entry.")
@@ -145,7 +149,7 @@ def _as_result_counts(counts: dict[CheckStatus, int]) -> ResultCounts:
 class ComplianceReport(Struct, frozen=True, kw_only=True, rename={"first_day": "from", "last_day": "to"}):
     """A compliance report. `state_of` is the day on which the state was examined. Only GDPR reports have `processing`.
 
-    The fields with defaults are missing in the reports of releases up to 0.22, which `audit compliance verify` still reads.
+    The fields with defaults are missing in reports from releases up to 0.22, which can still be verified.
     """
 
     organization: Annotated[str | None, Doc("The name that the request gave, or null.")] = None
@@ -156,8 +160,8 @@ class ComplianceReport(Struct, frozen=True, kw_only=True, rename={"first_day": "
     standard: Annotated[str, Schema(enum=list(STANDARDS))]
     title: str
     cluster: str
-    tenant: Annotated[str | None, Doc("null: all, and the cluster itself.")]
-    state_of: Annotated[str | None, Doc("The day on which the state was looked at.")]
+    tenant: Annotated[str | None, Doc("The tenant. Null means all tenants and the cluster.")]
+    state_of: Annotated[str | None, Doc("The day on which the cluster state was examined.")]
     notes: list[str]
     counts: Annotated[dict[CheckStatus, int], Convert(_as_result_counts)]
     checks: list[ComplianceCheckOutcome]
@@ -220,40 +224,43 @@ def _notes(gathered: ReportEvidence, tenant: str | None, *, has_processing: bool
     notes, state_evidence = [DISCLAIMER], gathered.state_evidence
     if state_evidence is not None:
         storage_note = (
-            "was kept for all reports with this last day"
+            "was stored for all reports that end on the same day"
             if gathered.is_stored
-            else "is not kept: the next report may differ"
+            else "is not stored, so the next report may differ"
         )
         notes.append(
-            f"The state has no past. Checks of it saw it on {format_day(state_evidence.at)}, "
-            "without what was made after the "
-            f"period, and without what had been removed by then; rules, marks, classes and settings that were "
-            f"changed meanwhile count as they were that day. What they saw {storage_note}."
+            "The cluster state has no history. State checks examined it on "
+            f"{format_day(state_evidence.at)}, excluding objects that were created after the period or had "
+            "already been deleted. Rules, classifications, data classes and settings that changed in "
+            f"between count as they were on that day. This evidence {storage_note}."
         )
     if tenant is not None:
         notes.append(
-            "Of the log it has this tenant's records. What was done for all tenants, or from another one, such as to "
-            "make a token for this one, is in the report of all."
+            "This report uses only this tenant's audit records. Actions that apply to all tenants or came "
+            "from another tenant, such as creating a token for this one, appear in the report for all "
+            "tenants."
         )
     if (
         tenant is not None
         and state_evidence is not None
         and not _has_seen_any(gathered.findings, state_evidence)
     ):
-        notes.append(f"No check has found anything of tenant {tenant} to look at: is that its name?")
+        notes.append(f"No check found anything to examine for tenant {tenant}. Check the tenant name.")
     if gathered.lacks_before:
         notes.append(
-            "Records of the 92 days before the period are gone. An erasure or a failure that was open then may be "
-            "missing here, and a review or a backup of then is not counted."
+            "Records from the 92 days before the period are missing. An erasure or a failure that was "
+            "unresolved then may be missing from this report, and reviews and backups from that time are "
+            "not counted."
         )
     if gathered.is_overrun:
         notes.append(
-            "The log has more tokens, workflows or requests than a report follows: exceptions may be missing."
+            "The audit log has more tokens, workflows or requests than a report can track, so exceptions "
+            "may be missing."
         )
     if state_evidence is not None and state_evidence.left_out:
         where = "the record of processing and " if has_processing else ""
         notes.append(
-            f"Left out of {where}the checks of personal data: {state_evidence.left_out} workflows with marked data."
+            f"Omitted from {where}the personal data checks: {state_evidence.left_out} workflows with classified data."
         )
     return notes
 
@@ -269,16 +276,25 @@ def _outcome(
 ) -> ComplianceCheckOutcome:
     state_evidence, shown_by = gathered.state_evidence, check.shown_by
     if check.of_cluster and period.tenant is not None:
-        shown_by = f"{OPERATOR}, by a report of all tenants"
+        shown_by = f"{OPERATOR}, in a report for all tenants"
     elif not shown_by and not (gathered.has_records if check.basis == "log" else state_evidence is not None):
         shown_by = "" if check.id == "log-whole" and gathered.findings[check.id].count else _WITHOUT_RECORDS
     elif check.basis == "state" and state_evidence is not None and check.id not in state_evidence.findings:
-        shown_by = f"{OPERATOR}: the state was kept by a release without this check"
+        shown_by = f"{OPERATOR}, because the state was stored by a release without this check"
     identity = (check.id, check.topic, check.says)
     controls = check.controls[standard]
     if shown_by:
         return ComplianceCheckOutcome(
-            *identity, "not_ours", "none", f"To be shown by {shown_by}.", "", shown_by, controls, 0, 0, []
+            *identity,
+            "not_ours",
+            "none",
+            f"Evidence must be provided by {shown_by}.",
+            "",
+            shown_by,
+            controls,
+            0,
+            0,
+            [],
         )
     is_of_state = check.basis == "state" and state_evidence is not None
     found = (
@@ -287,10 +303,10 @@ def _outcome(
     source = (
         f"The state on {format_day(state_evidence.at)} only"
         if state_evidence is not None and is_of_state
-        else "The log of the period"
+        else "The audit log of the period"
     )
     if not is_of_state and not gathered.coverage.is_whole:
-        source = "The log, as far as it covers the period"
+        source = "The audit log, as far as it covers the period"
     evidence = f"{source}. {check.counts[0].upper()}{check.counts[1:]}: {found.looked_at or 'none'}."
     result: CheckStatus = "exceptions" if found.count else "holds" if found.looked_at else "nothing_to_test"
     cases = sorted(found.cases, key=lambda case: (case.record or 0, case.tenant, case.what))

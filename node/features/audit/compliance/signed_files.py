@@ -64,7 +64,7 @@ def verify_report_folder(
         seal = msgspec.json.decode(_read_bounded(folder / SEAL), type=SignedHead)
         verify_signed_head(seal, authorities)
     except (msgspec.MsgspecError, ValueError, OverflowError, RecursionError) as error:
-        raise SignedHeadInvalid(f"{SEAL} is no seal: {error}") from None
+        raise SignedHeadInvalid(f"{SEAL} is not a valid seal: {error}") from None
     sums = _read_bounded(folder / SUMS)
     if seal.head.chain != CHAIN or seal.head.hash != sha256(sums).hexdigest():
         raise SignedHeadInvalid(f"{SUMS} is not the list that was signed")

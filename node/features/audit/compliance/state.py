@@ -51,9 +51,9 @@ class StoreStateEvidence(Command, frozen=True, tag=240):
     def apply(self, context: ApplyContext) -> None:
         rows = STATE_EVIDENCE.of(context.state)
         if (self.tenant, self.day) in rows:
-            raise Refusal("conflict", f"the state is kept already for reports up to {self.day}")
+            raise Refusal("conflict", f"the state is already stored for reports that end on {self.day}")
         if len(self.look) + sum(len(row.look) for row in rows.values()) > all_bytes_max:
-            raise Refusal("conflict", "there is no room to keep the state for more reports")
+            raise Refusal("conflict", "the size limit for stored report evidence is reached")
         own = [(row.at, key) for key, row in rows.items() if key[0] == self.tenant]
         if len(own) >= evidence_rows_max:
             del rows[min(own)[1]]

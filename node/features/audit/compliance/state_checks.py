@@ -124,11 +124,11 @@ class ClusterStateChecker:
             reviewed_at = self._log_checker.recertified_at.get(f"token:{token.id}", created_at)
             longest = _IDLE_MS if token.role == "admin" else _YEAR_MS
             verdicts = {
-                "tokens-expire": (life > longest + _SLACK_MS, f"is good for {format_duration(life)}"),
-                "tokens-used": (self.at - used > _IDLE_MS, f"has been idle since {format_day(used)}"),
+                "tokens-expire": (life > longest + _SLACK_MS, f"is valid for {format_duration(life)}"),
+                "tokens-used": (self.at - used > _IDLE_MS, f"has been unused since {format_day(used)}"),
                 "tokens-reviewed": (
                     self.at - reviewed_at > REVIEW_MS,
-                    f"has had no review since {format_day(reviewed_at)}",
+                    f"has not been reviewed since {format_day(reviewed_at)}",
                 ),
             }
             if self.at - created_at <= REVIEW_MS:
@@ -156,7 +156,7 @@ class ClusterStateChecker:
             sorted(classified_data(self._state).legal_hold_times(self._state).items())
         ):
             if self._is_in_scope(tenant, placed_at):
-                what = f"hold {name} has been there since {format_day(to_milliseconds(placed_at))}"
+                what = f"legal hold {name} has been in place since {format_day(to_milliseconds(placed_at))}"
                 self.record_result(
                     "holds-end",
                     what if self.at - to_milliseconds(placed_at) > _YEAR_MS else "",
@@ -188,12 +188,16 @@ class ClusterStateChecker:
                         if last_write
                         else max(to_milliseconds(row.created_at), self._log_checker.known_from)
                     )
-                what = f"secret {name} was not written after {format_day(written)}"
+                what = f"secret {name} has not been updated since {format_day(written)}"
                 is_old = self.at - written > _YEAR_MS
                 self.record_result("secrets-replaced", what if is_old else "", tenant, ("putSecret", name))
         for tenant in dict.fromkeys(tenant for tenant, _ in self.workflows):
             created_at, name = newest.get(tenant, (0, ""))
-            what = f"its newest data key is of {format_day(created_at)}" if name else "it has no data key"
+            what = (
+                f"its newest data key was created on {format_day(created_at)}"
+                if name
+                else "it has no data key"
+            )
             self.record_result(
                 "data-keys", what if self.at - created_at > _YEAR_MS else "", tenant, ("newDataKey", name)
             )
@@ -202,7 +206,7 @@ class ClusterStateChecker:
         )
         last = max(encrypted)[1] if encrypted else b""
         async for _, master, tenant, kind, name in scan_in_chunks(encrypted):
-            what = f"{kind} {name} is under the master key {master.hex()}"
+            what = f"{kind} {name} is encrypted with the master key {master.hex()}"
             origin = ("putSecret" if kind == "secret" else "newDataKey", name)
             self.record_result("one-master-key", what if master != last else "", tenant, origin)
 
@@ -236,17 +240,17 @@ class ClusterStateChecker:
             rows = (self._state.rights.texts.get(owner) for owner in (ALL, tenant))
             texts = tuple(row.text for row in rows if row is not None and not self._is_later(row))
             is_ruled = bool(texts) and await asyncio.to_thread(_restricts_action, texts, action)
-            self.record_result(check, "" if is_ruled else f"no rule names `{action}`: {otherwise}", tenant)
+            self.record_result(check, "" if is_ruled else f"no rule uses `{action}`: {otherwise}", tenant)
 
     def _cluster(self) -> None:
         membership = self._state.membership
         voters = sum(member.role == "voter" for member in membership.members.values())
-        self.record_result("three-voters", f"members that may vote: {voters}" if voters < 3 else "")
+        self.record_result("three-voters", f"number of voters: {voters}" if voters < 3 else "")
         self.found["three-voters"].looked_at = len(membership.members)
         for name, ring in (("CA", membership.trust.authority), ("gossip keys", membership.trust.gossip)):
             is_open = bool(ring.again or ring.next or ring.before)
             self.record_result(
-                "trust-replaced", f"the replacement of the {name} is not finished" if is_open else ""
+                "trust-replaced", f"the rotation of the {name} is not finished" if is_open else ""
             )
         keep = to_milliseconds(self._leader.settings.audit_keep_s)
         self.record_result(
@@ -274,17 +278,19 @@ class ClusterStateChecker:
                     runs.append((segment.first, last))
         settings = self._leader.settings
         destinations = (
-            ("an archive", settings.audit_archive),
-            ("a time stamp within a day", settings.audit_tsa),
+            ("archived", settings.audit_archive),
+            ("timestamped within a day", settings.audit_tsa),
         )
         for (check, runs), (what, address) in zip(lacking.items(), destinations, strict=True):
             for begin, end in reversed(runs):
                 self.found[check].add(
-                    ExceptionCase(begin, None, CLUSTER, "", f"records {begin} to {end} are without {what}")
+                    ExceptionCase(begin, None, CLUSTER, "", f"records {begin} to {end} were not {what}")
                 )
             if not address and not self.found[check].looked_at:
                 self.found[check].add(
-                    ExceptionCase(None, None, CLUSTER, "", "the leader was started without an address for it")
+                    ExceptionCase(
+                        None, None, CLUSTER, "", "the leader was started without a destination for this"
+                    )
                 )
 
     def _streams(self) -> None:
@@ -292,7 +298,11 @@ class ClusterStateChecker:
         streams: dict[tuple[str, str], Any] = self._state.more["audit_streams"]
         own = (row for key, row in streams.items() if self._tenant in (None, key[0]))
         count = sum(not row.is_paused and not self._is_later(row) for row in own)
-        whose = "there is none" if self._tenant is None else "the tenant has none of its own"
+        whose = (
+            "there is no active audit stream"
+            if self._tenant is None
+            else "the tenant has no active audit stream of its own"
+        )
         self.record_result("log-streamed", "" if count else whose, self._tenant or CLUSTER)
         self.found["log-streamed"].looked_at = count
 

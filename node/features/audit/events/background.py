@@ -53,7 +53,8 @@ class AuditEventRecorder(BackgroundService):
                     await record_expired_tokens(node.coordinator, node.node_id)
             except ThaiyyalError as error:
                 log.debug(
-                    "the audit log is told later", extra={"event": "audit.told_later", "error": error.message}
+                    "could not record events in the audit log; will retry",
+                    extra={"event": "audit.told_later", "error": error.message},
                 )
 
     async def _report_settings(self) -> None:
@@ -63,7 +64,7 @@ class AuditEventRecorder(BackgroundService):
             settings = await asyncio.to_thread(self._node.changed_settings)
         except OSError as error:
             log.warning(
-                "the node's settings cannot be told to the audit log now; it will be tried again",
+                "could not record the node's settings in the audit log; will retry",
                 extra={"event": "audit.settings_not_told", "error": str(error)},
             )
             return

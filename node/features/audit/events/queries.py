@@ -30,7 +30,7 @@ class ReportNodeSettings(Mutation[None], frozen=True, tag=250):
         sizes = [len(name) + len(value) for name, value in self.settings.items()]
         if len(sizes) > SETTINGS_MAX or max(sizes, default=0) > TEXT_CHARS_MAX:
             raise RequestInvalid(
-                f"a node tells {SETTINGS_MAX} settings of {TEXT_CHARS_MAX} characters each at most"
+                f"a node can report at most {SETTINGS_MAX} settings, each with at most {TEXT_CHARS_MAX} characters"
             )
         await leader.commands.read_barrier()
         node = Caller(f"node:{self.node}", CLUSTER, "", "node")

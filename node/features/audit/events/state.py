@@ -61,9 +61,9 @@ class RecordNodeSettings(Command, frozen=True, tag=250):
         known = recorded_settings(context.state, self.node)
         settings = {name: value for name, value in (known | self.changed).items() if value != DEFAULT}
         if self.node not in members:
-            raise Refusal("not_found", f"node {self.node} is no member of the cluster")
+            raise Refusal("not_found", f"node {self.node} is not a member of the cluster")
         if settings == known:
-            raise Refusal("conflict", f"these settings of node {self.node} are in the audit log already")
+            raise Refusal("conflict", f"these settings of node {self.node} are already in the audit log")
         rows[self.node] = RecordedNodeSettings(settings)
         for node in sorted(rows.keys() - members.keys()):
             del rows[node]
@@ -83,7 +83,7 @@ class ExpireApiToken(Command, frozen=True, tag=251):
     def apply(self, context: ApplyContext) -> None:
         rows, tokens = EXPIRED_TOKENS.of(context.state), context.state.access.tokens
         if self.id in rows or self.id not in tokens:
-            raise Refusal("conflict", f"the end of API token {self.id} is in the audit log already")
+            raise Refusal("conflict", f"the expiry of API token {self.id} is already in the audit log")
         rows[self.id] = RecordedTokenExpiry(context.now)
         if len(rows) > len(tokens):
             for id in sorted(rows.keys() - tokens.keys()):

@@ -43,8 +43,8 @@ from node.json_fields import Doc, JsonName, Ref, schema_name
 TAG: Final = "audit"
 
 
-_Since = Annotated[float, Meta(ge=0, le=99_999_999_999), Doc("Unix time; not earlier.")]
-_Until = Annotated[float, Meta(ge=0, le=99_999_999_999), Doc("Unix time; earlier.")]
+_Since = Annotated[float, Meta(ge=0, le=99_999_999_999), Doc("Select records at or after this Unix time.")]
+_Until = Annotated[float, Meta(ge=0, le=99_999_999_999), Doc("Select records before this Unix time.")]
 
 
 @schema_name("AuditPage")
@@ -52,7 +52,9 @@ class AuditRecords(Struct, frozen=True, kw_only=True):
     """A page of records in their canonical form."""
 
     records: list[Annotated[Raw, Ref("AuditRecord")]]
-    cursor: Annotated[str | None, Doc("There may be one after a page with few records.")]
+    cursor: Annotated[
+        str | None, Doc("The cursor of the next page. Even a page with few records can have one.")
+    ]
 
 
 @Route(
@@ -65,15 +67,17 @@ class AuditRecords(Struct, frozen=True, kw_only=True):
 async def list_records(
     call: Call,
     *,
-    tenant: Annotated[str | None, Doc("Only those of this tenant.")] = None,
-    who: Annotated[str, Doc("Only callers whose subject has this in it.")] = "",
-    action: Annotated[str, Doc("Only this operation of the API, by its operationId.")] = "",
-    target: Annotated[str, Doc("Only what was done to this id or name.")] = "",
-    refused: Annotated[bool, Doc("1: only what was denied or refused.")] = False,
+    tenant: Annotated[str | None, Doc("Filter by tenant.")] = None,
+    who: Annotated[str, Doc("Select callers whose subject contains this text.")] = "",
+    action: Annotated[str, Doc("Filter by API operation, given as its operationId.")] = "",
+    target: Annotated[str, Doc("Filter by the ID or name of the target.")] = "",
+    refused: Annotated[bool, Doc("1 returns only denied or rejected calls.")] = False,
     since: _Since = 0.0,
     until: _Until = 0.0,
     limit: Limit = 50,
-    below: Annotated[int, JsonName("cursor"), Parse(parse_integer), Doc("From the page before.")] = 0,
+    below: Annotated[
+        int, JsonName("cursor"), Parse(parse_integer), Doc("The cursor from the previous page.")
+    ] = 0,
 ) -> AuditRecords:
     """List audit records, newest first.
 
@@ -106,7 +110,7 @@ async def list_records(
 async def export(
     call: Call,
     *,
-    tenant: Annotated[str | None, Doc("As this tenant may see it.")] = None,
+    tenant: Annotated[str | None, Doc("Limit the response to what this tenant may see.")] = None,
     since: _Since = 0.0,
     until: _Until = 0.0,
 ) -> AnyReply:
@@ -147,7 +151,7 @@ async def prove(call: Call) -> AnyReply:
     _check_feature_level(call)
     number = call.parameters["number"]
     if not (number.isascii() and number.isdigit() and len(number) < 19):
-        raise ApiError("not_found", f"there is no record {number[:100]!r}: records have numbers, from 1")
+        raise ApiError("not_found", f"there is no record {number[:100]!r}: records are numbered from 1")
     call.query()
     return Reply(await call.call_leader(ProveAuditRecord(int(number), _visible_tenant(call, None))) + b"\n")
 
@@ -197,7 +201,7 @@ def _check_feature_level(call: Call) -> None:
     """Raise `Conflict` if the leader may be too old to understand the query."""
     if UNANNOUNCED_LEVEL < call.node.level() < AUDIT_LOG_LEVEL:
         raise Conflict(
-            f"this needs feature level {AUDIT_LOG_LEVEL} of the cluster: upgrade all of its nodes first"
+            f"this operation requires cluster feature level {AUDIT_LOG_LEVEL}: upgrade all nodes first"
         )
 
 
@@ -207,7 +211,9 @@ def _visible_tenant(call: Call, requested: str | None) -> str | None:
     if call.caller.everywhere and permits(call.caller, Permission.AUDIT):
         return requested
     if requested not in (None, call.caller.tenant):
-        raise ApiError("not_found", f"there is no tenant {requested[:100]!r} that you may see the records of")
+        raise ApiError(
+            "not_found", f"tenant {requested[:100]!r} does not exist, or you may not read its records"
+        )
     return call.caller.tenant
 
 
@@ -230,25 +236,25 @@ SCHEMAS: Final[dict[str, Json]] = {
     ),
     "AuditRecord": object_of(
         {
-            "number": {**COUNT, "description": "Its place in the log, without gaps."},
+            "number": {**COUNT, "description": "The record's position in the log. Numbers have no gaps."},
             "at": {**COUNT, "description": "Cluster time in milliseconds since 1970."},
-            "tenant": {"type": "string", "description": "Empty for what belongs to the cluster."},
+            "tenant": {"type": "string", "description": "The tenant. Empty for records of the cluster."},
             "who": TEXT,
-            "action": {"type": "string", "description": "An operationId of this document."},
+            "action": {"type": "string", "description": "An operationId from this OpenAPI document."},
             "target": TEXT,
             "about": TEXT,
             "outcome": {
                 "type": "string",
-                "description": "`done` or missing when it was done; `repeated`, or a problem's code.",
+                "description": "`done` or absent if the call succeeded; otherwise `repeated` or an error code.",
             },
             "how": TEXT,
             "role": TEXT,
             "from": TEXT,
-            "request": {"type": "string", "description": "The X-Request-Id of its answer."},
-            "node": {"type": "string", "description": "Who refused it."},
-            "count": {**COUNT, "description": "So many equal calls."},
+            "request": {"type": "string", "description": "The X-Request-Id of the response."},
+            "node": {"type": "string", "description": "The node that rejected the call."},
+            "count": {**COUNT, "description": "The number of identical calls that this record represents."},
             "salt": TEXT,
-            "receipt": {**TEXT, "description": "Of an erasure: the signed document, as JSON."},
+            "receipt": {**TEXT, "description": "The signed receipt of an erasure, as JSON."},
         },
         optional=(
             "target",

@@ -56,7 +56,7 @@ class ArchiveFolder:
         finally:
             running.cancel()
         if not done:
-            raise Unavailable(f"there was no answer within {wait_s:.0f} s")
+            raise Unavailable(f"no response within {wait_s:.0f} s")
         try:
             return running.result()
         except OSError as error:

@@ -45,25 +45,25 @@ def normalize_archive_location(text: str) -> str:
     text = text.strip()
     if "://" not in text and not text.lower().startswith("s3:"):
         if not text or "\0" in text:
-            raise ValueError("give a directory, or s3://BUCKET/PREFIX")
+            raise ValueError("specify a directory or s3://BUCKET/PREFIX")
         return os.path.abspath(Path(text).expanduser())
     parts = urlsplit(text)
     if parts.scheme == "file" and not parts.netloc:
         return normalize_archive_location(parts.path)
     options = dict(parse_qsl(parts.query))
     if "@" in text:
-        raise ValueError("keys do not belong in the address: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+        raise ValueError("do not put credentials in the URL: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
     if parts.scheme != "s3" or not parts.netloc or ":" in parts.netloc or parts.fragment:
         raise ValueError(
-            "give a directory, or s3://BUCKET/PREFIX; another store than Amazon's as "
+            "specify a directory or s3://BUCKET/PREFIX; for an S3-compatible store, use "
             "s3://BUCKET/PREFIX?endpoint=https://HOST"
         )
     if options.keys() - {"endpoint", "region"}:
-        raise ValueError("behind the `?` of a bucket there may be `endpoint` and `region`, and nothing else")
+        raise ValueError("a bucket URL accepts only the query parameters `endpoint` and `region`")
     if urlsplit(options.get("endpoint", "https://")).scheme not in ("http", "https"):
-        raise ValueError("`endpoint` begins with https:// or http://")
+        raise ValueError("`endpoint` must start with https:// or http://")
     if find_spec("boto3") is None:
-        raise ValueError("a bucket needs boto3: pip install 'thaiyyal-node[s3]'")
+        raise ValueError("S3 archives require boto3: pip install 'thaiyyal-node[s3]'")
     path = "/".join([parts.netloc, *filter(None, parts.path.split("/"))])
     return _S3 + path + ("?" + urlencode(sorted(options.items()), safe=":/") if options else "")
 
@@ -225,7 +225,7 @@ class S3ArchiveStore:
         try:
             from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError
         except ImportError:
-            raise OSError("a bucket needs boto3: pip install 'thaiyyal-node[s3]'") from None
+            raise OSError("S3 archives require boto3: pip install 'thaiyyal-node[s3]'") from None
         try:
             yield
         except ClientError as error:
@@ -234,11 +234,11 @@ class S3ArchiveStore:
                 raise
             if details.get("Code") not in expected:
                 text = f"{details.get('Code')}: {details.get('Message')}"[:300]
-                raise OSError(f"the bucket {self._bucket} answers {text}") from None
+                raise OSError(f"the bucket {self._bucket} returned {text}") from None
         except NoCredentialsError:
             raise OSError(
-                "there are no credentials for the bucket: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give "
-                "the machine a role"
+                "there are no credentials for the bucket: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, "
+                "or assign an IAM role to the machine"
             ) from None
         except (BotoCoreError, ValueError) as error:
-            raise OSError(f"the bucket {self._bucket} cannot be asked: {str(error)[:300]}") from None
+            raise OSError(f"the request to the bucket {self._bucket} failed: {str(error)[:300]}") from None

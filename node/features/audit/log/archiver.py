@@ -121,8 +121,8 @@ class SegmentArchiver:
         last = self._log.segments.get(self.progress.written)
         if last is not None and await self.folder.piece(last, SEAL_SUFFIX, 0, 1) is None:
             raise Conflict(
-                f"segment {last.number} was written there, and is not there: is it mounted, and the same on every "
-                "voter? To begin a new archive, give another address"
+                f"segment {last.number} was archived but is now missing: check that the archive is mounted, "
+                "and is the same on every voter. To start a new archive, specify another location"
             )
 
     async def _put_once(self, name: str, text: bytes) -> None:
@@ -145,8 +145,8 @@ class SegmentArchiver:
                     chain = await self._verify_existing_segment(segment)
         except SegmentDamaged as error:
             raise Conflict(
-                f"{folder.name_of(segment, '')} is there already, and {error}: find out who wrote it. Then move its "
-                "files away, or give another address"
+                f"{folder.name_of(segment, '')} already exists, and {error}: find out who wrote it. Then "
+                "move its files away, or specify another location"
             ) from None
         return chain == CHAIN_COMPLETE
 
@@ -167,10 +167,10 @@ class SegmentArchiver:
                 signed.seal, [x509.load_pem_x509_certificate(ca.certificate.encode()) for ca in known]
             )
         except (msgspec.MsgspecError, UnicodeDecodeError, SignedHeadInvalid) as error:
-            raise SegmentDamaged(f"its seal does not hold ({error})") from None
+            raise SegmentDamaged(f"its seal is invalid ({error})") from None
         statement, head = build_statement(segment), signed.seal.head
         if signed.segment != statement or head.hash != statement.digest().hex():
-            raise SegmentDamaged("its seal is of other records")
+            raise SegmentDamaged("its seal is for different records")
         if head.chain == CHAIN_COMPLETE:
             await _verify_copy(self.folder, segment)
         return head.chain
@@ -210,7 +210,7 @@ class SegmentArchiver:
             if at > 10 * segment.size + _CHUNK_BYTES:
                 break
         if members.offsets[-1] != at:
-            raise SegmentDamaged("its records are cut off, or go on")
+            raise SegmentDamaged("its records are truncated, or followed by extra data")
         return members.offsets
 
     async def _write_stamps(self) -> None:
@@ -280,7 +280,7 @@ class _GzipMemberScanner:
             try:
                 self._inflating.decompress(piece, 1 << 24)
             except zlib.error:
-                raise SegmentDamaged("its records cannot be unpacked") from None
+                raise SegmentDamaged("its records cannot be decompressed") from None
             piece = self._inflating.unconsumed_tail
             if self._inflating.eof:
                 piece = self._inflating.unused_data

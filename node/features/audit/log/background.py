@@ -81,7 +81,7 @@ class AuditReporter(BackgroundService):
                 await self._send()
             except ThaiyyalError as error:
                 log.warning(
-                    "refused calls cannot be recorded now; it will be tried again",
+                    "could not record rejected calls in the audit log; will retry",
                     extra={"event": "audit.report_failed", "error": error.message},
                 )
                 self._wake.set()

@@ -23,11 +23,11 @@ from node.identity.manager import IdentityManager
 def sign_chain_head(leader: Coordinator, chain: str, number: int, hash: bytes) -> SignedHead:
     """Return a seal signed with this node's key. Raises `Unavailable`."""
     if leader.signer is None:
-        raise Unavailable("this node has no key to sign with")
+        raise Unavailable("this node has no signing key")
     try:
         signer = leader.signer()
     except ValueError as error:
-        raise Unavailable(f"nothing can be signed with the key of this node: {error}") from error
+        raise Unavailable(f"cannot sign with this node's key: {error}") from error
     return signer.sign(chain, number, hash, wall=leader.clock.wall())
 
 
@@ -79,4 +79,4 @@ def _issuer_of(identity: NodeIdentity) -> bytes:
     for each in split_certificates(b"\n".join([identity.chain, identity.ca_cert, *identity.also_trusted])):
         if is_issued_by(own, each):
             return each
-    raise ValueError("no CA that is trusted has signed the node's certificate")
+    raise ValueError("the node's certificate is not signed by a trusted CA")

@@ -202,13 +202,13 @@ class LocalSegmentManager:
             rows = read_record_blocks(self._coordinator, before.last, segment.last)
             async with write_segment(self._files, before, segment.count, rows) as made:
                 if (made.hash, made.root, made.digest) != (segment.hash, segment.root, segment.digest):
-                    raise SegmentDamaged("they give another segment than the leader has cut")
+                    raise SegmentDamaged("the records do not match the segment that the leader created")
         except AuditRowsTruncated:
             self.unpackable.add(segment.number)
         except (SegmentDamaged, Conflict) as error:
             self.unpackable.add(segment.number)
             log.error(
-                "records in history.db were changed or damaged; their segment is copied from another voter",
+                "records in history.db were changed or damaged; copying their segment from another voter",
                 extra={"event": "audit.changed_on_disk", "segment": segment.number, "what": str(error)},
             )
 
@@ -258,9 +258,9 @@ async def read_record_blocks(coordinator: Coordinator, after: int, last: int) ->
     for at in range(after, last, BLOCK_RECORDS):
         found = await coordinator.singleton(AuditLog).read_rows(at, last)
         if found.start.number != at:
-            raise AuditRowsTruncated("old records were cut off while they were packed")
+            raise AuditRowsTruncated("old records were deleted while they were being compressed")
         if len(found.texts) != min(BLOCK_RECORDS, last - at):
-            raise SegmentDamaged(f"records behind {found.end.number} are missing")
+            raise SegmentDamaged(f"records after {found.end.number} are missing")
         yield found.texts
 
 
@@ -283,9 +283,9 @@ async def load_timestamp(coordinator: Coordinator, segment: AuditSegment) -> byt
                 "segment": segment.number,
                 "what": f"{source.where}: {error}",
             }
-            log.error("a time stamp of the audit log was changed or damaged", extra=extra)
+            log.error("an audit log timestamp was changed or damaged", extra=extra)
         except (ThaiyyalError, OSError):
-            trouble = f"{source.where} cannot be asked"
+            trouble = f"{source.where} is unavailable"
     if trouble:
-        raise Unavailable(f"the time stamp of segment {segment.number} cannot be read: {trouble}")
+        raise Unavailable(f"the timestamp of segment {segment.number} cannot be read: {trouble}")
     return None

@@ -152,10 +152,12 @@ class AuditMaintenance:
         job.next_at, failures = 0.0, job.failures
         while (segment := coordinator.singleton(AuditLog).segments.find_by_record(up_to)) is None:
             if not coordinator.is_leading:
-                raise NotLeader("this node does not lead any more")
+                raise NotLeader("this node is no longer the leader")
             if job.failures > failures or not coordinator.history_complete:
-                reason = job.problem or "this node copies the audit log from another one"
-                raise Unavailable(f"the segment cannot be ended: {reason}; it is tried again by itself")
+                reason = job.problem or "this node is still copying the audit log from another node"
+                raise Unavailable(
+                    f"the segment cannot be finalized: {reason}; the node will retry automatically"
+                )
             self._wake.set()
             await asyncio.sleep(_FINALIZE_POLL_S)
         self._wake.set()
@@ -190,7 +192,7 @@ class AuditMaintenance:
             if not job.problem:
                 job.failing_since = now
                 log.warning(
-                    "work for the audit log has failed; it will be tried again",
+                    "an audit log maintenance job failed; will retry",
                     extra={"event": "audit.failed", "work": name.lower(), "error": str(error)},
                     exc_info=not isinstance(error, ThaiyyalError | OSError | sqlite3.Error),
                 )

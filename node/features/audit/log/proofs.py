@@ -36,7 +36,7 @@ async def build_inclusion_proof(leader: Coordinator, number: int, tenant: str | 
         raise _no_record(number)
     found = await log.read(number - 1, number)
     if found.start.number >= number:
-        raise NotFound(f"record {number} of the audit log is gone: no voter has it any more, and no archive")
+        raise NotFound(f"record {number} of the audit log no longer exists on any voter or in any archive")
     if not found.texts or tenant not in (None, decode_audit_row(found.texts[0]).tenant):
         raise _no_record(number)
     segment = log.segments.find_by_record(number)
@@ -63,7 +63,7 @@ async def build_inclusion_proof(leader: Coordinator, number: int, tenant: str | 
 
 def _no_record(number: int) -> NotFound:
     return NotFound(
-        f"there is no record {number} that you may see; `thaiyyal-node audit list` has their numbers"
+        f"record {number} does not exist, or you may not read it; `thaiyyal-node audit list` shows the record numbers"
     )
 
 

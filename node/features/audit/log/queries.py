@@ -131,7 +131,9 @@ class ExportAudit(Query[AuditExportChunk], frozen=True, tag=2):
         log, audit_filter, after, up_to = leader.singleton(AuditLog), self.filter, self.after, self.up_to
         await log.head()
         if not leader.history_complete:
-            raise Unavailable("this node copies the audit log from another one; ask again in a moment")
+            raise Unavailable(
+                "this node is still copying the audit log from another node; try again in a moment"
+            )
         if after < 0:
             after, up_to = await log.between(audit_filter.since * 1000, audit_filter.until * 1000)
         found = await log.read(after, up_to)
@@ -140,7 +142,7 @@ class ExportAudit(Query[AuditExportChunk], frozen=True, tag=2):
             await _check_no_gaps(leader, found.start.number, up_to)
             lines.append(_signed_head_line(leader, AUDIT, found.start.number, found.start.hash))
         elif found.start.number != after:
-            raise Unavailable("old records were cut off while they were exported; export again")
+            raise Unavailable("old records were deleted during the export; run the export again")
         await log.check(found)
         hash = found.start.hash
         for at, text in enumerate(found.texts, start=1):
@@ -263,8 +265,8 @@ async def _check_no_gaps(leader: Coordinator, after: int, up_to: int) -> None:
             segment = leader.singleton(AuditLog).segments.find_by_record(last)
             ends = datetime.fromtimestamp((segment.until if segment else 0) // 1000 + 1, UTC)
             raise Conflict(
-                f"records {first} to {last} are gone, and an export has no gap: export from {ends:%FT%TZ} on, or take "
-                "the archive, whose seals name what is missing"
+                f"records {first} to {last} no longer exist, and an export cannot have gaps: start the "
+                f"export at {ends:%FT%TZ}, or use the archive, whose seals list the missing records"
             )
 
 
@@ -278,7 +280,7 @@ async def _compare_with_other_voter(leader: Coordinator, x: Execution) -> None:
         return
     other = decode_execution(decode_record(found)[0]) if found else x
     if other.number == x.number and other.journal != x.journal:
-        raise report_corruption(f"another node has another history of execution {x.id}")
+        raise report_corruption(f"another node has a different history of execution {x.id}")
 
 
 def _event_text(event: ExecutionEvent) -> bytes:

@@ -80,7 +80,7 @@ class SegmentFinalizer:
         if head.number <= before.last:
             return False
         if not found.texts:
-            raise report_corruption(f"records of the audit log behind {before.last} are missing")
+            raise report_corruption(f"records of the audit log after {before.last} are missing")
         hour_end = (decode_audit_row(found.texts[0]).at // HOUR_MS + 1) * HOUR_MS
         self._hour = before.last, hour_end
         full = before.last + self._count_max
@@ -96,7 +96,7 @@ class SegmentFinalizer:
             async with write_segment(self._log.files, before, last - before.last, rows) as segment:
                 await self._log.verify_chain_from(ChainPosition(segment.last, segment.hash), head)
         except SegmentDamaged as error:
-            raise report_corruption(f"the audit log cannot be sealed: {error}") from None
+            raise report_corruption(f"the audit log segment cannot be finalized: {error}") from None
         await coordinator.commands.propose(AddFinalizedSegment(segment))
         return True
 
@@ -165,7 +165,7 @@ class SegmentFinalizer:
         if records and (lost[0].digest or lost[0].number > 1):  # Otherwise an earlier release deleted them.
             self.lost_total += lost[-1].last - lost[0].first + 1
             log.error(
-                "records of the audit log are gone before their time, and no archive has them",
+                "unarchived audit records were deleted before their retention period ended",
                 extra={"event": "audit.records_lost", "records": records},
             )
 

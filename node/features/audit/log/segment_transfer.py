@@ -52,9 +52,9 @@ class VoterSegmentSource:
                 async for chunk in self.calls.stream(self.node_id, SEGMENT_RANGE_METHOD, request):
                     found += chunk
                     if len(found) > size + len(_FOUND):
-                        raise Unavailable("it sends more than it was asked for")
+                        raise Unavailable("it sent more data than was requested")
         except TimeoutError:
-            raise Unavailable(f"it has not answered within {read_timeout_s(size):.0f} s") from None
+            raise Unavailable(f"it did not respond within {read_timeout_s(size):.0f} s") from None
         return bytes(found[len(_FOUND) :]) if found else None
 
 
@@ -69,10 +69,10 @@ async def serve_segment_range(
     try:
         request = msgspec.msgpack.decode(payload, type=_RangeRequest)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise RequestInvalid(f"not a request for a piece of a segment: {error}", status=400) from error
+        raise RequestInvalid(f"invalid request for a segment range: {error}", status=400) from error
     named = FILE_NAME.fullmatch(request.file)
     if named is None or not (0 <= request.start < 1 << 62 and 0 <= request.size <= _RANGE_BYTES_MAX):
-        raise RequestInvalid("no segment has such a piece", status=400)
+        raise RequestInvalid("invalid segment file name or range", status=400)
     log, number = coordinator.singleton(AuditLog), int(request.file[:10])
     start = await log.start()
     found = await log.files.piece_of(request.file, request.start, request.size)
@@ -83,4 +83,4 @@ async def serve_segment_range(
     segment = log.segments.get(number)
     may_pack = segment is not None and start.number < segment.first and number not in unpackable
     if number > log.segments.newest.number or (may_pack and named[2] != STAMP):
-        raise Unavailable("it has not packed that segment yet")
+        raise Unavailable("it has not written that segment yet")

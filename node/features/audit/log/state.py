@@ -104,7 +104,9 @@ class DropSegments(Command, frozen=True, tag=224):
         segments = SEGMENTS.of(context.state)
         numbers = range(self.first, self.last + 1)
         if not segments.unarchived.issuperset(numbers):
-            raise Refusal("conflict", f"of segments {self.first} to {self.last} one is archived, or gone")
+            raise Refusal(
+                "conflict", f"one of segments {self.first} to {self.last} is already archived or deleted"
+            )
         for number in numbers:
             segments.put(
                 replace(
@@ -126,7 +128,7 @@ class RestoreSegment(Command, frozen=True, tag=252):
     def apply(self, context: ApplyContext) -> None:
         segments = SEGMENTS.of(context.state)
         if self.number not in segments.gone:
-            raise Refusal("conflict", f"segment {self.number} is not gone")
+            raise Refusal("conflict", f"segment {self.number} is not marked as deleted")
         segments.put(replace(segments[self.number], is_gone=False))
 
     def audit_description(self) -> AuditDescription:
@@ -147,7 +149,9 @@ class RecordArchiveProgress(InternalCommand, frozen=True, tag=225):
         archives, segments, reported = ARCHIVES.of(context.state), SEGMENTS.of(context.state), self.archive
         number, known = find_archive(archives, reported.address, reported.cluster)
         if number > ARCHIVES_MAX:
-            raise Refusal("overloaded", f"there have been {ARCHIVES_MAX} archives", limit="ARCHIVES_MAX")
+            raise Refusal(
+                "overloaded", f"the cluster has already used {ARCHIVES_MAX} archives", limit="ARCHIVES_MAX"
+            )
         archives[number] = replace(
             known,
             written=max(known.written, reported.written),
@@ -205,7 +209,7 @@ class RecordExternalServiceStatus(Command, frozen=True, tag=228):
             else ExternalServiceStatus(self.address, self.event == "fail")
         )
         if rows.get(self.outlet, ExternalServiceStatus()) == now:
-            raise Refusal("conflict", "that is known")
+            raise Refusal("conflict", "this status is already recorded")
         rows[self.outlet] = now
 
     def audit_description(self) -> AuditDescription:

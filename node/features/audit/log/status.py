@@ -15,7 +15,7 @@ from node.json_fields import Count, Doc
 _DAY_MS = 86_400_000
 
 
-_Problem = Annotated[str | None, Doc("Why it has failed the last time that it was tried.")]
+_Problem = Annotated[str | None, Doc("The error of the last attempt, if it failed.")]
 
 
 class AuditDiskStatus(Struct, frozen=True):
@@ -25,12 +25,14 @@ class AuditDiskStatus(Struct, frozen=True):
     premature loss of records was last detected.
     """
 
-    bytes: Annotated[Count, Doc("Of segments on the leader's disk.")]
+    bytes: Annotated[Count, Doc("The size of the segments on the leader's disk.")]
     bytes_max: Count
     unarchived_bytes: Count
-    reaches_s: Annotated[float | None, Doc("How long `bytes_max` last at the rate of the last day.")]
+    reaches_s: Annotated[
+        float | None, Doc("How many seconds of records fit in `bytes_max`, at the rate of the last day.")
+    ]
     keep_s: float
-    lost_at: Annotated[int | None, Doc("When records were last lost before their time.")]
+    lost_at: Annotated[int | None, Doc("When records were last deleted before their retention period ended.")]
     problem: _Problem
 
 
@@ -39,7 +41,7 @@ class ArchiveStatus(Struct, frozen=True):
 
     address: str
     segments: Count
-    behind: Annotated[Count, Doc("Sealed records that it does not have yet.")]
+    behind: Annotated[Count, Doc("The number of finalized records that are not yet archived.")]
     problem: _Problem
 
 
@@ -47,21 +49,24 @@ class TimestampStatus(Struct, frozen=True):
     """The status of timestamping. `behind` counts the segments since the last timestamp."""
 
     address: str
-    behind: Annotated[Count, Doc("Segments since the last stamp.")]
+    behind: Annotated[Count, Doc("The number of segments since the last timestamp.")]
     problem: _Problem
 
 
 class AuditStatus(Struct, frozen=True):
     """The audit log status. Locations and errors are shown only to callers who may see the records of all tenants."""
 
-    records: Annotated[Count, Doc("The number of the newest.")]
+    records: Annotated[Count, Doc("The number of the newest record.")]
     segments: Count
     sealed: Annotated[Count, Doc("The number of the last record that is in a segment.")]
     gone: Annotated[
-        list[tuple[Count, Count]], Doc("First and last number of the records that nobody has any more.")
+        list[tuple[Count, Count]],
+        Doc("The ranges of records that no longer exist anywhere, as pairs of first and last number."),
     ]
-    outside_time: Annotated[int | None, Doc("Of the last time stamp, in milliseconds since 1970.")]
-    outside_record: Annotated[Count, Doc("It covers the records up to this one.")]
+    outside_time: Annotated[
+        int | None, Doc("The time of the last external timestamp, in milliseconds since 1970.")
+    ]
+    outside_record: Annotated[Count, Doc("The last record that the external timestamp covers.")]
     disk: AuditDiskStatus | None = None
     archive: ArchiveStatus | None = None
     stamps: TimestampStatus | None = None
@@ -110,7 +115,7 @@ def collect_audit_metrics(maintenance: AuditMaintenance) -> dict[str, Any]:
 
 def _problem(maintenance: AuditMaintenance, *jobs: str) -> str | None:
     if maintenance.coordinator.state.level < AUDIT_LOG_LEVEL:
-        return f"segments are cut from feature level {AUDIT_LOG_LEVEL} on, when all members are upgraded"
+        return f"segments require cluster feature level {AUDIT_LOG_LEVEL}: upgrade all nodes first"
     return "; ".join(filter(None, (maintenance.jobs[name].problem for name in jobs))) or None
 
 

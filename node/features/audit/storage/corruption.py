@@ -14,10 +14,12 @@ log = logging.getLogger(__name__)
 
 def report_corruption(what: str) -> Conflict:
     """Log the corruption, and return the error to raise."""
-    log.error("what is kept here was changed", extra={"event": "audit.changed_on_disk", "what": what})
+    log.error(
+        "stored audit data was changed or damaged", extra={"event": "audit.changed_on_disk", "what": what}
+    )
     return Conflict(
-        f"{what}: history.db was changed or damaged on the disk of a node, and nothing is signed. Restore a backup "
-        "beside this cluster and compare, then replace the node"
+        f"{what}: history.db was changed or damaged on a node's disk, so nothing was signed. Restore a "
+        "backup into a separate cluster and compare the two, then replace the node"
     )
 
 

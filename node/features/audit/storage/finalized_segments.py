@@ -57,12 +57,14 @@ class FinalizedSegments:
                 troubles.append(f"{source.where}: {error}")
                 self._report_damage(source, segment, str(error))
             except (ThaiyyalError, OSError) as error:
-                troubles.append(f"{source.where} cannot be asked")  # Tenants must not see the cause.
+                troubles.append(f"{source.where} is unavailable")  # Tenants must not see the cause.
                 self._log_error(source, str(error))
                 is_known = False
         what = f"records {segment.first} to {segment.last} of the audit log (segment {segment.number})"
         why = "; ".join(troubles) or (
-            "its archive has it no more, or is not mounted" if segment.archive else "no voter has it"
+            "it is missing from its archive, or the archive is not mounted"
+            if segment.archive
+            else "no voter has it"
         )
         raise (SegmentLost if is_known else SegmentUnreadable)(f"{what} cannot be read: {why}")
 
@@ -77,7 +79,7 @@ class FinalizedSegments:
         if self._logged_errors.get(source.where) != error:
             self._logged_errors[source.where] = error
             log.warning(
-                "a segment of the audit log cannot be read at one place",
+                "cannot read an audit log segment from one of its locations",
                 extra={"event": "audit.unread", "where": source.where, "error": error},
             )
 

@@ -80,14 +80,14 @@ class SegmentIndex:
         """Parse and verify an index from at least its first `front_size` bytes. Raises `SegmentDamaged`."""
         begin, end = _head_at(front)
         if sha256(front[begin:end]).digest() != digest:
-            raise SegmentDamaged("its index is not the one that the cluster knows")
+            raise SegmentDamaged("its index does not match the cluster's checksum")
         self.head = msgspec.msgpack.decode(front[begin:end], type=SegmentIndexHead)
         if begin != _FIXED.size + 8 * (len(self.head.blocks) + 1):
-            raise SegmentDamaged("its index has another number of blocks than it says")
+            raise SegmentDamaged("its index does not have the declared number of blocks")
         self.offsets: Sequence[int] = struct.unpack_from(f"<{len(self.head.blocks) + 1}Q", front, _FIXED.size)
         spans = zip(self.head.blocks, self.offsets, self.offsets[1:], strict=False)
         if self.offsets[0] or any(not 0 < end - start <= 2 * block.size + 99 for block, start, end in spans):
-            raise SegmentDamaged("its index has blocks where none can be")
+            raise SegmentDamaged("its index has invalid block positions")
         self.buckets = list(accumulate([size for size, _ in self.head.buckets], initial=end))
         """The offset of each bucket, followed by the size of the file."""
 
@@ -112,7 +112,7 @@ class SegmentIndex:
     def check_bucket(self, at: int, bucket: bytes) -> None:
         """Raise `SegmentDamaged` if the bucket does not match its digest."""
         if _bucket_digest(bucket) != self.head.buckets[at][1]:
-            raise SegmentDamaged("the targets in its index are not those that the cluster knows")
+            raise SegmentDamaged("the targets in its index do not match the cluster's checksum")
 
     def lines_of(self, at: int, packed: bytes) -> bytes:
         """Decompress and verify a block. Raises `SegmentDamaged`."""
@@ -120,9 +120,9 @@ class SegmentIndex:
         try:
             lines = inflating.decompress(packed, block.size + 1)
         except zlib.error as error:
-            raise SegmentDamaged(f"block {at + 1} of its records cannot be unpacked") from error
+            raise SegmentDamaged(f"block {at + 1} of its records cannot be decompressed") from error
         if not inflating.eof or inflating.unused_data or sha256(lines).digest() != block.digest:
-            raise SegmentDamaged(f"block {at + 1} of its records is not the one that the cluster knows")
+            raise SegmentDamaged(f"block {at + 1} of its records does not match the cluster's checksum")
         return lines
 
 
@@ -133,10 +133,10 @@ def front_size(begin: bytes) -> int:
 
 def _head_at(front: bytes) -> tuple[int, int]:
     if len(front) < _FIXED.size:
-        raise SegmentDamaged("its index is cut off")
+        raise SegmentDamaged("its index is truncated")
     magic, blocks, size = _FIXED.unpack_from(front)
     if magic != _MAGIC or blocks > BLOCKS_MAX or size > HEAD_BYTES_MAX:
-        raise SegmentDamaged("its index does not begin like one")
+        raise SegmentDamaged("its index has an invalid header")
     begin = _FIXED.size + 8 * (blocks + 1)
     return begin, begin + size
 

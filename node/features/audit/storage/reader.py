@@ -127,9 +127,11 @@ class AuditLog:
         )
         texts = lines.split(b"\n") if lines else []
         if gap is not None and after < gap.last and min(up_to, start.number + BLOCK_RECORDS) >= gap.next:
-            raise Unavailable("this node copies the audit log from another one; ask again in a moment")
+            raise Unavailable(
+                "this node is still copying the audit log from another node; try again in a moment"
+            )
         if len(texts) != end.number - start.number:
-            raise report_corruption(f"records of the audit log behind {start.number} are missing")
+            raise report_corruption(f"records of the audit log after {start.number} are missing")
         return AuditRecordRange(start, texts, end)
 
     async def _read_finalized(self, segment: AuditSegment, after: int, up_to: int) -> AuditRecordRange:
@@ -222,16 +224,16 @@ class AuditLog:
             if place.number >= known.number:
                 if place.number == known.number and place != known:
                     raise report_corruption(
-                        f"the audit log does not lead to record {known.number} as the cluster knows it"
+                        f"the audit log does not match the cluster's hash at record {known.number}"
                     )
                 break
             up_to = min(known.number, (place.number // BLOCK_RECORDS + 1) * BLOCK_RECORDS)
             found, is_checked = await self._read(place.number, up_to)
             if found.start.number > place.number:
-                raise Unavailable("old records were cut off while they were read; ask again")
+                raise Unavailable("old records were deleted while they were being read; try again")
             if found.start != place or not found.texts:
                 raise report_corruption(
-                    f"the audit log does not lead to record {known.number} as the cluster knows it"
+                    f"the audit log does not match the cluster's hash at record {known.number}"
                 )
             if is_checked:
                 break
@@ -257,7 +259,7 @@ class AuditLog:
             if row.hash != hash:
                 number = row.number
                 break
-        raise report_corruption(f"record {number} of the audit log does not fit its chain")
+        raise report_corruption(f"record {number} of the audit log does not match the hash chain")
 
 
 async def _chained(hash: bytes, texts: list[bytes]) -> bytes:

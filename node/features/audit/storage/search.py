@@ -122,7 +122,9 @@ class AuditSearch:
         first, last = (number, number + _ROWS - 1) if is_rising else (number - _ROWS + 1, number)
         first, last, gap = max(first, self._after + 1), min(last, self._up_to), stores.audit_gap
         if gap is not None and gap.next <= number <= gap.last:
-            raise Unavailable("this node copies the audit log from another one; ask again in a moment")
+            raise Unavailable(
+                "this node is still copying the audit log from another node; try again in a moment"
+            )
         if gap is not None:
             first, last = (
                 (max(first, gap.last + 1), last) if number > gap.last else (first, min(last, gap.next - 1))

@@ -101,7 +101,7 @@ class SegmentCopy:
             block = end
         file = await self._piece(INDEX, 0, index.buckets[-1])
         if SegmentIndex(file, self.segment.digest).offsets != offsets:
-            raise SegmentDamaged("its index has changed while it was read")
+            raise SegmentDamaged("its index changed while it was being read")
         for at, (start, end) in enumerate(zip(index.buckets, index.buckets[1:], strict=False)):
             index.check_bucket(at, file[start:end])
         if into is not None:
@@ -117,5 +117,5 @@ class SegmentCopy:
     async def _piece(self, end: str, start: int, stop: int) -> bytes:
         found = await self.source.piece(self.segment, end, start, stop - start) if stop > start else b""
         if found is None:
-            raise Unavailable(f"its file {end} is not there (any more)")
+            raise Unavailable(f"its file {end} is missing")
         return found

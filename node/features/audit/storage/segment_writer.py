@@ -79,7 +79,9 @@ async def _time_limit(seconds: float) -> AsyncIterator[None]:
         async with asyncio.timeout(seconds):
             yield
     except TimeoutError:
-        raise Unavailable(f"what packs the records has not answered for {seconds:g} s") from None
+        raise Unavailable(
+            f"the process that compresses the records did not respond for {seconds:g} s"
+        ) from None
 
 
 @contextlib.asynccontextmanager
@@ -100,7 +102,8 @@ async def _segmenter(count: int) -> AsyncIterator[_Handler]:
                 handler = partial(_call, process)
         except (OSError, Unavailable) as error:
             log.warning(
-                "no process starts to pack the audit log; the node does it, and is slower meanwhile",
+                "cannot start a process to compress the audit log; the node is compressing it in its own "
+                "process, and is slower until it finishes",
                 extra={"event": "audit.packed_here", "error": str(error)},
             )
         yield handler
@@ -118,4 +121,4 @@ async def _reporting_exit(process: HelperProcess) -> AsyncIterator[None]:
         yield
     except (EOFError, ConnectionError):
         status = await process.wait()
-        raise Unavailable(f"the process that packs the records has ended with status {status}") from None
+        raise Unavailable(f"the process that compresses the records exited with status {status}") from None

@@ -129,9 +129,9 @@ def _read(texts: Sequence[bytes], first: int) -> list[_IndexedFields]:
     try:
         records = list(map(_decode_indexed_fields, texts))
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise SegmentDamaged(f"a record from {first} on cannot be read") from error
+        raise SegmentDamaged(f"record {first} or a later one cannot be read") from error
     if [each.number for each in records] != list(range(first, first + len(records))):
-        raise SegmentDamaged(f"the records from {first} on have other numbers")
+        raise SegmentDamaged(f"the records starting at {first} have unexpected numbers")
     return records
 
 

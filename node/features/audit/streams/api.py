@@ -45,7 +45,10 @@ _RESERVED_HEADERS: Final = re.compile(
     r"content-.*|host|connection|transfer-encoding|trailer|expect|upgrade|te", re.IGNORECASE
 )
 
-_Of = Annotated[str | None, Doc("For an admin of all tenants: the tenant whose stream it is.")]
+_Of = Annotated[
+    str | None,
+    Doc("The tenant that owns the stream. Only an admin of all tenants can specify another tenant."),
+]
 AuditStreams = Annotated[list[StreamView], Envelope("AuditStreams", "streams")]
 Word = Annotated[str, Meta(pattern=r"^[A-Za-z0-9._-]{1,100}$(?!\n)")]
 
@@ -158,20 +161,22 @@ def _is_level_too_low(call: Call) -> bool:
 
 def _owner(call: Call, of: str | None) -> str:
     if of is not None and not _NAME.fullmatch(of):
-        raise invalid_query("of", "is the name of a tenant")
+        raise invalid_query("of", "must be a tenant name")
     if _is_operator(call):
         return of or CLUSTER
     if of not in (None, call.caller.tenant):
-        raise ApiError("not_found", f"there is no tenant {of} that you may see the streams of")
+        raise ApiError("not_found", f"tenant {of} does not exist, or you may not read its streams")
     return call.caller.tenant
 
 
 def _key(call: Call, of: str | None) -> StreamKey:
     if not _NAME.fullmatch(call.parameters["name"]):
-        raise invalid_value("name", "has 1 to 64 letters, digits, `.`, `-` and `_`, and begins with no sign")
+        raise invalid_value(
+            "name", "must have 1 to 64 letters, digits, `.`, `-` and `_`, and start with a letter or a digit"
+        )
     if _is_level_too_low(call):
         raise Conflict(
-            f"streams need feature level {AUDIT_LOG_LEVEL} of the cluster: upgrade all its members first "
+            f"audit streams require cluster feature level {AUDIT_LOG_LEVEL}: upgrade all nodes first "
             "(`thaiyyal-node cluster members` shows their versions)"
         )
     return _owner(call, of), call.parameters["name"]
@@ -193,22 +198,29 @@ def _validated_spec(body: StreamBody, owner: str, secrets_of: str, *, by_operato
         raise invalid_value("to", str(error)) from None
     for field in ("certificate_secret", "header_secret"):
         if (name := getattr(body, field)) is not None and not _SECRET.fullmatch(name):
-            text = "names a secret that begins with AUDIT_: a stream sends none away that was kept for steps"
+            text = (
+                "must name a secret that starts with AUDIT_, so that a stream cannot send out a secret that "
+                "is meant for steps"
+            )
             raise invalid_value(field, text)
     if owner and body.tenant not in (None, owner):
-        raise invalid_value("tenant", f"a stream of tenant {owner} has the records of that tenant only")
+        raise invalid_value("tenant", f"a stream of tenant {owner} can send only that tenant's records")
     if not address.has_tls and (body.ca or body.certificate_secret):
-        raise invalid_value("to", "is without TLS, which has no use for an authority or a certificate")
+        raise invalid_value("to", "does not use TLS, so it cannot have a CA or a client certificate")
     if body.header_secret and address.protocol == "syslog":
-        raise invalid_value("header_secret", "syslog has no headers; its receivers ask for a certificate")
+        raise invalid_value(
+            "header_secret", "syslog has no headers; authenticate with a client certificate instead"
+        )
     if body.header_secret and not (address.has_tls or address.is_loopback):
-        raise invalid_value("header_secret", "would cross the network in the clear; use https:// or otlp://")
+        raise invalid_value("header_secret", "would be sent unencrypted; use https:// or otlp://")
     if _RESERVED_HEADERS.fullmatch(body.header):
-        raise invalid_value("header", "is one that the stream sets itself")
+        raise invalid_value("header", "is a reserved header that the stream sets")
     if body.header != "Authorization" and not body.header_secret:
-        raise invalid_value("header", "goes with a secret that has its value")
+        raise invalid_value("header", "requires `header_secret`, the secret that contains the header's value")
     if not by_operator and body.backlog_per_s > tenants_backlog_per_s_max:
-        text = f"is {tenants_backlog_per_s_max} at most, unless the cluster's operator makes the stream"
+        text = (
+            f"must be at most {tenants_backlog_per_s_max}, unless the cluster's operator creates the stream"
+        )
         raise invalid_value("backlog_per_s", text)
     return AuditStreamSpec(
         to=body.to,
@@ -230,5 +242,5 @@ def _certificates(pem: str | None) -> str:
     """Extract only the certificates, so that a private key in the same file is not stored."""
     found = re.findall(r"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----", pem or "")
     if pem is not None and not found:
-        raise invalid_value("ca", "has no certificate in PEM (-----BEGIN CERTIFICATE-----)")
+        raise invalid_value("ca", "must contain a PEM certificate (-----BEGIN CERTIFICATE-----)")
     return "".join(f"{each}\n" for each in found)

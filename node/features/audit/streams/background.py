@@ -62,7 +62,7 @@ def get_stream_manager(leader: Coordinator) -> AuditStreamManager:
     """Return the leader's stream manager, for queries, which receive only the coordinator. Raises `Unavailable`."""
     found = _managers.get(id(leader))
     if found is None:
-        raise Unavailable("the node that leads is starting or stopping; ask again")
+        raise Unavailable("the leader is starting or stopping; try again")
     return found
 
 
@@ -206,7 +206,7 @@ class AuditStreamManager(BackgroundService):
         except ThaiyyalError as error:
             raise SinkUnavailable(error.message) from None
         if found is None:
-            text = f"tenant {spec.secrets_of} keeps no secret {name} (a linked one will not do)"
+            text = f"tenant {spec.secrets_of} has no stored secret {name} (linked secrets are not supported)"
             raise SinkUnavailable(f"{text}: thaiyyal-node secrets set {name}")
         return found
 
@@ -239,14 +239,15 @@ class AuditStreamManager(BackgroundService):
             if stream.down_since and feed.has_succeeded:
                 await leader.commands.propose(RecordStreamHealth(*key, 0.0), caller=caller)
                 log.info(
-                    "a stream is up again", extra={"event": "audit.stream_up", "stream": stream_label(key)}
+                    "an audit stream has recovered",
+                    extra={"event": "audit.stream_up", "stream": stream_label(key)},
                 )
             elif (
                 not stream.down_since and 0 < since <= leader.cluster_clock.now() - self._timing.down_after_s
             ):
                 fields = {"event": "audit.stream_down", "stream": stream_label(key), "error": feed.problem}
                 await leader.commands.propose(RecordStreamHealth(*key, since, feed.problem), caller=caller)
-                log.warning("a stream is down; it is tried again", extra=fields)
+                log.warning("an audit stream is down; will retry", extra=fields)
 
     async def _commit_progress(self, leader: Coordinator) -> None:
         streams = STREAMS.of(leader.state)

@@ -72,10 +72,10 @@ class StreamDestination(NamedTuple):
 def parse_destination(text: str) -> StreamDestination:
     """Parse a stream URL. Raises `ValueError`, whose message is worded to follow the field name and omits the URL."""
     if not (text.isascii() and text.isprintable()) or " " in text:
-        raise ValueError("has spaces, or characters that are not ASCII; write them as in a URL")
+        raise ValueError("must not contain spaces or non-ASCII characters; percent-encode them")
     scheme = text.partition("://")[0].lower()
     if scheme not in _SCHEMES or "://" not in text:
-        raise ValueError(f"begins with one of {', '.join(f'{each}://' for each in _SCHEMES)}")
+        raise ValueError(f"must start with one of {', '.join(f'{each}://' for each in _SCHEMES)}")
     protocol, has_tls, default_port = _SCHEMES[scheme]
     try:
         parts = urlsplit(text)
@@ -83,12 +83,16 @@ def parse_destination(text: str) -> StreamDestination:
     except ValueError:
         host, port = "", 0
     if not port or len(host) > 253 or not (_NAME.fullmatch(host) or parse_address(host) is not None):
-        raise ValueError(f"needs a host, and a port from 1 to 65535 or none: {scheme}://siem.example.org")
+        raise ValueError(
+            f"must have a host, and optionally a port from 1 to 65535, such as {scheme}://siem.example.org"
+        )
     if parts.username is not None:
-        raise ValueError("has a user or a password, which admins could read; give a header from a secret")
+        raise ValueError(
+            "must not contain a user name or password, because admins could read it; use a header from a secret instead"
+        )
     rest = parts.path + (f"?{parts.query}" if parts.query else "")
     if protocol == "syslog" and rest not in ("", "/"):
-        raise ValueError("has a path, which syslog knows nothing of")
+        raise ValueError("must not have a path, because syslog does not support one")
     return StreamDestination(scheme, protocol, has_tls, host, port, rest)
 
 
@@ -103,9 +107,8 @@ def checked_url_settings(spec: AuditStreamSpec, step_settings: Settings) -> Sett
 
 def describe_url_refusal(error: Exception) -> str:
     """Explain a `UrlRefused` error, naming the node option that is missing."""
-    reason = next(
-        (f"its address {text}" for part, text in _OPTIONS.items() if part in str(error)), str(error)
-    )
+    reason = next((f"its host {text}" for part, text in _OPTIONS.items() if part in str(error)), str(error))
     return (
-        f"{reason} (streams of tenants reach what `http` steps may; the cluster's operator can make others)"
+        f"{reason} (a tenant's streams can reach only what `http` steps can; the cluster's operator can "
+        "create streams to other destinations)"
     )

@@ -55,6 +55,4 @@ class StreamEgressPolicy:
     def _check(self, verdict: AuthorizationDecision | None) -> None:
         if verdict is not None and verdict.answer != "yes":
             text = f"it may not connect to {self._address.authority}: {denial_reason(verdict)}"
-            raise SinkUnavailable(
-                f'{text} (to the access rules, streams of tenants are Workflow::"{WORKFLOW}")'
-            )
+            raise SinkUnavailable(f'{text} (in access rules, a tenant\'s streams are Workflow::"{WORKFLOW}")')

@@ -103,9 +103,10 @@ class AuditStreamFeed:
                 problem, retry_after_s = f"the audit log cannot be read: {error.message}", 0.0
             except Exception:  # A receiver's response must not crash one leader after another.
                 log.exception(
-                    "a stream has failed", extra={"event": "audit.stream_fault", "stream": self._name}
+                    "an audit stream failed unexpectedly",
+                    extra={"event": "audit.stream_fault", "stream": self._name},
                 )
-                problem, retry_after_s = "a fault of ours; the leader's log has it", 0.0
+                problem, retry_after_s = "internal error; see the leader's log", 0.0
             failures = 0 if self.has_succeeded else failures + 1
             pause_s = backoff_s(failures, self._timing.retry_s, self._timing.retry_s_max)
             self.sent, self.has_succeeded, self.problem = self.confirmed, False, problem

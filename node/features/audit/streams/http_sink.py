@@ -129,7 +129,9 @@ class HttpSink:
             response = await self._post([message])
             if response.status not in _CONTENT_REJECTIONS:
                 return
-        raise SinkUnavailable(f"it takes neither records nor a mark: {self._describe_response(response)}")
+        raise SinkUnavailable(
+            f"the receiver rejects both records and a test message: {self._describe_response(response)}"
+        )
 
     def _refusals(self, response: HttpResponse, texts: Sequence[bytes]) -> list[RejectedRecords]:
         """Return the rejections in a response. OTLP forbids resending the records that a partial success rejects."""
@@ -181,7 +183,7 @@ class HttpSink:
         elif 200 <= response.status < 300:
             self._sizer.record_success()
         elif response.status not in _CONTENT_REJECTIONS:
-            raise SinkUnavailable(f"it answers with {self._describe_response(response)}", delay_s)
+            raise SinkUnavailable(f"the receiver returned {self._describe_response(response)}", delay_s)
         return response
 
     async def _request(self, body: bytes) -> HttpResponse:
@@ -192,7 +194,9 @@ class HttpSink:
         }
         self._secret = config.secret(config.spec.header_secret).strip()
         if not self._secret.isprintable():
-            raise SinkUnavailable(f"the secret {config.spec.header_secret} is not one line, as a header is")
+            raise SinkUnavailable(
+                f"the secret {config.spec.header_secret} must be a single line, because it is sent as a header"
+            )
         if self._secret:
             headers[config.spec.header] = self._secret
         request = HttpRequest(
@@ -211,7 +215,9 @@ class HttpSink:
                 return await client(request, self._admit)
         except TimeoutError:
             self._sizer.shrink(len(body))
-            raise SinkUnavailable(f"it has not answered for {config.response_timeout_s:g} s") from None
+            raise SinkUnavailable(
+                f"the receiver did not respond for {config.response_timeout_s:g} s"
+            ) from None
         except HttpFailed as error:
             raise SinkUnavailable(self._describe_failure(error)) from None
 
@@ -245,7 +251,10 @@ class HttpSink:
             return describe_url_refusal(error)
         text = error.text.partition('": ')[2] or error.text
         if text.startswith("too many redirects"):
-            return "it answers with a redirect, which is not followed; give the stream that address"
+            return (
+                "the receiver returned a redirect, which streams do not follow; use the redirect's URL for "
+                "the stream"
+            )
         if text.startswith(_READABLE_ERROR_PREFIXES):
             return self._sanitize(text)
         config = self._config

@@ -111,7 +111,7 @@ def _fields(message: bytes) -> Iterator[tuple[int, int | bytes]]:
         tag, at = _read_varint(message, at)
         value, at = _read_varint(message, at)
         if tag & 7 not in (0, 2):
-            raise ValueError("a kind of field that this answer does not have")
+            raise ValueError("the response has an unexpected field type")
         if tag & 7 == 0:
             yield tag >> 3, value
         else:
@@ -125,4 +125,4 @@ def _read_varint(message: bytes, at: int) -> tuple[int, int]:
         value |= (message[at + size] & 0x7F) << 7 * size
         if message[at + size] < 0x80:
             return value, at + size + 1
-    raise ValueError("a number of more than 64 bits")
+    raise ValueError("a number is larger than 64 bits")

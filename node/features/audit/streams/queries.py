@@ -66,7 +66,7 @@ class PutAuditStreamRequest(Mutation[StreamView], frozen=True, tag=230):
                 await asyncio.to_thread(tls_context, spec.ca, manager.secret(spec, spec.certificate_secret))
         except (SinkUnavailable, ValueError) as error:
             raise RequestInvalid(
-                f"this stream could not work: {error}", code="invalid_value", status=400
+                f"invalid stream configuration: {error}", code="invalid_value", status=400
             ) from None
         after = None
         if self.since is not None:

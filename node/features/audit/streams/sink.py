@@ -105,7 +105,7 @@ def tls_context(ca: str, certificate: str) -> ssl.SSLContext:
     try:
         context = ssl.create_default_context(cadata=ca or None)
     except (ssl.SSLError, TypeError, ValueError):
-        raise ValueError("the authority is no certificate in PEM (-----BEGIN CERTIFICATE-----)") from None
+        raise ValueError("the CA is not a PEM certificate (-----BEGIN CERTIFICATE-----)") from None
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # Allows an intermediate CA.
     if certificate:
         with os.fdopen(open_memory("certificate"), "wb") as file:  # OpenSSL reads keys only from files.
@@ -114,7 +114,7 @@ def tls_context(ca: str, certificate: str) -> ssl.SSLContext:
             try:
                 context.load_cert_chain(f"/proc/self/fd/{file.fileno()}", password="")
             except ssl.SSLError:
-                text = "the secret with the certificate needs it and its key in PEM, without a password"
+                text = "the certificate secret must contain the certificate and its unencrypted key in PEM format"
                 raise ValueError(f"{text}: cat client.crt client.key") from None
     return context
 
@@ -123,24 +123,28 @@ def describe_connection_error(error: BaseException, *, may_lack_certificate: boo
     """Describe the root cause of a connection failure, without the error's own text, which may contain the URL."""
     while error.__cause__ is not None:
         error = error.__cause__
-    hint = "; if it wants a certificate: --certificate-secret" if may_lack_certificate else ""
+    hint = (
+        "; if the receiver requires a client certificate, use --certificate-secret"
+        if may_lack_certificate
+        else ""
+    )
     if isinstance(error, ssl.SSLCertVerificationError):
         return (
-            f"its certificate is not accepted ({sanitize_response(error.verify_message)}); "
-            "`--ca` names its authority"
+            f"the receiver's certificate is not trusted ({sanitize_response(error.verify_message)}); "
+            "specify its CA with `--ca`"
         )
     if isinstance(error, ssl.SSLError):
         reason = (getattr(error, "reason", None) or "no reason").lower().replace("_", " ")
         return (
-            "it speaks no TLS at this port"
+            "the receiver does not use TLS on this port"
             if reason == "wrong version number"
-            else f"TLS has failed ({reason}){hint}"
+            else f"TLS failed ({reason}){hint}"
         )
     if isinstance(error, socket.gaierror):
-        return "its name is not found"
+        return "the receiver's host name cannot be resolved"
     if isinstance(error, OSError) and error.errno not in (None, errno.ECONNRESET, errno.EPIPE):
         return os.strerror(error.errno or 0).lower()
-    return f"it has closed the connection{hint}"
+    return f"the receiver closed the connection{hint}"
 
 
 def sanitize_response(text: str, secret: str = "", path_and_query: str = "") -> str:

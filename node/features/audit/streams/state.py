@@ -77,9 +77,7 @@ def stream_label(key: StreamKey) -> str:
 
 def unknown_stream_message(key: StreamKey) -> str:
     """Return the error message for a stream that does not exist."""
-    return (
-        f"there is no stream {stream_label(key)}; `thaiyyal-node audit streams list` has those that there are"
-    )
+    return f"there is no stream {stream_label(key)}; `thaiyyal-node audit streams list` lists the streams"
 
 
 class PutStream(Command, frozen=True, tag=230):
@@ -115,13 +113,13 @@ class PutStream(Command, frozen=True, tag=230):
         own = sum(owner == self.owner for owner, _ in streams)
         if self.owner == CLUSTER:
             if own >= cluster_streams_max:
-                raise Refusal("conflict", f"the cluster has {own} streams, the most it may have; delete one")
+                raise Refusal("conflict", f"the cluster has reached its limit of {own} streams; delete one")
         elif own >= per_tenant_max:
-            raise Refusal("conflict", f"this tenant has {own} streams, the most it may have; delete one")
+            raise Refusal("conflict", f"this tenant has reached its limit of {own} streams; delete one")
         elif sum(owner != CLUSTER for owner, _ in streams) >= all_tenant_streams_max:
             text = (
-                f"all tenants together have {all_tenant_streams_max} streams, "
-                "the most they may have; ask the operator"
+                f"the tenants have reached their combined limit of {all_tenant_streams_max} streams; "
+                "contact the operator"
             )
             raise Refusal("conflict", text)
 
@@ -192,7 +190,7 @@ class RecordStreamHealth(Command, frozen=True, tag=234):
         key = self.owner, self.name
         known = _require_stream(context, key)
         if bool(known.down_since) == bool(self.since):
-            raise Refusal("conflict", f"that is known of the stream {stream_label(key)}")
+            raise Refusal("conflict", f"this status of the stream {stream_label(key)} is already recorded")
         STREAMS.of(context.state)[key] = replace(known, down_since=self.since, problem=self.problem)
 
     def audit_description(self) -> AuditDescription:

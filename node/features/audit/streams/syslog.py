@@ -86,7 +86,7 @@ class SyslogSink:
         """Write framed data, connecting first if necessary."""
         connection, data = self._connection or await self._connect(), memoryview(message)
         for start in range(0, len(data), _WRITE_CHUNK_BYTES):
-            with self._translate_errors("it has taken nothing"):
+            with self._translate_errors("the receiver accepted no data"):
                 async with asyncio.timeout(self._config.response_timeout_s):
                     await connection.write(data[start : start + _WRITE_CHUNK_BYTES])
             await asyncio.sleep(0)
@@ -100,7 +100,7 @@ class SyslogSink:
     async def settle(self) -> None:
         """Close the connection cleanly to confirm that all data was read, then reconnect."""
         if self._connection is not None:
-            with self._translate_errors("it has not read what was sent"):
+            with self._translate_errors("the receiver did not read the sent data"):
                 async with asyncio.timeout(self._config.response_timeout_s):
                     await self._connection.shutdown()
             await self.close()
@@ -121,7 +121,7 @@ class SyslogSink:
                 self._context = certificate, await asyncio.to_thread(tls_context, config.spec.ca, certificate)
             except ValueError as error:
                 raise SinkUnavailable(str(error)) from None
-        with self._translate_errors("it has not answered"):
+        with self._translate_errors("the receiver did not respond"):
             async with asyncio.timeout(config.response_timeout_s):
                 found = await config.admit(False) or await addresses_of(
                     address.host, address.port, lookup_addresses
@@ -140,7 +140,7 @@ class SyslogSink:
             yield
         except TimeoutError:
             raise SinkUnavailable(
-                f"{timeout_message or 'it has not answered'} for {self._config.response_timeout_s:g} s"
+                f"{timeout_message or 'the receiver did not respond'} for {self._config.response_timeout_s:g} s"
             ) from None
         except UrlRefused as error:
             raise SinkUnavailable(describe_url_refusal(error)) from None

@@ -40,27 +40,39 @@ class StreamView(Struct, frozen=True, kw_only=True):
         NullIfEmpty[str],
         JsonName("of"),
         After("name"),
-        Doc("The tenant whose stream it is; null: the cluster's."),
+        Doc("The tenant that owns the stream. Null for a stream of the cluster."),
     ]
     name: str
     spec: Flattened[AuditStreamSpec]
     changed_at: Timestamp
-    state: Annotated[StreamState, Doc("`down` after 30 s of `retrying`.")]
+    state: Annotated[StreamState, Doc("The state of the stream. `retrying` becomes `down` after 30 seconds.")]
     problem: NullIfEmpty[str]
     since: Annotated[NullIfEmpty[Timestamp], JsonName("failing_since")]
-    behind: Annotated[Count, JsonName("behind_records"), Doc("Records that it has not looked at yet.")]
-    behind_s: Annotated[Seconds, Rounded(3), Doc("The age of the oldest of them.")]
-    first: Annotated[Count, Doc("The number of the record with which it began.")]
-    up_to: Annotated[Count, Doc("It has come to this record, but for what is `owed`.")]
-    confirmed_up_to: Annotated[Count, Doc("No record up to this one is sent again.")]
-    sent: Annotated[Count, Doc("Different records that the receiver has got.")]
-    owed: Annotated[_Ranges, Doc("Its backlog: pairs of first and last number.")]
+    behind: Annotated[
+        Count, JsonName("behind_records"), Doc("The number of records that the stream has not processed yet.")
+    ]
+    behind_s: Annotated[Seconds, Rounded(3), Doc("The age of the oldest unprocessed record.")]
+    first: Annotated[Count, Doc("The number of the record at which the stream started.")]
+    up_to: Annotated[
+        Count, Doc("The last record that the stream has processed, except for the backlog in `owed`.")
+    ]
+    confirmed_up_to: Annotated[
+        Count, Doc("The last confirmed record. Records up to this one are never sent again.")
+    ]
+    sent: Annotated[Count, Doc("The number of distinct records that the receiver has received.")]
+    owed: Annotated[_Ranges, Doc("The stream's backlog, as pairs of first and last record number.")]
     refused: Annotated[
         tuple[RejectedRecords, ...],
-        Doc("The latest refusals of the receiver: `count` of the records `first` to `last`."),
+        Doc(
+            "The latest rejections. In each, the receiver rejected `count` of the records from `first` to `last`."
+        ),
     ]
     refused_total: Count
     gone: Annotated[
-        _Ranges, Doc("The latest records that nobody had any more: pairs of first and last number.")
+        _Ranges,
+        Doc(
+            "The latest records that were deleted before the stream read them, as pairs of first and last "
+            "record number."
+        ),
     ]
     gone_total: Count

@@ -74,33 +74,47 @@ class BudgetResponse(Struct, frozen=True, kw_only=True):
 
     id: str
     tenant: str
-    workflow: Annotated[NullIfEmpty[str], Doc("Null: all of the tenant.")]
+    workflow: Annotated[
+        NullIfEmpty[str],
+        Doc("The workflow that the budget applies to. Null means all workflows of the tenant."),
+    ]
     period: Period
     terms: Flattened[BudgetTerms]
-    currency: Annotated[NullIfEmpty[str], Doc("Of the price list; null without one.")]
+    currency: Annotated[
+        NullIfEmpty[str], Doc("The currency of the price list. Null if there is no price list.")
+    ]
     revision: Count
     changed_at: Timestamp
     changed_by: str
-    since: Annotated[Timestamp, Doc("Of the period under way, in UTC, as the next.")]
+    since: Annotated[
+        Timestamp, Doc("The start of the current period, which ends at `until`. Periods are in UTC.")
+    ]
     until: Timestamp
-    spent: Annotated[str | None, Doc("Decimal text; null without a price list.")]
+    spent: Annotated[
+        str | None, Doc("The amount spent, as a decimal string. Null if there is no price list.")
+    ]
     state: Annotated[
         Literal[Status, "unpriced"],
         Doc(
-            "As the leader has found it, at most 10 seconds ago. `unpriced`: there is no price list, so "
-            "nothing is spent and nothing is stopped."
+            "The state at the leader's last evaluation, at most 10 seconds ago. `unpriced` means that there "
+            "is no price list, so nothing is spent or blocked."
         ),
     ]
-    held: Annotated[Count, Doc("Executions that it holds.")]
+    held: Annotated[Count, Doc("The number of executions that the budget blocks from starting.")]
     forecast: Annotated[
         BudgetForecast | None,
-        Doc("Null until something was spent on two of the last seven days; of a day, before 03:00 UTC."),
+        Doc(
+            "The spending forecast. Null until there is spending on two of the last seven days. For a daily "
+            "budget, also null before 03:00 UTC."
+        ),
     ]
     under_way: Annotated[
         BudgetRunningExecutions | None,
-        Doc("Null unless it is warned or used up, and something is under way."),
+        Doc(
+            "The running executions. Null unless the budget is `warned` or `used_up` and executions are running."
+        ),
     ]
-    notices: Annotated[list[BudgetNotice], Doc("Of this period.")]
+    notices: Annotated[list[BudgetNotice], Doc("The notifications of the current period.")]
 
 
 @Route("GET /v1/cost/budgets", "listBudgets", Permission.READ, problems=(400, 409, 503), resource="Some")
@@ -108,9 +122,14 @@ async def list_budgets(
     call: Call,
     *,
     all_tenants: Annotated[
-        BooleanFlag, Doc("Those of all tenants; it needs a role that holds for all.")
+        BooleanFlag, Doc("List the budgets of all tenants. Requires a role for all tenants.")
     ] = False,
-    tenant: Annotated[str, Doc("Those of this one; another than the caller's needs the same.")] = "",
+    tenant: Annotated[
+        str,
+        Doc(
+            "List the budgets of this tenant. A tenant other than the caller's requires a role for all tenants."
+        ),
+    ] = "",
     limit: Limit = 100,
     cursor: Cursor = None,
 ) -> Annotated[Page[BudgetResponse], Envelope("BudgetPage", "items")]:
@@ -118,8 +137,8 @@ async def list_budgets(
     caller = call.caller
     selected = tenant[:100] or (None if all_tenants else caller.tenant)
     if selected != caller.tenant and not caller.everywhere:
-        text = f"{caller.subject} has a role in tenant {caller.tenant} alone"
-        raise Forbidden(f"{text}; the budgets of other tenants need one that holds for all")
+        text = f"{caller.subject} has a role only in tenant {caller.tenant}"
+        raise Forbidden(f"{text}; reading the budgets of other tenants requires a role for all tenants")
     call.check_level(COST_LEVEL, "budgets")
     found = await call.call_leader(ListBudgets(selected, budget_key((cursor or "")[:500]), limit + 1))
     items = [_response(found, each) for each in found.standings[:limit]]
@@ -164,7 +183,9 @@ async def put_budget(call: Call, body: BudgetBody) -> BudgetResponse:
     key = _key(call)
     named = {name: value for name, value in asdict(body).items() if value is not UNSET}
     if body.amount is not UNSET and not (_AMOUNT.fullmatch(body.amount) and billionths_of(body.amount)):
-        raise invalid_value("amount", 'is a decimal text above 0 and below a billion, as "1000" or "12.50"')
+        raise invalid_value(
+            "amount", 'must be a decimal string above 0 and below one billion, such as "1000" or "12.50"'
+        )
     if named.get("notify"):
         try:
             named["notify"] = format_pinned_name(*split_name(named["notify"]))
@@ -195,8 +216,8 @@ def _key(call: Call) -> BudgetKey:
     tenant, workflow, period = key = budget_key(id)
     is_named = TENANT_NAME.fullmatch(tenant) and (not workflow or _WORKFLOW.fullmatch(workflow))
     if not is_named or period not in PERIODS or budget_id(key) != id:
-        text = "is a tenant, `day` or `month`, and perhaps a workflow, as shop:month or shop:day:order"
-        raise invalid_value("id", f"{text}; names have letters, digits and `._-`")
+        text = "must be a tenant, `day` or `month`, and an optional workflow, such as shop:month or shop:day:order"
+        raise invalid_value("id", f"{text}; names may contain letters, digits and `._-`")
     call.check_level(COST_LEVEL, "budgets")
     return key
 

@@ -24,8 +24,8 @@ log: Final = logging.getLogger(__name__)
 VERDICTS_PER_COMMAND: Final = 200
 """The most verdicts in one command. Applying them takes about a millisecond."""
 _LOG_MESSAGES: Final = {
-    "free": "a budget is free again",
-    "warned": "a budget is near its end",
+    "free": "a budget is available again",
+    "warned": "a budget has reached its warning threshold",
     "used_up": "a budget is used up",
 }
 

@@ -38,8 +38,9 @@ class BudgetAdmission(StartAdmission):
         for key, budget in BUDGETS.of(t.state).blocking(BudgetQueueKey(tenant, workflow_id, priority), t.now):
             if budget.terms.then == "refuse":
                 text = (
-                    f"the budget {budget_id(key)} is used up for this {key[2]} (UTC), and refuses new "
-                    f"executions (limit budget); an admin of the cluster can raise it: {raise_budget_command(key)}"
+                    f"the budget {budget_id(key)} is used up for this {key[2]} (UTC), so new executions are "
+                    "rejected (limit budget); an admin of the cluster can raise it: "
+                    f"{raise_budget_command(key)}"
                 )
                 return CommandRefused(
                     "overloaded", text, "budget", min(budget.until - t.now, BUDGET_RETRY_S_MAX)
@@ -90,11 +91,13 @@ class BudgetWaits(WaitExplainer):
             return None
         stopping = BUDGETS.of(state).blocking(budget_queue_key(x), now)
         if not stopping:
-            return "a budget has held it and is free again: it goes on in its turn", ""
+            return "the budget that blocked it is available again: it will start in queue order", ""
         names = " and ".join(budget_id(key) for key, _ in stopping)
         which = f"the budget {names} is" if len(stopping) == 1 else f"the budgets {names} are"
         until = stopping[0][1].until
-        text = f"{which} used up: it is held until {format_utc(until)}, in {format_span(until - now)}"
+        text = (
+            f"{which} used up: the execution is held until {format_utc(until)}, in {format_span(until - now)}"
+        )
         return text, "an admin of the cluster can raise it: " + "; ".join(
             raise_budget_command(key) for key, _ in stopping
         )

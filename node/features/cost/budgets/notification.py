@@ -10,8 +10,8 @@ from node.features.cost.budgets.table import NOTICE_INPUTS, BudgetKey, BudgetNot
 
 _ACTION_TEXTS: Final = {
     "hold": "New executions are held",
-    "refuse": "New executions are refused",
-    "nothing": "Executions go on",
+    "refuse": "New executions are rejected",
+    "nothing": "Executions continue",
 }
 
 
@@ -24,13 +24,10 @@ def build_notice_inputs(key: BudgetKey, notice: BudgetNotice, until: float) -> d
     figures = f"{rough} of {terms.amount} {notice.currency}"
     if notice.what == "warned":
         text = (
-            f"The budget {id} has reached its warning: {figures} are spent, and its {period} ends at {end}."
+            f"The budget {id} has reached its warning threshold: {figures} spent. Its {period} ends at {end}."
         )
     else:
-        text = (
-            f"The budget {id} is used up: {figures} are spent. "
-            f"{_ACTION_TEXTS[terms.then]}; its {period} ends at {end}."
-        )
+        text = f"The budget {id} is used up: {figures} spent. {_ACTION_TEXTS[terms.then]}; its {period} ends at {end}."
     values = id, notice.what, text, tenant, workflow or None, period, terms.amount, notice.spent
     return dict(zip(NOTICE_INPUTS, (*values, notice.currency, terms.then, end), strict=True))
 

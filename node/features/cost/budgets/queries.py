@@ -105,7 +105,7 @@ class PutBudgetMutation(Mutation[BudgetSnapshot], frozen=True, tag=385):
         if known is not None:
             terms = replace(known.terms, **{name: getattr(terms, name) for name in self.named})
         elif "amount" not in self.named:
-            text = f"amount: there is no budget {budget_id(self.key)} yet, and a new one needs it"
+            text = f"amount: is required, because the budget {budget_id(self.key)} does not exist yet"
             raise RequestInvalid(text, code="missing_field", status=400)
         if terms.notify and "notify" in self.named:
             with acting_as(None):

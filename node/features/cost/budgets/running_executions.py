@@ -30,10 +30,12 @@ class BudgetRunningExecutions(Struct, array_like=True, frozen=True):
     `expected_end` is the latest ETA. It is None unless every execution has one and the caller may read them all.
     """
 
-    executions: Annotated[Count, Doc("That no budget holds: they go on, and are charged.")]
+    executions: Annotated[
+        Count, Doc("The number of executions that no budget blocks. They continue to run and incur costs.")
+    ]
     expected_end: Annotated[
         ExpectedRange,
-        Doc("Of the one that is expected to end last. Null: not all of them have an expected end."),
+        Doc("The latest ETA of these executions. Null if any of them has no ETA."),
     ]
 
 

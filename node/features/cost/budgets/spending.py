@@ -44,13 +44,25 @@ class BudgetForecast(Struct, array_like=True, frozen=True):
     """
 
     since: Annotated[
-        Timestamp, Doc("It is taken to go on as it has from then on: at most seven days and today.")
+        Timestamp,
+        Doc(
+            "The start of the spending that the forecast extrapolates. It covers today and at most seven earlier days."
+        ),
     ]
-    per_day: Annotated[str, Convert(_decimal_text), Doc("Decimal text, as the next.")]
+    per_day: Annotated[
+        str, Convert(_decimal_text), Doc("The expected spending per day, as a decimal string.")
+    ]
     at_end: Annotated[
-        str, Convert(_decimal_text), Doc("What will be spent when the period ends, if nothing stops it.")
+        str,
+        Convert(_decimal_text),
+        Doc("The expected total at the end of the period if nothing is blocked, as a decimal string."),
     ]
-    used_up_at: Annotated[NullIfEmpty[Timestamp], Doc("Null: not within the period, or it is already.")]
+    used_up_at: Annotated[
+        NullIfEmpty[Timestamp],
+        Doc(
+            "When the budget is expected to be used up. Null if that is after the period, or has already happened."
+        ),
+    ]
 
 
 def period_days(period: str, now: float) -> range:

@@ -54,9 +54,7 @@ class PutBudget(Command, frozen=True, tag=385):
         if known is not None and known.terms == self.terms and not self.takes_over:
             return known
         if self.revision != (known.revision if known is not None else 0):
-            raise Refusal(
-                "conflict", f"the budget {budget_id(self.key)} was changed meanwhile; send it again"
-            )
+            raise Refusal("conflict", f"the budget {budget_id(self.key)} was changed concurrently; try again")
         if known is not None:
             notices = known.notices
             if known.terms.notify != self.terms.notify:
@@ -71,7 +69,7 @@ class PutBudget(Command, frozen=True, tag=385):
             )
             return rows[self.key]
         if workflow and key_of(tenant, workflow) not in context.state.workflows:
-            raise Refusal("not_found", f"no workflow {workflow!r} is registered in tenant {tenant}")
+            raise Refusal("not_found", f"workflow {workflow!r} is not registered in tenant {tenant}")
         if len(rows) >= budgets_max:
             text = f"there are {budgets_max} budgets (limit: budgets_max); remove some"
             raise Refusal("overloaded", text, limit="budgets_max")

@@ -44,7 +44,7 @@ NOTICE_INPUTS: Final = (
 class BudgetTerms(Struct, array_like=True, frozen=True):
     """The user-defined settings of a budget. `amount` is a decimal string in the currency of the price list."""
 
-    amount: Annotated[str, Doc("Decimal text.")]
+    amount: Annotated[str, Doc("The budget amount, as a decimal string.")]
     then: BudgetAction = "hold"
     warn: float | None = None  # a fraction of the amount
     notify: str | None = None  # a workflow, optionally with a version or label
@@ -65,10 +65,13 @@ class BudgetNotice(Struct, array_like=True, frozen=True):
     spent: Internal[str]
     currency: Internal[str]
     terms: Internal[BudgetTerms]
-    execution_id: Annotated[NullIfEmpty[str], Doc("Of `notify`, once it is started.")] = ""
-    problem: Annotated[NullIfEmpty[str], Doc("Why that cannot be started; it is tried every 10 seconds.")] = (
-        ""
-    )
+    execution_id: Annotated[
+        NullIfEmpty[str], Doc("The execution of the `notify` workflow, once it has started.")
+    ] = ""
+    problem: Annotated[
+        NullIfEmpty[str],
+        Doc("The reason why the `notify` workflow cannot start. It is retried every 10 seconds."),
+    ] = ""
 
 
 class Budget(Struct, array_like=True, frozen=True):

@@ -27,7 +27,10 @@ class NodePriceResponse(Struct, frozen=True, kw_only=True):
     labels: dict[str, str]
     per_hour: str
     parts: dict[str, str]
-    valid_from: Annotated[NullIfEmpty[Day], Doc("Null: from the beginning.")]
+    valid_from: Annotated[
+        NullIfEmpty[Day],
+        Doc("The first day on which the price applies. Null means that there is no start date."),
+    ]
 
 
 class MeterPriceResponse(Struct, frozen=True, kw_only=True):
@@ -36,13 +39,16 @@ class MeterPriceResponse(Struct, frozen=True, kw_only=True):
     name: str
     price: str
     per: Count
-    valid_from: Annotated[NullIfEmpty[Day], Doc("Null: from the beginning.")]
+    valid_from: Annotated[
+        NullIfEmpty[Day],
+        Doc("The first day on which the price applies. Null means that there is no start date."),
+    ]
 
 
 class PricesResponse(Struct, frozen=True):
     """The prices, in the JSON format of `PricesBody`."""
 
-    currency: Annotated[NullIfEmpty[str], Doc("Null: no list was ever set.")]
+    currency: Annotated[NullIfEmpty[str], Doc("The currency. Null if no price list was ever set.")]
     nodes: list[NodePriceResponse]
     meters: list[MeterPriceResponse]
 
@@ -55,9 +61,13 @@ class PriceListResponse(Struct, frozen=True, kw_only=True):
     revision: Count
     changed_at: Timestamp | None
     changed_by: NullIfEmpty[str]
-    unpriced_nodes: Annotated[list[str], Doc("Members that are up, and that no row fits today.")]
+    unpriced_nodes: Annotated[list[str], Doc("The running members that match no price row today.")]
     unoffered_parts: Annotated[
-        list[str], Doc("Of the price of a member that has no such thing: its share is idle.")
+        list[str],
+        Doc(
+            "The parts of a member's price for resources that the member does not offer. Their share counts "
+            "as idle cost."
+        ),
     ]
 
 

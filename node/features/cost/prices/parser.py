@@ -65,18 +65,20 @@ def parse_prices(body: PricesBody) -> Prices:
     parser = _PriceParser()
     currency = body.currency.strip().upper()
     if not re.fullmatch("[A-Z]{3}", currency):
-        parser.add_problem("currency", f"must be a code of three letters such as EUR, got {body.currency!r}")
+        parser.add_problem("currency", f"must be a three-letter code such as EUR, got {body.currency!r}")
     if (count := len(body.nodes) + len(body.meters)) > price_rows_max:
-        text = f"the list has {count} rows, and may have {price_rows_max} (limit: price_rows_max)"
-        parser.add_problem("nodes", f"{text}; leave out those that ended before the days that are kept")
+        text = f"the list has {count} rows, but at most {price_rows_max} are allowed (limit: price_rows_max)"
+        parser.add_problem("nodes", f"{text}; remove the rows that ended before the oldest retained day")
     prices = Prices(
         currency,
         tuple(parser.node(f"nodes[{index}]", row) for index, row in enumerate(body.nodes)),
         tuple(parser.meter(f"meters[{index}]", row) for index, row in enumerate(body.meters)),
     )
     if (size := len(msgspec.msgpack.encode(prices))) > prices_bytes_max:
-        text = f"the list has {size} bytes, and may have {prices_bytes_max} (limit: prices_bytes_max)"
-        parser.add_problem("nodes", f"{text}; name fewer labels")
+        text = (
+            f"the list has {size} bytes, but at most {prices_bytes_max} are allowed (limit: prices_bytes_max)"
+        )
+        parser.add_problem("nodes", f"{text}; use fewer labels")
     if problems := parser.problems:
         more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
         text = f"{problems[0].path}: {problems[0].message}{more}"
@@ -103,7 +105,7 @@ class _PriceParser:
 
     def meter(self, path: str, row: MeterPriceBody) -> MeterPrice:
         if not NAME.fullmatch(row.name):
-            text = "must be what steps tell `ctx.meter`: up to 40 small letters, digits and _"
+            text = "must be a name that steps pass to `ctx.meter`: at most 40 lowercase letters, digits and _"
             self.add_problem(f"{path}.name", f"{text}, got {row.name[:50]!r}")
         price = self._decimal(f"{path}.price", row.price, most=price_max, digits=12)
         return MeterPrice(row.name, price, row.per, self._valid_from(path, row.name, "name", row.valid_from))
@@ -113,13 +115,14 @@ class _PriceParser:
         for name in given:
             if name not in DEFAULT_SHARES and (name in RESERVED_NAMES or not NAME.fullmatch(name)):
                 self.add_problem(
-                    path, f"{name[:50]!r} is no part: write cpu, memory, or a countable name as gpu"
+                    path,
+                    f"{name[:50]!r} is not a valid part: use cpu, memory, or a countable resource such as gpu",
                 )
         parts = {
             name: self._decimal(f"{path}.{name}", text, most=1, digits=9) for name, text in given.items()
         }
         if len(self.problems) == before and (whole := sum(map(Decimal, parts.values()))) != 1:
-            text = "are shares of the price, as cpu 0.6 and memory 0.4, and must add up to 1"
+            text = "are shares of the price, such as cpu 0.6 and memory 0.4, and must add up to 1"
             self.add_problem(path, f"{text}; these add up to {whole}")
         return parts
 
@@ -130,7 +133,7 @@ class _PriceParser:
         elif not 0 <= (number := Decimal(text)) <= most:
             message = f"must be from 0 to {most}"
         elif len(text.partition(".")[2].rstrip("0")) > digits:
-            message = f"may have {digits} digits behind the point"
+            message = f"must have at most {digits} decimal places"
         else:
             return f"{number.copy_abs():f}"
         self.add_problem(path, f"{message}, got {written[:50]!r}")
@@ -144,6 +147,6 @@ class _PriceParser:
             return 0
         if (other := self._row_paths.setdefault((of, day), path)) != path:
             when = f"from {day_text(day)}" if day else "from the beginning"
-            text = f"overlaps with {other}, which has the same {same} and holds {when} too"
+            text = f"overlaps with {other}, which has the same {same} and also applies {when}"
             self.add_problem(path, f"{text}; give one of them a later valid_from")
         return day

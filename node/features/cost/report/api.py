@@ -51,7 +51,8 @@ def _parse_day_count(text: str) -> int:
     found = re.fullmatch(r"([1-9][0-9]{0,3})d", text)
     if found is None:
         raise ValueError(
-            f"must be whole days, as 30d, or 1d for today: cost is kept by day; got {text[:50]!r}"
+            "must be a whole number of days, such as 30d, or 1d for today, because cost is stored by day; "
+            f"got {text[:50]!r}"
         )
     return int(found[1])
 
@@ -69,15 +70,21 @@ class ScopeParameters(Struct, frozen=True):
     last: Annotated[
         int | None,
         _trimmed(_parse_day_count),
-        Doc("So many days (UTC) up to `until`, which is one of them: `7d`. Without a period 30d."),
+        Doc("The number of days (UTC) up to and including `until`, such as `7d`. The default period is 30d."),
     ] = None
-    month: Annotated[range | None, _trimmed(parse_month), Doc("Or a month: `2026-12`.")] = None
-    since: Annotated[_DayParameter, Doc("Or the first day.")] = None
-    until: Annotated[_DayParameter, Doc("The last day; today without.")] = None
+    month: Annotated[
+        range | None, _trimmed(parse_month), Doc("A calendar month to use as the period, such as `2026-12`.")
+    ] = None
+    since: Annotated[
+        _DayParameter, Doc("The first day of the period. Use it instead of `last` or `month`.")
+    ] = None
+    until: Annotated[_DayParameter, Doc("The last day of the period, inclusive. The default is today.")] = (
+        None
+    )
     tenant: Annotated[
-        str | None, Doc("Only this one. Another than the caller's needs a role that holds for all.")
+        str | None, Doc("Filter by tenant. A tenant other than the caller's requires a role for all tenants.")
     ] = None
-    workflow: Annotated[str | None, Doc("Only this one.")] = None
+    workflow: Annotated[str | None, Doc("Filter by workflow ID.")] = None
 
 
 @Route(
@@ -93,18 +100,24 @@ async def get_cost(
     grouping: Annotated[
         str,
         JsonName("by"),
-        Doc("`workflow`, as without; `tenant`, `day`, `day,workflow`, `tag:NAME`, `step`, `execution`."),
+        Doc(
+            "The grouping: `workflow` (the default), `tenant`, `day`, `day,workflow`, `tag:NAME`, `step` or "
+            "`execution`."
+        ),
     ] = "workflow",
     selection: ScopeParameters,
     limit: Annotated[
         int,
         Meta(ge=1, le=1000),
-        Doc("The dearest so many have lines, the others one together; 100 without. All days have theirs."),
+        Doc(
+            "The number of most expensive groups that get their own line; the rest share one line. The "
+            "default is 100. The limit does not apply to days."
+        ),
     ] = 100,
     digits: Annotated[
         int | None,
         Meta(ge=0, le=DIGITS),
-        Doc("Behind the point of `rounded`. Without, 2; or more for a total below 1."),
+        Doc("The number of decimal places in `rounded`. The default is 2, or more if the total is below 1."),
     ] = None,
 ) -> CostReportResponse:
     """Get the cost of the resources and meters that steps used. The total is the same for every grouping.
@@ -113,7 +126,7 @@ async def get_cost(
     cost.
     """
     (by, tag), scope = _parse_grouping(grouping), _parse_scope(call, selection)
-    call.check_level(COST_LEVEL, "reports of cost")
+    call.check_level(COST_LEVEL, "cost reports")
     text = await call.call_leader(GetCost(scope, by, limit))
     report = msgspec.json.decode(text, type=CostReport)
     period, sums, tables = report.period, report.sums, None
@@ -168,18 +181,22 @@ async def export_cost(
     The file has the lines that `GET /v1/cost` aggregates for the same caller.
     """
     scope = _parse_scope(call, selection)
-    call.check_level(COST_LEVEL, "exports of cost")
+    call.check_level(COST_LEVEL, "cost exports")
     period = await call.call_leader(GetCostPeriod(scope))
     if not period.currency:
-        raise Conflict("there is no price list, and so no bill; set one with `thaiyyal-node cost prices set`")
+        raise Conflict(
+            "there is no price list, so costs cannot be exported; set one with `thaiyyal-node cost prices set`"
+        )
     if period.since < period.kept_since:
-        text = f"the period begins on {day_text(period.since)}, and days before {day_text(period.kept_since)}"
-        raise Conflict(f"{text} are not kept, so the bill would lack them; ask for the days since then")
+        text = f"the period starts on {day_text(period.since)}, but days before {day_text(period.kept_since)}"
+        raise Conflict(
+            f"{text} are no longer stored, so the export would be incomplete; start the period on that day or later"
+        )
     days = []  # Fetch all days first, because an error cannot be returned once the file has started.
     for day in range(period.since, min(period.until, int(period.as_of // DAY_S)) + 1):
         currency, arrays = await call.call_leader(GetCostLines(replace(scope, since=day, until=day)))
         if currency != period.currency:
-            raise Conflict("the currency of the price list has changed meanwhile; ask again")
+            raise Conflict("the currency of the price list changed during the export; try again")
         days.append(arrays)
     name = f"cost-{day_text(period.since)}-{day_text(period.until)}.csv"
     return StreamReply(
@@ -221,7 +238,7 @@ def _parse_scope(call: Call, selection: ScopeParameters) -> CostScope:
     """Return the days, tenant and workflow that a request selects. Raises ApiError or Forbidden."""
     for one, other in (("month", "last"), ("month", "since"), ("month", "until"), ("last", "since")):
         if getattr(selection, one) is not None and getattr(selection, other) is not None:
-            raise invalid_query(one, f"and `{other}` both say which days; give one of them")
+            raise invalid_query(one, f"and `{other}` both specify the period; use only one of them")
     since, until = selection.since, selection.until
     if (month := selection.month) is not None:
         since, until = month[0], month[-1]

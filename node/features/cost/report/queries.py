@@ -102,7 +102,7 @@ class GetCost(Query[str], frozen=True, tag=3):
             aggregator.add(chunk.lines)
             nodes.add(Bill(unpriced_nodes=chunk.unpriced_nodes))
             _check_size(
-                len(aggregator.charges), "to split", "ask for fewer days, or for one tenant or workflow"
+                len(aggregator.charges), "to split", "request fewer days, or a single tenant or workflow"
             )
         sums: list[CostReportLine] = []
         for batch in aggregator.sums(self.limit):
@@ -133,7 +133,7 @@ class GetCostLines(Query[tuple[str, list[str]]], frozen=True, tag=4):
         async for chunk in _visible_chunks(leader, self.scope, period):
             arrays.append(msgspec.json.encode(chunk.lines).decode())
             count += len(chunk.lines)
-            _check_size(count, "on one day", "export tenant by tenant")
+            _check_size(count, "on one day", "export one tenant at a time")
         return period.currency, arrays
 
 

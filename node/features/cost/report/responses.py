@@ -22,29 +22,38 @@ class CostLine(Struct, frozen=True, kw_only=True):
     what: Annotated[
         CostLineKind,
         Doc(
-            "`rest`: those beyond the limit. `not_in_tables`: of executions that have not ended, or that the "
-            "tables of analytics lack."
+            "The kind of line. `rest` combines the lines beyond the limit. `not_in_tables` is the cost of "
+            "executions that are still running or are missing from the analytics tables."
         ),
     ]
     day: OmitIfNone[Day] = None
     tenant: OmitIfNone[str] = None
     workflow_id: OmitIfNone[str] = None
-    tag: Annotated[OmitIfNone[str], Doc("Its value.")] = None
+    tag: Annotated[OmitIfNone[str], Doc("The value of the tag.")] = None
     step: OmitIfNone[str] = None
     execution_id: OmitIfNone[str] = None
-    count: Annotated[OmitIfNone[Count], Doc("How many lines the rest stands for.")] = None
-    amount: Annotated[_Amount, Doc("A decimal with nine digits behind the point.")]
-    rounded: Annotated[str, Doc("Up or down, so that those of the lines add up to the total's.")]
+    count: Annotated[OmitIfNone[Count], Doc("The number of lines that are combined in the `rest` line.")] = (
+        None
+    )
+    amount: Annotated[_Amount, Doc("The amount, as a decimal string with nine decimal places.")]
+    rounded: Annotated[
+        str, Doc("The amount, rounded up or down so that the rounded lines add up to the rounded total.")
+    ]
 
 
 class CostTotal(Struct, frozen=True, kw_only=True):
     """The total of a report, and its notable parts."""
 
-    amount: Annotated[_Amount, Doc("A decimal with nine digits behind the point.")]
-    rounded: Annotated[str, Doc("Up or down, so that those of the lines add up to the total's.")]
-    idle: Annotated[_Amount | None, Doc("Of it; null where the report has no idle.")]
-    lost: Annotated[_Amount, Doc("Of it: attempts that ended without a result.")]
-    meters: Annotated[_Amount, Doc("Of it: what steps have metered.")]
+    amount: Annotated[_Amount, Doc("The amount, as a decimal string with nine decimal places.")]
+    rounded: Annotated[
+        str, Doc("The amount, rounded up or down so that the rounded lines add up to the rounded total.")
+    ]
+    idle: Annotated[
+        _Amount | None,
+        Doc("The part of the total that is idle capacity. Null if the report does not include idle cost."),
+    ]
+    lost: Annotated[_Amount, Doc("The part of the total for attempts that ended without a result.")]
+    meters: Annotated[_Amount, Doc("The part of the total for usage that steps metered.")]
 
 
 class UnpricedNodes(Struct, frozen=True, kw_only=True):
@@ -64,9 +73,12 @@ class UnpricedMeter(Struct, frozen=True, kw_only=True):
 class UnpricedUsage(Struct, frozen=True, kw_only=True):
     """The usage that the price list does not cover."""
 
-    nodes: Annotated[list[UnpricedNodes], Doc("That no row fits; only beside idle.")]
-    classes: Annotated[list[str], Doc("Of these lines, where some nodes have no price.")]
-    meters: Annotated[list[UnpricedMeter], Doc("That have no price.")]
+    nodes: Annotated[
+        list[UnpricedNodes],
+        Doc("The nodes that match no price row. Listed only if the report includes idle cost."),
+    ]
+    classes: Annotated[list[str], Doc("The node classes in this report that include nodes without a price.")]
+    meters: Annotated[list[UnpricedMeter], Doc("The meters that have no price.")]
 
 
 @schema_name("CostReport")
@@ -74,14 +86,26 @@ class CostReportResponse(Struct, frozen=True, kw_only=True):
     """The cost of a period."""
 
     by: str
-    currency: Annotated[NullIfEmpty[str], Doc("Null: there is no price list, and all amounts are 0.")]
+    currency: Annotated[
+        NullIfEmpty[str],
+        Doc("The currency. Null if there is no price list, in which case all amounts are 0."),
+    ]
     since: Day
     until: Day
-    kept_since: Annotated[Day, Doc("Earlier days are not kept, and count as nothing.")]
-    as_of: Annotated[Timestamp, Doc("Nodes count up to then: at most to the end of this minute.")]
-    lines: Annotated[list[CostLine], Doc("By day; then the dearest first, the rest, and idle.")]
+    kept_since: Annotated[Day, Doc("The oldest retained day. Earlier days count as zero.")]
+    as_of: Annotated[
+        Timestamp,
+        Doc("The time up to which node costs are counted. It is at most the end of the current minute."),
+    ]
+    lines: Annotated[
+        list[CostLine],
+        Doc("The lines, ordered by day and then by descending cost, followed by the `rest` and idle lines."),
+    ]
     total: CostTotal
     unpriced: UnpricedUsage
     tables: Annotated[
-        Freshness | None, Doc("How fresh the tables were that have split the amounts; null: none were asked.")
+        Freshness | None,
+        Doc(
+            "The freshness of the analytics tables that were used to split the amounts. Null if none were used."
+        ),
     ]

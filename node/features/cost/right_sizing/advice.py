@@ -86,16 +86,17 @@ def advise_step_size(request: StepResourceRequest, usage: MeasuredStepUsage) -> 
     attempts, current = usage.memory.attempts, request.resources
     if request.measured_with:
         return StepSizeAdvice(
-            "not_measured", [f"it goes to a worker with {request.measured_with}, which has their figures"]
+            "not_measured",
+            [f"it runs in one task with {request.measured_with}, whose measurements include it"],
         )
     if request.is_of_package:
         return StepSizeAdvice(
-            "not_measured", ["it runs in the host of its package, and cannot have `resources`"]
+            "not_measured", ["it runs in the host process of its package, so it cannot have `resources`"]
         )
     if attempts < ATTEMPTS_MIN:
         where = "" if current is None else " with `resources`"
         why = [
-            f"{attempts} of {ATTEMPTS_MIN} attempts{where} in {DAYS} days: {ATTEMPTS_MIN - attempts} are lacking"
+            f"{attempts} of {ATTEMPTS_MIN} attempts{where} in {DAYS} days: {ATTEMPTS_MIN - attempts} more are needed"
         ]
         if usage.out_of_memory:
             why.append(f"{usage.out_of_memory} of them ran out of memory")
@@ -116,28 +117,28 @@ def _advise_shared_step(request: StepResourceRequest, usage: MeasuredStepUsage) 
     memory = usage.memory
     millicpu, why_cpu = _advise_cpu(0, usage.cpu)
     beside = (
-        [f"the figures include {', '.join(request.with_steps)}, which run with it"]
+        [f"the measurements include {', '.join(request.with_steps)}, which run in the same task"]
         if request.with_steps
         else []
     )
     if memory.is_more:
         size = round_memory(max(2 * SHARED_BYTES, HEADROOM * memory.reached))
         why = (
-            f"memory: {_format_attempts(memory.at_limit, memory)} ran out of it in a shared runner, which has "
-            f"{memory_text(SHARED_BYTES)} of address space unless its node says otherwise; how much they need is not "
-            "known, so try twice that"
+            f"memory: {_format_attempts(memory.at_limit, memory)} ran out of memory in a shared runner, "
+            f"which has {memory_text(SHARED_BYTES)} of address space by default; the actual need is "
+            "unknown, so try twice that amount"
         )
     elif not memory.percentile:
-        why = "memory: not measured, as its attempts are too short; a runner of its own would only slow them down"
+        why = "memory: not measured, because the attempts are too short; a dedicated runner would only slow them down"
         return StepSizeAdvice("slot", [why, why_cpu, *beside])
     else:
         size = round_memory(HEADROOM * memory.percentile)
         why = (
-            f"memory: at most {memory_text(memory.percentile)} in 99 % of {memory.attempts:,} attempts; that is of "
-            "the whole runner, which it shares with other steps"
+            f"memory: at most {memory_text(memory.percentile)} in 99 % of {memory.attempts:,} attempts; "
+            "this measures the whole runner, which is shared with other steps"
         )
         if memory.at_limit:
-            why += f"; {memory.at_limit:,} ran out of it"
+            why += f"; {memory.at_limit:,} ran out of memory"
     advised, why_memory_max = _with_memory_max(request, ResourceSize(millicpu, size), memory)
     is_big = size > SHARED_BYTES / 2 or usage.cpu.percentile > HEADROOM
     return StepSizeAdvice(
@@ -149,13 +150,18 @@ def _advise_memory(current: int, usage: MeasuredStepUsage) -> tuple[int, list[st
     memory = usage.memory
     if memory.is_more:
         size = max(current, round_memory(max(2 * memory.percentile, HEADROOM * memory.reached)))
-        text = f"more than {memory_text(memory.percentile)}: {_format_attempts(memory.at_limit, memory)} ran out of it"
-        return size, [f"memory: {text}, and how much they need is not known; {_next_action(size > current)}"]
+        text = (
+            f"more than {memory_text(memory.percentile)}: {_format_attempts(memory.at_limit, memory)} ran "
+            "out of memory"
+        )
+        return size, [f"memory: {text}, and the actual need is unknown; {_next_action(size > current)}"]
     if not memory.percentile:
-        return current, ["memory: not measured, as its attempts are too short"]
-    why = [f"memory: {memory_text(memory.percentile)} are enough for 99 % of {memory.attempts:,} attempts"]
+        return current, ["memory: not measured, because the attempts are too short"]
+    why = [f"memory: {memory_text(memory.percentile)} is enough for 99 % of {memory.attempts:,} attempts"]
     if followed := usage.out_of_memory - memory.at_limit:
-        why.append(f"{followed:,} ran out of memory, and count as what they needed when they were given more")
+        why.append(
+            f"{followed:,} ran out of memory, and are counted with the amount that they used when retried with more"
+        )
     if memory.at_limit:
         why.append(
             f"{memory.at_limit:,} needed more than {memory_text(memory.highest_limit)} or a lower limit"
@@ -168,12 +174,12 @@ def _advise_cpu(current: int, cpu: UsageDistribution) -> tuple[int, str]:
     if cpu.is_more:
         millicpu = max(current, round_cpu(1000 * max(2 * cpu.percentile, HEADROOM * cpu.reached)))
         text = (
-            f"more than {cpu_text(round(1000 * cpu.percentile))}: "
-            f"{_format_attempts(cpu.at_limit, cpu)} used all that they had"
+            f"more than {cpu_text(round(1000 * cpu.percentile))}: {_format_attempts(cpu.at_limit, cpu)} "
+            "reached their CPU limit"
         )
         return (
             millicpu,
-            f"processors: {text}, and may have been slowed down; {_next_action(millicpu > current)}",
+            f"processors: {text}, and may have been throttled; {_next_action(millicpu > current)}",
         )
     needed = 1000 * HEADROOM * cpu.percentile
     used = cpu_text(10 * max(math.ceil(100 * round(cpu.percentile, 3)), 1))
@@ -195,11 +201,11 @@ def _with_memory_max(
     text = f"the largest attempt needed {more}{memory_text(rare)}"
     if request.writes:
         return Resources(size, max(size.memory, memory_max)), [
-            f"{text}, and would fail: a write gets no second try with more"
+            f"{text}, and would fail, because a write is not retried with more memory"
         ]
     if memory_max < rare:
         memory_max = round_memory(max(HEADROOM * memory.highest, 2 * memory.highest_limit))
-    effect = "lets it try with more" if more else "has room for it"
+    effect = "lets it retry with more" if more else "is enough for it"
     return Resources(size, memory_max), [f"{text}: this `memory_max` {effect}"]
 
 
@@ -213,9 +219,9 @@ def _format_attempts(count: int, distribution: UsageDistribution) -> str:
 
 def _next_action(is_raised: bool) -> str:
     return (
-        "try twice as much, and look again"
+        "try twice as much, and check again"
         if is_raised
-        else "it asks for more than they had; look again later"
+        else "the step now requests more than those attempts had; check again later"
     )
 
 

@@ -33,10 +33,14 @@ class MeasuredNeed(Struct, frozen=True, kw_only=True):
     """The CPU or memory that the attempts of a step needed."""
 
     p99: Annotated[
-        _Quantity, Doc("The 99th percentile. 0 of memory: not measured, or the limit of a shared runner.")
+        _Quantity,
+        Doc(
+            "The 99th percentile. For memory, 0 means that it was not measured, or that the limit of a "
+            "shared runner was reached."
+        ),
     ]
-    is_more: Annotated[bool, Doc("`p99` is a limit that attempts met: they need more.")]
-    highest: Annotated[_Quantity, Doc("Of the attempts that met no limit.")]
+    is_more: Annotated[bool, Doc("Whether `p99` is a limit that attempts reached, so that they need more.")]
+    highest: Annotated[_Quantity, Doc("The highest usage among the attempts that did not reach a limit.")]
 
 
 class StepSize(Struct, frozen=True, kw_only=True):
@@ -45,17 +49,20 @@ class StepSize(Struct, frozen=True, kw_only=True):
     workflow: str
     version: Count
     step: str
-    asks: Annotated[_Resources | None, Doc("Its `resources`; null: it takes a slot.")]
+    asks: Annotated[_Resources | None, Doc("The step's current `resources`. Null if the step uses a slot.")]
     attempts: Count
     attempts_lacking: Count
     out_of_memory: Count
-    throttled: Annotated[Count, Doc("Attempts that used all of their processors.")]
-    cpu: Annotated[MeasuredNeed | None, Doc("In processors.")]
-    memory_bytes: Annotated[MeasuredNeed | None, Doc("Without `resources`: of a runner that it shares.")]
+    throttled: Annotated[Count, Doc("The number of attempts that reached their CPU limit.")]
+    cpu: Annotated[MeasuredNeed | None, Doc("The CPU usage, in cores.")]
+    memory_bytes: Annotated[
+        MeasuredNeed | None,
+        Doc("The memory usage. For a step without `resources`, this measures the whole shared runner."),
+    ]
     verdict: steps.StepSizeVerdict
-    resources: Annotated[_Resources | None, Doc("What is advised.")]
-    line: Annotated[str | None, Doc("The same, to be pasted into its policy.")]
-    why: Annotated[list[str], Doc("Sentences for people.")]
+    resources: Annotated[_Resources | None, Doc("The recommended resources.")]
+    line: Annotated[str | None, Doc("The recommendation as text to paste into the step's policy.")]
+    why: Annotated[list[str], Doc("Human-readable reasons for the recommendation.")]
 
 
 class CostSizes(Struct, frozen=True, kw_only=True):
@@ -63,24 +70,29 @@ class CostSizes(Struct, frozen=True, kw_only=True):
 
     since: Timestamp
     steps: list[StepSize]
-    left_out: Annotated[Count, Doc("Steps above the 2,000 of an answer; ask by workflow.")]
+    left_out: Annotated[
+        Count,
+        Doc(
+            "The number of steps omitted because a response lists at most 2,000. Filter by workflow to see them."
+        ),
+    ]
     freshness: Flattened[Freshness]
 
 
 class NodeClassSize(Struct, frozen=True, kw_only=True):
     """A node class's utilization, and the recommended number of nodes."""
 
-    kind: Annotated[str, Doc("The label `class`; empty for nodes without.")]
-    nodes: Annotated[Count, Doc("That are up.")]
+    kind: Annotated[str, Doc("The value of the `class` label. Empty for nodes without that label.")]
+    nodes: Annotated[Count, Doc("The number of running nodes.")]
     voters: Count
-    node_hours: Annotated[_Quantity, Doc("For which they were up.")]
-    busy: Annotated[_Quantity, Doc("The share that was occupied, from 0 to 1.")]
+    node_hours: Annotated[_Quantity, Doc("The total uptime of the nodes, in hours.")]
+    busy: Annotated[_Quantity, Doc("The utilization, from 0 to 1.")]
     attempts: Count
-    filled: Annotated[_Quantity, Doc("Nodes: 99.9 % of the work was done while no more were filled.")]
-    filled_peak: Annotated[_Quantity, Doc("Nodes that the busiest second filled.")]
+    filled: Annotated[_Quantity, Doc("The load, in nodes, at or below which 99.9 % of the work was done.")]
+    filled_peak: Annotated[_Quantity, Doc("The load in the busiest second, in nodes.")]
     verdict: PoolSizeVerdict
     would_do: Count | None
-    why: Annotated[list[str], Doc("Sentences for people.")]
+    why: Annotated[list[str], Doc("Human-readable reasons for the recommendation.")]
 
 
 class CostNodeSizes(Struct, frozen=True, kw_only=True):
@@ -101,7 +113,9 @@ class CostNodeSizes(Struct, frozen=True, kw_only=True):
 async def get_step_sizes(
     call: Call,
     *,
-    workflow: Annotated[str | None, Doc("Only this one; all that are registered without.")] = None,
+    workflow: Annotated[
+        str | None, Doc("Filter by workflow ID. The default is all registered workflows.")
+    ] = None,
 ) -> CostSizes:
     """Compare each current step's requested resources with its usage over 14 days, and recommend a size."""
     call.check_level(COST_LEVEL, "sizes")

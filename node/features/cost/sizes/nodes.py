@@ -75,13 +75,11 @@ def advise_pool_size(pool: NodeClassPool, load: NodeClassLoad) -> PoolSizeAdvice
         lacking = ATTEMPTS_MIN - load.attempts
         return PoolSizeAdvice(
             "too_few",
-            [f"{load.attempts} of {ATTEMPTS_MIN} attempts in less than a week: {lacking} are lacking"],
+            [f"{load.attempts} of {ATTEMPTS_MIN} attempts in less than a week: {lacking} more are needed"],
         )
     if (seen := _table_coverage(pool, load)) < _COVERAGE_MIN:
-        text = f"the tables show {math.floor(100 * seen)} % of what was occupied, and may lack the peaks"
-        return PoolSizeAdvice(
-            "incomplete", [f"{text}: they have only executions that have ended, and that you may read"]
-        )
+        text = f"the analytics tables cover {math.floor(100 * seen)} % of the usage, and may miss the peaks"
+        return PoolSizeAdvice("incomplete", [f"{text}: they include only ended executions that you may read"])
     working = [node for node in pool.nodes if node.has]
     voters = sum(node.is_voter for node in pool.nodes)
     only_voting = sum(node.is_voter and not node.has for node in pool.nodes)
@@ -91,10 +89,12 @@ def advise_pool_size(pool: NodeClassPool, load: NodeClassLoad) -> PoolSizeAdvice
         else 0
     )
     count = min(len(pool.nodes), max(min(for_work, len(working)) + only_voting, voters))
-    why = ["nothing has run on them"]
+    why = ["nothing has run on these nodes"]
     if load.attempts:
-        filled = f"{100 * WORK_COVERED:g} % of the work was done while it filled at most {_format_nodes(load.usual)}"
-        why = [f"{filled}; the busiest second filled {_format_nodes(load.peak)}"]
+        filled = (
+            f"{100 * WORK_COVERED:g} % of the work was done at a load of at most {_format_nodes(load.usual)}"
+        )
+        why = [f"{filled}; the busiest second needed {_format_nodes(load.peak)}"]
     if count == len(pool.nodes):
         return PoolSizeAdvice("keep", [*why, *_voter_notes(voters, for_work)], count)
     why += _voter_notes(voters, for_work)
@@ -102,7 +102,7 @@ def advise_pool_size(pool: NodeClassPool, load: NodeClassLoad) -> PoolSizeAdvice
         why.append(_mixed_pool_note(pool, load))
     if pool.days < _WEEK_DAYS:
         why.append(
-            f"this is of {pool.days} day{'s' * (pool.days != 1)} at most: other days may have higher peaks"
+            f"this is based on at most {pool.days} day{'s' * (pool.days != 1)}: other days may have higher peaks"
         )
     return PoolSizeAdvice("fewer", why, count)
 
@@ -122,13 +122,16 @@ def _nodes_for_largest_attempt(pool: NodeClassPool, load: NodeClassLoad) -> int:
 
 def _voter_notes(voters: int, for_work: int) -> list[str]:
     return (
-        [f"{voters} of them vote, and stay" if voters > 1 else "the voter stays"] if voters > for_work else []
+        [f"{voters} of the nodes are voters and must stay" if voters > 1 else "the voter must stay"]
+        if voters > for_work
+        else []
     )
 
 
 def _mixed_pool_note(pool: NodeClassPool, load: NodeClassLoad) -> str:
     text = (
-        "they differ in size, queues or labels, and all count as the smallest: keep those that steps require"
+        "the nodes differ in size, queues or labels, and each is counted as the smallest: keep the nodes "
+        "that steps require"
     )
     fitting = [
         node.id
@@ -136,7 +139,7 @@ def _mixed_pool_note(pool: NodeClassPool, load: NodeClassLoad) -> str:
         if all(node.has.get(name, 0.0) >= amount for name, amount in load.largest.items())
     ]
     if 0 < len(fitting) < sum(bool(node.has) for node in pool.nodes):
-        text += f", and for the largest steps {' or '.join(fitting[:5])}"
+        text += f", and keep {' or '.join(fitting[:5])} for the largest steps"
     return text
 
 

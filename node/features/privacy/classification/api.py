@@ -35,7 +35,7 @@ from node.language.messages import WorkflowClassification
 from node.values.classified_format import DataClasses
 
 TAG: Final = "marks"
-TAG_ABOUT: Final = "Which values of a workflow are about people, and where they go"
+TAG_ABOUT: Final = "Data classification: which values of a workflow are personal data, and where they flow"
 
 marks_bytes_max: Final = 16 * 1024
 """The maximum size of one workflow's stored classification."""
@@ -101,7 +101,8 @@ async def put_classification(call: Call) -> StoredClassification:
     workflow, fields = _workflow(call), await call.read(MarksBody)
     if (size := len(encode(fields))) > marks_bytes_max:
         raise TooLarge(
-            f"the marks have {size} bytes (limit: marks_bytes_max={marks_bytes_max}); `*` names all inputs"
+            f"the classification is too large ({size} bytes; limit: marks_bytes_max={marks_bytes_max}); use "
+            "`*` to select all inputs"
         )
     try:
         marks = validate_classification(fields.subjects, fields.inputs, fields.steps)
@@ -110,7 +111,8 @@ async def put_classification(call: Call) -> StoredClassification:
         raise ApiError("invalid_value", error.text, problems=problems) from None
     if marks == WorkflowClassification():
         raise invalid_value(
-            "subjects", "nothing is marked: give `subjects`, `inputs` or `steps`, or remove the marks"
+            "subjects",
+            "nothing is classified: specify `subjects`, `inputs` or `steps`, or delete the classification",
         )
     await _class_key(call)
     return _response(
@@ -173,8 +175,8 @@ async def _class_key(call: Call) -> bytes:
     """Return the tenant's class key. Raises Conflict below feature level 8, where nodes cannot read its row."""
     if call.node.level() < CLASSIFICATION_LEVEL:
         raise Conflict(
-            f"marks need feature level {CLASSIFICATION_LEVEL} of the cluster: "
-            "upgrade the nodes that `status` names first"
+            f"data classification requires cluster feature level {CLASSIFICATION_LEVEL}: first upgrade the "
+            "nodes that `status` lists"
         )
     return await call.node.vault.ready_class_key(call.caller.tenant)
 
@@ -182,7 +184,7 @@ async def _class_key(call: Call) -> bytes:
 def _workflow(call: Call) -> str:
     workflow = call.parameters["workflow"]
     if not 0 < len(workflow) <= 200:
-        raise invalid_value("workflow", "the id of a workflow has 1 to 200 characters")
+        raise invalid_value("workflow", "a workflow ID must have 1 to 200 characters")
     return workflow
 
 

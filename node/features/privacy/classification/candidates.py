@@ -134,12 +134,14 @@ class ReencryptionCandidateFinder:
         registered = self._analyzer.registered(self._workflow)
         if (self._tenant, self._workflow) not in STORED_CLASSIFICATIONS.of(self._leader.state):
             if registered is None:
-                raise NotFound(f"no workflow {self._workflow!r} is registered, and no marks are kept for one")
+                raise NotFound(
+                    f"workflow {self._workflow!r} is not registered and has no stored classification"
+                )
             recipe = await self._recipe(registered.current.plan)
             if not (recipe.classes or recipe.marks.subjects):
                 raise Conflict(
-                    f"nothing is marked in the workflow {self._workflow}: register it with `class` and `subject`, or "
-                    "use `thaiyyal-node privacy classify`"
+                    f"workflow {self._workflow} has no classified data: register it with `class` and "
+                    "`subject`, or use `thaiyyal-node privacy classify`"
                 )
         found = []
         for index, x in enumerate(list(self._leader.state.executions.values())):
@@ -251,7 +253,7 @@ async def replace_record(
             return
         is_same = (x.number, x.plan, x.status, x.tenant) == (new.number, new.plan, new.status, new.tenant)
         if not is_same or x.tenant != tenant or not is_last:
-            raise Conflict(f"execution {x.id} has changed meanwhile")
+            raise Conflict(f"execution {x.id} was changed concurrently")
         if all(pin in leader.state.packages for pin in plan.packages):
             await leader.operations.propose_with_definition(command, x, plan, len(encode(command)))
         else:  # the state rejects definitions that cannot run

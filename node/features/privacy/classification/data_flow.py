@@ -33,9 +33,8 @@ if TYPE_CHECKING:
 analyzed_workflows_max: Final = 100
 """The maximum number of sub-workflows that one query analyzes. Each set of input classes counts separately."""
 LEGACY_VERSION_WARNING: Final = (
-    f"this version was registered below feature level {CLASSIFICATION_LEVEL}, "
-    "so its `class` and `subject` mark nothing: "
-    "register it again"
+    f"this version was registered below cluster feature level {CLASSIFICATION_LEVEL}, so its `class` and "
+    "`subject` have no effect: register it again"
 )
 
 InputClasses = Mapping[str, DataClasses]

@@ -58,7 +58,7 @@ class GetClassification(Query[ClassificationView], frozen=True, tag=1):
     async def execute(self, leader: Coordinator) -> ClassificationView:
         marks = STORED_CLASSIFICATIONS.of(leader.state).get((self.tenant, self.workflow))
         if marks is None:
-            raise NotFound(f"no marks are kept for the workflow {self.workflow!r}")
+            raise NotFound(f"workflow {self.workflow!r} has no stored classification")
         analyzer = DataFlowAnalyzer(leader, self.tenant)
         plan = await analyzer.current_plan(self.workflow)
         analysis = None if plan is None else await analyzer.analyze(plan, marks)

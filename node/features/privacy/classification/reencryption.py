@@ -59,15 +59,26 @@ class ReencryptionReport(Struct):
     """The result of one request, which is also its JSON response. The lists hold only the first few ids."""
 
     sealed: Count = 0
-    unchanged: Annotated[Count, Doc("They had today's marks.")] = 0
-    past_time: Annotated[Count, Doc("Of the sealed ones: a class has had its time, or is erased.")] = 0
-    without_subject: Annotated[Count, Doc("Of the sealed ones: a subject could not be computed.")] = 0
+    unchanged: Annotated[
+        Count, Doc("The number of executions that already had the current classification.")
+    ] = 0
+    past_time: Annotated[
+        Count, Doc("The number of encrypted executions with a data class that has expired or was erased.")
+    ] = 0
+    without_subject: Annotated[
+        Count, Doc("The number of encrypted executions whose data subject could not be computed.")
+    ] = 0
     without_subject_ids: list[str] = []
-    later: Annotated[Count, Doc("They, or those that started them, have not ended.")] = 0
+    later: Annotated[
+        Count,
+        Doc("The number of executions that were skipped because they or their parents are still running."),
+    ] = 0
     later_ids: list[str] = []
     failed: Count = 0
-    failures: Annotated[dict[str, str], Doc("Why, by execution.")] = {}
-    payloads_staying: Annotated[Count, Doc("Old big values that others need.")] = 0
+    failures: Annotated[dict[str, str], Doc("The error messages, keyed by execution ID.")] = {}
+    payloads_staying: Annotated[
+        Count, Doc("The number of old payloads that remain because they are still in use.")
+    ] = 0
     cursor: str | None = None
 
 
@@ -189,13 +200,13 @@ class ReencryptionRun:
     ) -> _Reencrypted | None:
         """Re-encrypt an execution after its ancestors. Raises Conflict if it has to wait."""
         if not candidate.record:
-            raise TooLarge(f"its record is too big (limit: record_bytes_max={record_bytes_max})")
+            raise TooLarge(f"its record is too large (limit: record_bytes_max={record_bytes_max})")
         x = decode_execution(candidate.record)
         ancestor = await self._reencrypt_once(candidate.above) if candidate.above and x.status else None
         if not x.status or (candidate.above and ancestor is None):
             if x.key_rows or x.id in report.later_ids:
                 return None  # if it lacks the classification, it or its ancestor is already counted as live
-            raise Conflict("it has not ended, or the one above it is not sealed")
+            raise Conflict("it is still running, or its parent is not encrypted yet")
         given = {} if ancestor is None else ancestor.given
         if ancestor is not None and x.parent is not None:
             given = ancestor.recipe.steps[ancestor.recipe.first_steps[x.parent.segment]].handed
@@ -216,7 +227,7 @@ class ReencryptionRun:
         (recipe, given), rows, id = how, _decode_rows(candidate.rows), row_id_of(x)
         before = rows.get(id)
         if before is None and x.key_rows:
-            raise NotFound("its keys are gone")
+            raise NotFound("its keys no longer exist")
         row = rows[id] = _with_keys(
             before, id, x, merge_classes(recipe.classes, *[each.classes for each in rows.values()])
         )

@@ -60,13 +60,13 @@ class PutClassification(Command, frozen=True, tag=210):
         state, key = context.state, (self.tenant, self.workflow)
         for name in classes_in(self.marks):
             if CLASSES.of(state).named(self.tenant, name) is None:
-                raise Refusal("conflict", f"the class {name} was removed meanwhile; make it again")
+                raise Refusal("conflict", f"the class {name} was deleted concurrently; create it again")
         if (
             key not in STORED_CLASSIFICATIONS.of(state)
             and sum(each == self.tenant for each, _ in STORED_CLASSIFICATIONS.of(state))
             >= marks_per_tenant_max
         ):
-            text = f"this tenant keeps marks for {marks_per_tenant_max} workflows; remove some"
+            text = f"this tenant already stores classifications for {marks_per_tenant_max} workflows; delete some"
             raise Refusal("overloaded", text, limit="marks_per_tenant_max")
         STORED_CLASSIFICATIONS.of(state)[key] = self.marks
 
@@ -84,7 +84,7 @@ class DeleteClassification(Command, frozen=True, tag=211):
 
     def apply(self, context: ApplyContext) -> None:
         if STORED_CLASSIFICATIONS.of(context.state).drop((self.tenant, self.workflow)) is None:
-            raise Refusal("not_found", f"no marks are kept for the workflow {self.workflow!r}")
+            raise Refusal("not_found", f"workflow {self.workflow!r} has no stored classification")
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("deleteMarks", self.workflow)
@@ -136,15 +136,15 @@ class ReencryptExecution(InternalCommand, frozen=True, tag=212):
             or x.id in state.executions
             or key_row_digest(key_rows_of(state).get(id)) != self.instead_of
         ):
-            raise Refusal("conflict", f"execution {x.id} has changed meanwhile")
+            raise Refusal("conflict", f"execution {x.id} was changed concurrently")
         definition = state.definitions.get(x.plan)
         if definition is None and self.definition is not None:
             plan = decode_control(self.definition[1])
             definition = StoredDefinition(self.definition[0], plan, Program(plan))
         if definition is None:
-            raise Refusal("definition_unknown", "the definition is not stored; send it along")
+            raise Refusal("definition_unknown", "the definition is not stored; include it in the request")
         if not all(name in state.payloads.rows for name in set(x.payloads or ()).difference(self.payloads)):
-            raise Refusal("conflict", f"a big value of execution {x.id} is not stored any more")
+            raise Refusal("conflict", f"a payload of execution {x.id} is no longer stored")
         self._put_rows(key_rows_of(state), id)
         self._move_payloads(context, x)
         for name in self.cached:

@@ -21,11 +21,16 @@ def check_classes(known: DataClasses, tenant: str, marks: WorkflowClassification
         for place, classes in given.items():
             for name in classes:
                 if known.named(tenant, name) is None:
-                    text = f"there is no class {name}; make it with: thaiyyal-node privacy classes set {name}"
+                    text = (
+                        f"there is no class {name}; create it with: thaiyyal-node privacy classes set {name}"
+                    )
                     raise _invalid([Problem(f"{field}.{place}", text)])
     count = len(classes_in(marks, plan.classification if plan else None))
     if count > workflow_classes_max:
-        text = f"with its own the workflow has {count} classes (limit: {workflow_classes_max}); use fewer"
+        text = (
+            f"the workflow would have {count} classes, including those in its definition (limit: "
+            f"{workflow_classes_max}); use fewer"
+        )
         raise _invalid([Problem("inputs", text)])
 
 
@@ -44,10 +49,12 @@ def classification_warnings(
     """
     if analysis is None:
         return [
-            f"no workflow {workflow} is registered: the marks count for files that are sent with this workflow_id"
+            f"workflow {workflow} is not registered: the classification applies to inline workflows with "
+            "this workflow_id"
         ]
     warnings = [
-        f"a kept mark has no effect: {each.message}" for each in _unknown_names(stored, analysis.plan)
+        f"part of the stored classification has no effect: {each.message}"
+        for each in _unknown_names(stored, analysis.plan)
     ]
     warnings += _typo_warnings(stored, analysis)
     passed_over = analysis.plan.definition.classification.ignored
@@ -56,7 +63,7 @@ def classification_warnings(
         analysis.subjects or analysis.plan.definition.classification.item_subjects
     ):
         warnings.append(
-            "there is no subject: values are masked, but cannot be found or erased by a person's name"
+            "there is no data subject: values are masked, but cannot be found or erased for a specific person"
         )
     return warnings + literal_value_warnings(analysis)
 

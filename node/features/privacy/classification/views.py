@@ -35,11 +35,13 @@ class DataFlowStepView(Struct, frozen=True):
 
     id: str
     type: str
-    classes: Annotated[DataClasses, Doc("Of its result.")]
-    seen: Annotated[DataClasses, Doc("Of all that it gets to see.")]
-    brings: Annotated[DataClasses, Doc("Its own, and those that its sub-workflow gives back.")]
+    classes: Annotated[DataClasses, Doc("The data classes of the step's result.")]
+    seen: Annotated[DataClasses, Doc("The data classes of all values that the step can read.")]
+    brings: Annotated[
+        DataClasses, Doc("The data classes that the step declares, and those that its sub-workflow returns.")
+    ]
     lets_go: bool
-    subjects: Annotated[tuple[str, ...], Doc("Of the items of a loop.")]
+    subjects: Annotated[tuple[str, ...], Doc("The data subjects of a loop's items.")]
 
 
 @schema_name("WayExit")
@@ -48,7 +50,7 @@ class DataFlowExitView(Struct, frozen=True):
 
     step: str
     kind: Annotated[str, Schema(enum=["http", "client", "python", "sub_workflow", "cache"])]
-    to: Annotated[str, Doc("A host, named client, Python step or workflow; or `computed`.")]
+    to: Annotated[str, Doc("The destination: a host, connection, Python step or workflow, or `computed`.")]
     classes: DataClasses
 
 
@@ -58,18 +60,23 @@ class DataFlowView(Struct, frozen=True):
 
     workflow: str
     version: Annotated[int, Schema(minimum=1)]
-    classes: Annotated[DataClasses, Doc("With those of its sub-workflows.")]
+    classes: Annotated[DataClasses, Doc("The data classes of the workflow and its sub-workflows.")]
     subjects: tuple[str, ...]
-    inputs: Annotated[dict[str, DataClasses], Doc("Classes by input; `*`: of every input.")]
+    inputs: Annotated[
+        dict[str, DataClasses], Doc("The data classes of each input. `*` applies to all inputs.")
+    ]
     steps: list[DataFlowStepView]
-    state: Annotated[DataClasses, Doc("Classes of the shared state.")]
+    state: Annotated[DataClasses, Doc("The data classes of the shared state.")]
     exits: list[DataFlowExitView]
     hosts: Annotated[
-        dict[str, DataClasses], Doc("Classes by host that is written out, in sub-workflows too.")
+        dict[str, DataClasses], Doc("The data classes sent to each literal host, including by sub-workflows.")
     ]
     sub_workflows: Annotated[
         dict[str, DataFlowView | None],
-        Doc("By step. Null: computed, not registered, hidden from the caller, or recursive."),
+        Doc(
+            "The sub-workflows, keyed by step. An entry is null if the sub-workflow is computed, not "
+            "registered, hidden from the caller, or recursive."
+        ),
     ]
     warnings: list[str]
 
@@ -145,6 +152,7 @@ def literal_value_warnings(analysis: DataFlowAnalysis) -> list[str]:
             if analysis.spread.introduced_classes[step.index] or any(name in inputs for name in names):
                 places.append(f"the value of step {step.id}")
     return [
-        f"{place} is written into the workflow, where it cannot be sealed or erased: give it as an input of the start"
+        f"{place} is part of the workflow definition, where it cannot be encrypted or erased: pass it as an "
+        "input when you start the workflow"
         for place in places
     ]

@@ -49,7 +49,7 @@ from node.json_fields import Doc
 from node.language.classification.declarations import CLASS_NAME, NONE
 
 TAG: Final = "erasure"
-TAG_ABOUT: Final = "How long marked data is kept: classes, holds, erasures"
+TAG_ABOUT: Final = "Retention of classified data: data classes, legal holds and erasures"
 SCHEMAS: Final = openapi.SCHEMAS
 
 keep_s_max: Final = 36_500 * 86_400
@@ -112,7 +112,8 @@ async def put_class(call: Call) -> AnyReply:
     fields, name = await call.read(ClassBody), call.parameters["name"]
     if CLASS_NAME.fullmatch(name) is None or name == NONE:
         raise invalid_value(
-            "name", "has up to 32 small letters, digits, _ and -, begins with a letter, and is not `none`"
+            "name",
+            "must have at most 32 lowercase letters, digits, _ and -, must start with a letter, and must not be `none`",
         )
     if fields.dry_run:
         return Reply(as_json(RetentionPreview(goes=await _count_expiring(call, name, fields.keep_s))))
@@ -190,12 +191,12 @@ async def put_hold(call: Call) -> AnyReply:
     fields, name = await call.read(HoldBody), call.parameters["name"]
     given = [each for each in (fields.subject, fields.workflow, fields.execution) if each is not None]
     if len(given) != 1 or not given[0]:
-        raise invalid_value("subject", "a hold is for exactly one of subject, workflow and execution")
+        raise invalid_value("subject", "a legal hold needs exactly one of subject, workflow and execution")
     subject = (
         await hash_request_subject(call, fields.subject, name=name, why=fields.why) if fields.subject else b""
     )
     if _HOLD_NAME.fullmatch(name) is None:
-        raise invalid_value("name", "has up to 100 letters, digits and ._-, such as case-17")
+        raise invalid_value("name", "must have at most 100 letters, digits and ._-, such as case-17")
     _check_reason(fields.why)
     await require_approval(call, fields, subject)
     with acting_as(replace(call.caller, asks="")):  # `data:manage` covers all workflows of the tenant
@@ -254,10 +255,8 @@ async def erase_subject(call: Call) -> AnyReply:
     if not fields.shared and (
         count := (await call.call_leader(q.PreviewErasure(tenant, subject)))["found"]["shared"]
     ):
-        text = (
-            f"of this person's executions and values {count} {'is' if count == 1 else 'are'} about others too"
-        )
-        raise ApiError("data_shared", f"{text}, whose data there would go along")
+        text = f"{count} of this person's executions and values {'is' if count == 1 else 'are'} also about other people"
+        raise ApiError("data_shared", f"{text}, whose data in them would be erased too")
     await require_approval(call, fields, subject)
     key = _deduplication_key(call, fields, subject)
     erasure = await call.call_leader(
@@ -289,9 +288,9 @@ def _deduplication_key(call: Call, fields: ErasureBody, subject: bytes) -> str:
 async def list_erasures(
     call: Call,
     *,
-    open: Annotated[BooleanFlag, Doc("Only those that have not ended.")] = False,
+    open: Annotated[BooleanFlag, Doc("Return only unfinished erasures.")] = False,
     limit: Limit = 100,
-    cursor: Annotated[int, Parse(parse_integer), Doc("From the page before.")] = 0,
+    cursor: Annotated[int, Parse(parse_integer), Doc("The cursor from the previous page.")] = 0,
 ) -> AnyReply:
     """List the tenant's erasures, newest first, with what each is waiting for."""
     page = await call.call_leader(q.ListErasures(call.caller.tenant, limit, cursor, open))
@@ -330,15 +329,13 @@ def _erasure_number(call: Call) -> int:
     call.query()
     found = _ERASURE_ID.fullmatch(call.parameters["id"])
     if found is None:
-        raise NotFound("there is no such erasure: their ids are er-1, er-2 and so on")
+        raise NotFound("there is no such erasure: erasure IDs look like er-1")
     return int(found[1])
 
 
 def _check_reason(why: str) -> None:
     if not why.strip():
-        raise invalid_value(
-            "why", "say what this goes back to, such as the date of a request or a case number"
-        )
+        raise invalid_value("why", "give a reason, such as the date of the request or a case number")
 
 
 # ---- scrubs ---------------------------------------------------------------------------------------------------

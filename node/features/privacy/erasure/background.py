@@ -142,7 +142,7 @@ class ErasureService(BackgroundService):
                 await job()
         except (ThaiyyalError, OSError, sqlite3.Error) as error:
             log.warning(
-                "work for erasures or retention has failed; it will be tried again",
+                "an erasure or retention job failed; will retry",
                 extra={"event": "erasure.failed", "work": name, "error": str(error)},
             )
             await asyncio.sleep(_RETRY_S)

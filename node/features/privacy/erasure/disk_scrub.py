@@ -48,5 +48,5 @@ class DiskScrubber:
                 raise to_client_error(error) from error
             replica.forget_read_ahead()
         log.info(
-            "what was deleted is off the disk", extra={"event": "coordinator.scrubbed", "log_index": index}
+            "scrubbed deleted data from the disk", extra={"event": "coordinator.scrubbed", "log_index": index}
         )

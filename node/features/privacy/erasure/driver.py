@@ -176,4 +176,4 @@ class ErasureDriver:
             size=len(text),
             caller=Caller(NODE_SUBJECT, tenant, "", ""),
         )
-        log.info("an erasure is done", extra={"event": "erasure.done", "tenant": tenant, "number": number})
+        log.info("completed an erasure", extra={"event": "erasure.done", "tenant": tenant, "number": number})

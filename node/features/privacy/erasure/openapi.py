@@ -21,7 +21,8 @@ def _described(schema: Json, description: str) -> Json:
 
 SCHEMAS: Final[dict[str, Json]] = {
     "DataClassOrLoss": {
-        "description": "Of a dry run: how many would lose the class at once.",
+        "description": "A data class. A dry run instead returns how many entries would lose their data of this class "
+        "immediately.",
         "anyOf": [ref("DataClass"), SchemaBuilder().schema(RetentionPreview)],
     },
     "ErasureReceipt": object_of(
@@ -38,10 +39,12 @@ SCHEMAS: Final[dict[str, Json]] = {
                     "terminated": COUNT,
                     "voters": _array(object_of({"id": TEXT, "scrubbed_at": TIME})),
                     "removed": _described(
-                        _array(TEXT), "Nodes that left meanwhile with their disks unscrubbed."
+                        _array(TEXT),
+                        "The nodes that left during the erasure before their disks were scrubbed.",
                     ),
                     "restored": _described(
-                        _FLAG, "The cluster was restored meanwhile: the counts may be too low."
+                        _FLAG,
+                        "Whether the cluster was restored during the erasure. If so, the counts may be too low.",
                     ),
                 }
             ),

@@ -183,7 +183,7 @@ class PutLegalHoldMutation(Mutation[ViewObject], frozen=True, tag=183):
         if self.workflow and key_of(self.tenant, self.workflow) not in leader.state.workflows:
             page = await leader.executions.page(workflow=self.workflow, limit=1)
             if not page.items and page.cursor is None:
-                raise NotFound(f"there is no workflow {self.workflow!r}, nor an execution of one")
+                raise NotFound(f"workflow {self.workflow!r} is not registered and has no executions")
         rows = await self._rows(leader) if self.execution else ()
         hold = LegalHold(self.why, resolve_actor()[0], 0.0, self.subject, self.workflow, self.execution, rows)
         stored = await leader.commands.propose(
@@ -195,7 +195,7 @@ class PutLegalHoldMutation(Mutation[ViewObject], frozen=True, tag=183):
         with acting_as(None):  # `data:manage` covers the whole tenant
             x = await leader.executions.find(self.execution)
         if x.tenant != self.tenant:
-            raise NotFound(f"no execution {self.execution!r} is known")
+            raise NotFound(f"there is no execution {self.execution!r}")
         return tuple(x.key_rows or ())
 
 
@@ -285,7 +285,9 @@ class RequestErasureMutation(Mutation[ViewObject], frozen=True, tag=186):
                     c.RequestErasure(self.tenant, number, *arguments), size=len(self.why)
                 )
                 return _erasure(leader, self.tenant, number)
-        raise Overloaded("many erasures are asked for at once; ask again", limit="erasures_at_once_max")
+        raise Overloaded(
+            "too many erasures were requested at the same time; try again", limit="erasures_at_once_max"
+        )
 
 
 class WithdrawErasureMutation(Mutation[ViewObject], frozen=True, tag=187):
@@ -303,7 +305,7 @@ class WithdrawErasureMutation(Mutation[ViewObject], frozen=True, tag=187):
 def _erasure(leader: Coordinator, tenant: str, number: int, *, whole: bool = True) -> ViewObject:
     erasure = ERASURES.of(leader.state).get((tenant, number))
     if erasure is None:
-        raise NotFound(f"there is no erasure er-{number}; the audit log has the receipts of old ones")
+        raise NotFound(f"there is no erasure er-{number}; the receipts of old erasures are in the audit log")
     now = leader.cluster_clock.now()
     return erasure_object(leader.state, number, erasure, now, scrub_failures_of(leader), whole=whole)
 

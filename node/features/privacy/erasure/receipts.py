@@ -85,7 +85,7 @@ def verify_receipt(document: bytes, authorities: Sequence[x509.Certificate]) -> 
         json.loads(document, object_pairs_hook=_reject_duplicate_fields)
         verify_signed_head(found.seal, authorities)
     except (msgspec.MsgspecError, ValueError, OverflowError, OSError, RecursionError) as error:
-        raise SignedHeadInvalid(f"it is no receipt: {error}") from None
+        raise SignedHeadInvalid(f"it is not a receipt: {error}") from None
     if found.seal.head.chain != CHAIN or found.seal.head.hash != _hash(found.receipt).hex():
         raise SignedHeadInvalid("it was changed after it was signed")
     return found
@@ -94,7 +94,7 @@ def verify_receipt(document: bytes, authorities: Sequence[x509.Certificate]) -> 
 def _reject_duplicate_fields(fields: list[tuple[str, object]]) -> None:
     """Reject duplicate JSON keys. The last value would be verified, while a person would read the first."""
     if len(dict(fields)) < len(fields):
-        raise SignedHeadInvalid("it was changed after it was signed: a field is there twice")
+        raise SignedHeadInvalid("it was changed after it was signed: a field appears twice")
 
 
 def _hash(receipt: dict[str, Any]) -> bytes:

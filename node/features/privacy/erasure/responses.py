@@ -31,10 +31,13 @@ class DataClassView(Struct, frozen=True, kw_only=True):
 
     name: str
     about: str
-    keep_s: Annotated[float | None, Doc("Null: as long as the history.")]
+    keep_s: Annotated[
+        float | None,
+        Doc("The retention period. Null means that the data is retained as long as the execution history."),
+    ]
     needs_reason: bool
     built_in: bool
-    may_read: Annotated[bool, Doc("The caller may see its values.")]
+    may_read: Annotated[bool, Doc("Whether the caller may read values of this class.")]
 
 
 class DataClasses(Struct, frozen=True, kw_only=True):
@@ -75,11 +78,16 @@ class CountsView(TypedDict):
     """The amount of erased data, as receipts and the API show it."""
 
     executions: Count
-    items: Annotated[Count, Doc("Of loops; those of one execution about the same people count as one.")]
-    values: Annotated[Count, Doc("Kept values.")]
-    shared: Annotated[Count, Doc("Of all these: about other people too.")]
+    items: Annotated[
+        Count,
+        Doc("The number of loop items. Items of one execution that are about the same people count as one."),
+    ]
+    values: Annotated[Count, Doc("The number of key-value entries.")]
+    shared: Annotated[
+        Count, Doc("How many of these executions, items and entries are also about other people.")
+    ]
     classes: list[str]
-    hosts: Annotated[list[str], Doc("That marked values were sent to.")]
+    hosts: Annotated[list[str], Doc("The hosts that classified data was sent to.")]
     more_hosts: bool
 
 
@@ -95,24 +103,26 @@ class SurveyView(Struct, frozen=True, kw_only=True):
     """The data that an erasure would erase or wait for."""
 
     found: CountsView
-    live: Annotated[Count, Doc("Executions that it would wait for.")]
-    held: Annotated[Count, Doc("Executions and kept values that would stay for now.")]
+    live: Annotated[Count, Doc("The number of running executions that the erasure would wait for.")]
+    held: Annotated[
+        Count, Doc("The number of executions and key-value entries that legal holds would retain.")
+    ]
     holds: list[str]
-    shared: Annotated[list[SharedData], Doc("The first hundred of what is about other people too.")]
+    shared: Annotated[list[SharedData], Doc("The first 100 entries that are also about other people.")]
 
 
 class ErasurePreview(SurveyView, frozen=True, kw_only=True):
     """The result of a dry run. The node that received the request adds the fingerprint."""
 
-    fingerprint: Annotated[str, Doc("Stands for the subject in a call that waits for an agreement.")]
+    fingerprint: Annotated[str, Doc("A pseudonym that replaces the data subject in a change request.")]
 
 
 class ErasureWait(Struct, frozen=True, kw_only=True):
     """One reason why an erasure or a scrub has not ended."""
 
     kind: WaitKind
-    text: Annotated[str, Doc("For people, after the words `waits for`.")]
-    names: Annotated[list[str], Doc("Of holds, or of nodes.")]
+    text: Annotated[str, Doc("A human-readable description that completes the phrase `waits for`.")]
+    names: Annotated[list[str], Doc("The names of the legal holds or nodes.")]
     until: Timestamp | None
 
 
@@ -127,16 +137,19 @@ class ErasureView(Struct, frozen=True, kw_only=True):
     now: bool
     shared: bool
     asked_at: Timestamp
-    erased_at: Annotated[NullIfEmpty[Timestamp], Doc("Since when nothing of it opens.")]
+    erased_at: Annotated[
+        NullIfEmpty[Timestamp], Doc("The time from which the data can no longer be decrypted.")
+    ]
     ended_at: NullIfEmpty[Timestamp]
     erased: CountsView
     terminated: Count
     waits_for: list[ErasureWait]
     overdue: bool
     may_withdraw: bool
-    receipt: Annotated[Annotated[Json, Ref("ErasureReceipt")] | UnsetType | None, Doc("Not in lists.")] = (
-        UNSET
-    )
+    receipt: Annotated[
+        Annotated[Json, Ref("ErasureReceipt")] | UnsetType | None,
+        Doc("The signed receipt. Lists omit this field."),
+    ] = UNSET
 
 
 @schema_name("Scrub")

@@ -127,7 +127,7 @@ class ErasureTable(VersionedRows[ErasureKey, Erasure]):
         if erasure is None:
             raise Refusal("not_found", f"there is no erasure er-{key[1]}")
         if erasure.status not in statuses:
-            raise Refusal("conflict", f"er-{key[1]} is {erasure.status} already")
+            raise Refusal("conflict", f"er-{key[1]} is already {erasure.status}")
         return erasure
 
     def reset_after_recovery(self, now: float) -> None:

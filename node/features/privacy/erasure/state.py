@@ -82,12 +82,14 @@ class DeleteDataClass(Command, frozen=True, tag=181):
 
     def apply(self, context: ApplyContext) -> None:
         if self.name in BUILT_IN_CLASSES:
-            raise Refusal("conflict", f"the class {self.name} is built in: it can be changed, not deleted")
+            raise Refusal(
+                "conflict", f"the class {self.name} is built in: you can change it, but not delete it"
+            )
         if (self.tenant, self.name) not in CLASSES.of(context.state):
             raise Refusal("not_found", f"there is no class {self.name!r}")
         if users := _workflows_with(context.state, self.tenant, self.name):
             named = ", ".join(users[:5]) + (" …" if len(users) > 5 else "")
-            text = f"the class {self.name} is used by {named}; delete these workflows, or their marks, first"
+            text = f"the class {self.name} is used by {named}; first delete these workflows or their classifications"
             raise Refusal("conflict", text)
         del CLASSES.of(context.state)[self.tenant, self.name]
 
@@ -193,13 +195,16 @@ class PutLegalHold(Command, frozen=True, tag=183):
         known, limit = holds.get((self.tenant, self.name)), context.state.limits.data.holds_max
         if known is None:
             if len(holds) >= limit and sum(owner == self.tenant for owner, _ in holds) >= limit:
-                raise Refusal("conflict", f"there are {limit} holds (limit data.holds_max); release some")
+                raise Refusal(
+                    "conflict", f"there are {limit} legal holds (limit data.holds_max); release some"
+                )
             hold = replace(new, at=context.now)
         elif (known.subject, known.workflow, known.execution) == (new.subject, new.workflow, new.execution):
             hold = replace(known, why=new.why)
         else:
             raise Refusal(
-                "conflict", f"the hold {self.name} is for something else; give this one another name"
+                "conflict",
+                f"the legal hold {self.name} already exists for another target; use a different name",
             )
         holds.put((self.tenant, self.name), hold)
         return hold
@@ -219,7 +224,7 @@ class ReleaseLegalHold(Command, frozen=True, tag=184):
 
     def apply(self, context: ApplyContext) -> None:
         if (self.tenant, self.name) not in HOLDS.of(context.state):
-            raise Refusal("not_found", f"there is no hold {self.name!r}")
+            raise Refusal("not_found", f"there is no legal hold {self.name!r}")
         HOLDS.of(context.state).release((self.tenant, self.name))
 
     def audit_description(self) -> AuditDescription:
@@ -240,7 +245,7 @@ class AddLegalHoldPayloads(InternalCommand, frozen=True, tag=185):
         holds, key = HOLDS.of(context.state), (self.tenant, self.name)
         hold = holds.get(key)
         if hold is None or hold.at != self.since:
-            raise Refusal("not_found", f"the hold {self.name} has ended")
+            raise Refusal("not_found", f"the legal hold {self.name} was released")
         holds.payloads.add(
             key, [name for name in self.hashes if name in context.state.payloads.rows], context.now
         )
@@ -273,7 +278,7 @@ class RequestErasure(Command, frozen=True, tag=186):
     def apply(self, context: ApplyContext) -> int:
         erasures, key = ERASURES.of(context.state), (self.tenant, self.number)
         if self.number != erasure_number_for(context.state, self.tenant, self.subject, self.key):
-            raise Refusal("not_found", "another erasure was asked for at the same moment; ask again")
+            raise Refusal("not_found", "another erasure was requested at the same time; try again")
         erasure = erasures.get(key)
         if erasure is None:
             self._enforce_limits(context.state)
@@ -298,9 +303,9 @@ class RequestErasure(Command, frozen=True, tag=186):
         keys = [(self.tenant, number) for number in erasures.numbers(self.tenant)]
         ended = sorted((erasures[key].ended_at, key) for key in keys if key not in erasures.unfinished)
         if len(keys) - len(ended) >= limits.erasures_open_max:
-            text = f"{len(keys) - len(ended)} erasures are not done (limit data.erasures_open_max)"
+            text = f"{len(keys) - len(ended)} erasures are unfinished (limit data.erasures_open_max)"
             raise Refusal(
-                "conflict", f"{text}; `thaiyyal-node privacy erasures list` says what they wait for"
+                "conflict", f"{text}; `thaiyyal-node privacy erasures list` shows what they are waiting for"
             )
         for _, key in ended[: max(len(ended) - limits.erasures_kept, 0)]:
             del erasures[key]
@@ -336,7 +341,10 @@ class WithdrawErasure(_ErasureCommand, frozen=True, tag=187):
     def apply(self, context: ApplyContext) -> None:
         erasure = self._erasure(context.state, OPEN, WITHDRAWN)
         if erasure.begun_at:
-            text = f"er-{self.number} has begun, and what is erased does not come back; a hold keeps the rest"
+            text = (
+                f"er-{self.number} has already started, and erased data cannot be recovered; to retain the "
+                "rest, place a legal hold"
+            )
             raise Refusal("conflict", text)
         self._store(
             context.state,
@@ -483,7 +491,7 @@ class ForgetSubject(_ErasureCommand, InternalCommand, frozen=True, tag=191):
         erasure = self._erasure(state, self.status)
         if erasure.status == OPEN:
             if key_rows_of(state).ids_for_subject(erasure.subject, limit=1):
-                raise Refusal("conflict", f"er-{self.number} has rows left")
+                raise Refusal("conflict", f"er-{self.number} still has data to erase")
             scrub = SCRUBS.of(state).schedule(
                 context.now + (0.0 if erasure.now_at else state.limits.data.scrub_after_s)
             )
@@ -507,7 +515,7 @@ class FinishErasure(_ErasureCommand, frozen=True, tag=192):
     def apply(self, context: ApplyContext) -> None:
         erasure = self._erasure(context.state, SCRUBBING)
         if not is_scrubbed(context.state, erasure.scrub):
-            raise Refusal("conflict", f"er-{self.number} waits for its scrub")
+            raise Refusal("conflict", f"er-{self.number} is waiting for the disk scrub")
         self._store(context.state, replace(erasure, status=DONE, ended_at=context.now, receipt=self.receipt))
 
     def audit_description(self) -> AuditDescription:

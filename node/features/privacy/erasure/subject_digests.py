@@ -60,13 +60,13 @@ async def hash_request_subject(call: Call, subject: str, **stored_texts: str) ->
                 # a rejected call is audited with its parameters
                 cast(dict[str, str], call.parameters).pop(field, "")
                 raise invalid_value(
-                    field, "is kept, so it must not name the person; give a date or a case number"
+                    field, "is stored, so it must not identify the person; use a date or a case number"
                 )
     except SubjectInvalid as error:
         raise invalid_value("subject", str(error)) from None
     if call.node.level() < DATA_SUBJECTS_LEVEL:
         raise Conflict(
-            f"this needs feature level {DATA_SUBJECTS_LEVEL} of the cluster: upgrade all nodes first"
+            f"this operation requires cluster feature level {DATA_SUBJECTS_LEVEL}: upgrade all nodes first"
         )
     return hash_subjects(await call.node.vault.ready_class_key(call.caller.tenant), [subject])
 

@@ -121,23 +121,23 @@ def scrub_object(state: State, now: float, failures: ScrubFailures) -> ViewObjec
 def _waits(erasure: Erasure) -> list[ErasureWait]:
     blockers, waits = erasure.left, []
     if blockers.held:
-        text = f"the end of the hold{'s' * (len(blockers.holds) > 1)} {', '.join(blockers.holds)}"
+        text = f"the release of the legal hold{'s' * (len(blockers.holds) > 1)} {', '.join(blockers.holds)}"
         waits.append(_wait("holds", text, blockers.holds))
     if blockers.live:
         text = (
-            f"{blockers.live} live execution{'s' * (blockers.live > 1)}, "
-            f"until {_format_minute(blockers.until)} at most"
+            f"{blockers.live} running execution{'s' * (blockers.live > 1)}, until "
+            f"{_format_minute(blockers.until)} at the latest"
         )
         waits.append(_wait("executions", text, until=blockers.until))
     if blockers.shared and not erasure.takes_shared:
-        waits.append(_wait("shared", "a request with --shared: data has come that is about other people too"))
+        waits.append(_wait("shared", "a request with --shared, because new data is also about other people"))
     return waits
 
 
 def _scrub_waits(state: State, number: int, now: float, failures: ScrubFailures) -> list[ErasureWait]:
     scrub = SCRUBS.of(state).last
     if scrub.number < number:
-        return [_wait("scrub", f"the scrub of the disks at {_format_minute(scrub.due)}", until=scrub.due)]
+        return [_wait("scrub", f"the disk scrub at {_format_minute(scrub.due)}", until=scrub.due)]
     missing = [id for id in replica_nodes(state) if not scrub.has_confirmed(id, number)]
     down = tuple([id for id in missing if not state.membership.members[id].up])
     reported = [id for id in missing if id not in down and id in failures]
@@ -147,10 +147,10 @@ def _scrub_waits(state: State, number: int, now: float, failures: ScrubFailures)
         for id, each in failed.items()
     ]
     if busy := tuple([id for id in missing if id not in down and id not in failed]):
-        hint = "; the log there says why it takes so long" * (now > scrub.begun_at + _SLOW_S)
+        hint = "; see the node's log for the cause of the delay" * (now > scrub.begun_at + _SLOW_S)
         waits.append(_wait("voters", f"the scrub on {', '.join(busy)}{hint}", busy))
     if down:
-        text = f"{', '.join(down)} (away): start the node again, or remove it and destroy its disk"
+        text = f"{', '.join(down)} (down): restart the node, or remove it and destroy its disk"
         waits.append(_wait("away", text, down))
     return waits
 

@@ -32,8 +32,8 @@ def check_inline_fork(coordinator: Coordinator, origin: Execution) -> None:
     """Raise Forbidden if the execution has a data class that the caller may not read."""
     if closed := first_forbidden_class(coordinator, origin.key_rows or ()):
         raise Forbidden(
-            f"execution {origin.id} holds data of the class {closed}, which you may not see, and a definition of "
-            "your own could send it anywhere: register it, and fork with its `version`"
+            f"execution {origin.id} contains data of the class {closed}, which you may not read, and an "
+            "inline definition could send it anywhere: register the definition, and fork with its `version`"
         )
 
 
@@ -57,8 +57,8 @@ async def check_fork_classification(
         new is not None and not origin.key_rows
     ):
         raise Conflict(
-            f"this definition marks its data otherwise than that of execution {origin.id} (`class`, `subject`), and a "
-            "fork seals and unseals nothing: start it anew"
+            "this definition classifies its data (`class`, `subject`) differently from execution "
+            f"{origin.id}, and a fork cannot encrypt or decrypt existing values: start a new execution"
         )
 
 
@@ -69,8 +69,8 @@ def check_fork_values(
     if not origin.key_rows:
         if classification_of(state, origin.tenant, origin.workflow_id, plan) is not None:
             raise Conflict(
-                f"execution {origin.id} is older than the marks of its workflow, and a fork of it would not be sealed: "
-                "run `thaiyyal-node privacy reclassify` first"
+                f"execution {origin.id} is older than the classification of its workflow, so a fork would "
+                "not be encrypted: run `thaiyyal-node privacy reclassify` first"
             )
         return
     row = key_rows_of(state).get(origin.key_rows[0])
@@ -81,7 +81,7 @@ def check_fork_values(
         and merge_digests(row.subjects, key.subjects) != row.subjects
     ):
         raise Conflict(
-            "a fork whose inputs name another person takes no `results`: fork from an earlier step"
+            "a fork whose inputs identify another person cannot have `results`: fork from an earlier step"
         )
 
 
@@ -98,7 +98,7 @@ def forked_key(state: State, origin: Execution, fork: Execution, key: NewDataKey
         return key
     if len(origin.key_rows) >= fork_origins_max:
         raise Conflict(
-            f"execution {origin.id} holds values of {fork_origins_max} others: fork an earlier one"
+            f"execution {origin.id} contains values from {fork_origins_max} other executions: fork an earlier one"
         )
     fork.key_rows = list(origin.key_rows)
     row = key_rows_of(state).get(origin.key_rows[0])

@@ -173,7 +173,8 @@ def _check_class_count(state: State, workflow_id: str, plan: bytes, own: Workflo
     count = len(classes_in(own, STORED_CLASSIFICATIONS.of(state).get((own_tenant(), workflow_id))))
     if count > workflow_classes_max:
         text = (
-            f"with its kept marks the workflow has {count} classes (limit: {workflow_classes_max}); let some values "
-            f"share one, or change the marks: thaiyyal-node privacy classify {workflow_id}"
+            f"the workflow has {count} classes, including its stored classification (limit: "
+            f"{workflow_classes_max}); use the same class for several values, or change the classification: "
+            f"thaiyyal-node privacy classify {workflow_id}"
         )
         raise RequestInvalid(text, code="workflow_invalid", status=422, problems=[Problem("", text)])

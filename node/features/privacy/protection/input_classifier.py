@@ -102,7 +102,7 @@ class InputClassifier(InputTransform):
         if entry is None or not entry.lock.classes or (caller is not None and not caller.role):
             return
         if any(is_mask(value, entry.lock.classes) for value in values):
-            raise RequestInvalid("this is the mask of a value: give the value itself")
+            raise RequestInvalid("this is a masked placeholder: send the actual value")
         if names := [name for value in values for name in find_json_references(value)]:
             with acting_as(None):  # not part of any approved change request
                 await self._call_leader(RegisterUploads(entry.lock.row, names))
@@ -131,7 +131,7 @@ class InputClassifier(InputTransform):
         except SubjectInvalid as error:
             raise RequestInvalid(str(error), code="subject_invalid") from None
         except ReferenceInvalid as error:
-            raise RequestInvalid(f"the inputs are no value: {error}", status=400) from None
+            raise RequestInvalid(f"the inputs are invalid: {error}", status=400) from None
         return object_of(fields) if fields else inputs, key
 
     async def _big_inputs(
@@ -176,7 +176,8 @@ class InputClassifier(InputTransform):
         size = len(value) + sum([each.size * value.count(each.encoded()) for each in named])
         if size > PAYLOAD_BYTES_MAX:
             raise TooLarge(
-                f"a marked value has {size} bytes with the payloads that it names (limit {PAYLOAD_BYTES_MAX})"
+                f"a classified value has {size} bytes, including the payloads that it references (limit "
+                f"{PAYLOAD_BYTES_MAX})"
             )
         decrypted = await self._crypto.values([await self._upload(each, tenant) for each in named], tenant)
         if reference_of(value) is not None:
@@ -196,7 +197,10 @@ class InputClassifier(InputTransform):
         if name in self._unclassified or not self._crypto.may_have_marks(tenant):
             return
         if await self._has_classified_data(name, tenant):
-            text = f"payload {name.hex()} has marked data of an execution: download it, and send what you get"
+            text = (
+                f"payload {name.hex()} contains classified data of an execution: download it, and send the "
+                "downloaded content"
+            )
             raise RequestInvalid(text, code="payload_unknown")
         if len(self._unclassified) >= _KNOWN_MAX:
             self._unclassified.clear()
@@ -236,5 +240,5 @@ def _encrypt_fields(
     tenant_key: bytes, classification: WorkflowClassification, row: bytes, fields: list[tuple[bytes, bytes]]
 ) -> NewDataKey:
     if name := find_masked_input(classification, fields):
-        raise RequestInvalid(f"input {name!r} is the mask of a value: give the value itself")
+        raise RequestInvalid(f"input {name!r} is a masked placeholder: send the actual value")
     return encrypt_classified_fields(tenant_key, classification, row, fields)

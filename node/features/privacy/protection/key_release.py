@@ -55,7 +55,9 @@ async def release_keys(
                 RecordRead(seen, caller.reason), size=64 * len(seen), caller=caller
             )
         except (Overloaded, StorageFull) as error:
-            raise Unavailable(f"it cannot be recorded that you see marked data: {error.message}") from None
+            raise Unavailable(
+                f"cannot record your access to classified data in the audit log: {error.message}"
+            ) from None
     return released
 
 

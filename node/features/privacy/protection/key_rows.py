@@ -306,6 +306,7 @@ def key_rows_of(state: TableOwner) -> KeyRows:
 
 def why_keys_unusable(state: TableOwner, ids: Iterable[bytes]) -> str:
     """Return why values encrypted with these rows may no longer be processed, or "" if they may."""
+    # A failing step stores these texts in the replicated history, so they must be the same in every version.
     for id in ids:
         row = key_rows_of(state).get(id)
         if row is None or not row.seed:

@@ -72,9 +72,12 @@ class TrackClassifiedUploads(InternalCommand, frozen=True, tag=221):
     def apply(self, t: Transition) -> None:
         row = key_rows_of(t.state).get(self.row)
         if row is None or not row.seed:
-            raise Refusal("conflict", "the marked data of the execution is erased")
+            raise Refusal("conflict", "the classified data of the execution is erased")
         names = [name for name in dict.fromkeys([*row.uploads, *self.names]) if name in t.state.payloads.rows]
         if len(names) > marked_uploads_max:
-            text = f"the execution was sent {len(names)} uploads that are still stored: give them a shorter keep_s"
+            text = (
+                f"the execution has received {len(names)} uploads that are still stored: use a shorter "
+                "keep_s for them"
+            )
             raise Refusal("overloaded", text, limit="marked_uploads_max")
         key_rows_of(t.state).put(self.row, replace(row, uploads=tuple(names)))

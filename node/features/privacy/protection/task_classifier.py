@@ -129,7 +129,7 @@ class TaskClassifier(TaskTransform):
     def decrypt_task(self, task: Task) -> Task:
         """Return the task with decrypted values. Raises `DataErased`, `DecryptionFailed` or `ReferenceInvalid`."""
         if self._task_keys.row and self._task_keys.row not in self._task_keys.seeds:
-            raise DataErased("the marked data of this execution is erased")
+            raise DataErased("the classified data of this execution is erased")
         self._rows += enclosing_item_rows(task.item)
         steps = steps_to_run(task, self._plan.segments[task.segment].steps)
         context, inputs = task.context, {}

@@ -63,7 +63,7 @@ from thaiyyal.api.privacy.subject_requests import EXPORT_STOPPED_MARKER
 log = logging.getLogger(__name__)
 
 TAG: Final = "people"
-TAG_ABOUT: Final = "A person's data: where it is, who has seen it, a copy to hand out"
+TAG_ABOUT: Final = "Data subject requests: find a person's data, see who has read it, and export it"
 
 scans_max: Final = 4
 """The maximum number of concurrent exports, searches and checks on a node.
@@ -75,7 +75,7 @@ _ERROR_FLUSH_S: Final = 0.5
 _READ_ROWS: Final = 100
 _PROBLEMS: Final = (400, 408, 409, 413, 415, 429, 503)
 
-Subject = Annotated[str, Meta(description="A mail address, a number or another name of the person.")]
+Subject = Annotated[str, Meta(description="An email address, a number or another identifier of the person.")]
 RowCursor = Annotated[str, Meta(pattern=r"^[0-9a-f]{42}$(?!\n)")]
 
 
@@ -244,13 +244,13 @@ async def _prepare_export(
     if fields.subject is not None and fields.login is None:
         export_filter = SubjectExportFilter(reader.digest(fields.subject), fields.shared, fields.workflow_id)
         if subject_matcher(fields.subject)(call.caller.reason):
-            text = "the reason is kept for good, so it must not name the person; give a date or a case number"
+            text = "the reason is stored permanently, so it must not identify the person; use a date or a case number"
             raise ApiError("invalid_value", text)
         person = PersonExport(reader, export_filter)
         await person.authorize()
         return {"subject": fields.subject, "workflow_id": fields.workflow_id}, person.stream
     if fields.login is None or fields != ExportPersonBody(login=fields.login):
-        raise invalid_value("subject", "give a subject, or a login and nothing else")
+        raise invalid_value("subject", "specify either a subject, or a login with no other fields")
     await call.check(Permission.AUDIT, TENANT)
     is_everywhere = call.caller.everywhere and permits(call.caller, Permission.AUDIT)
     query = GetLoginRecords(fields.login, None if is_everywhere else call.caller.tenant)
@@ -294,7 +294,7 @@ async def _create_reader(call: Call) -> SubjectDataReader:
     call.query()
     if call.node.level() < DATA_SUBJECTS_LEVEL:
         raise Conflict(
-            f"this needs feature level {DATA_SUBJECTS_LEVEL} of the cluster: upgrade all nodes first"
+            f"this operation requires cluster feature level {DATA_SUBJECTS_LEVEL}: upgrade all nodes first"
         )
     return await SubjectDataReader.of(call.node, call.caller.tenant)
 
@@ -308,7 +308,9 @@ class _ScanLimiter:
     @contextmanager
     def slot(self) -> Iterator[None]:
         if self._count >= scans_max:
-            text = f"{scans_max} exports, searches or checks are under way on this node (limit: scans_max)"
+            text = (
+                f"{scans_max} exports, searches or scans are already running on this node (limit: scans_max)"
+            )
             raise Overloaded(text, limit="scans_max", retry_after_s=5.0)
         self._count += 1
         try:

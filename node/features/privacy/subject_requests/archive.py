@@ -119,10 +119,10 @@ class ExportArchive:
                 self._spooled_file.tell() > 16 * _CHUNK
                 and shutil.disk_usage(self._spool).free < _FREE_BYTES_MIN
             ):
-                raise StorageFull("the disk of this node is too full for the export; ask another node")
+                raise StorageFull("this node has too little free disk space for the export; use another node")
             self._lengths.append(self._spooled_file.write(encrypted))
         except OSError as error:
-            raise StorageFull(f"the export cannot be put together on this node: {error.strerror}") from None
+            raise StorageFull(f"cannot create the export on this node: {error.strerror}") from None
 
     def add_spooled(self, name: str) -> AsyncIterator[bytes]:
         """Add the spooled file to the archive, and yield the resulting ZIP bytes."""

@@ -35,14 +35,14 @@ PLACES: Final = {
     "item": "item of loop",
     "state": "state",
     "signal": "signal",
-    "question": "question of step",
-    "answer": "answer to step",
+    "question": "approval request of step",
+    "answer": "response to step",
     "error": "error of step",
     "note": "note",
     "dead_letter": "dead letter",
     "log": "log of step",
-    "kept": "kept value",
-    "call": "body of call",
+    "kept": "key-value entry",
+    "call": "body of change request",
 }
 """The places where a value can be, each with the label that is shown before its name."""
 _ITEMS_PER_VALUE: Final = 100

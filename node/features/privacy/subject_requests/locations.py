@@ -224,4 +224,4 @@ async def _look_in_history(leader: Coordinator, locations: list[DataLocation]) -
 def require_complete_history(leader: Coordinator) -> None:
     """Raise Unavailable while the leader's history is incomplete, so that no response silently omits executions."""
     if not leader.history_complete:
-        raise Unavailable("the leader copies the history from another node; ask again in a moment")
+        raise Unavailable("the leader is still copying the history from another node; try again in a moment")

@@ -38,12 +38,12 @@ def render_index(summary: Mapping[str, Any], body: str, pages: int) -> str:
     title = f"Records of {summary['login']}" if is_login else f"Data about {summary['subject']}"
     facts = {"Records, newest first": str(summary["counts"]["records"])} if is_login else _facts(summary)
     made = (
-        f'<p class="quiet">As of {_format_time(summary["made_at"])}. Times are UTC. '
-        'The same for programs: <a href="data.json">data.json</a>.</p>'
+        f'<p class="quiet">As of {_format_time(summary["made_at"])}. Times are UTC. Machine-readable '
+        'version: <a href="data.json">data.json</a>.</p>'
     )
     rows = "".join([_row(name, escape(text)) for name, text in facts.items() if text])
     links = " ".join([f'<a href="{page_file_name(page)}">{page}</a>' for page in range(2, pages + 1)])
-    more = f"<nav>It goes on, on page {links}</nav>" if links else ""
+    more = f"<nav>Continued on page {links}</nav>" if links else ""
     return _page(title, made + rows + body + more)
 
 
@@ -55,14 +55,14 @@ def render_later_page(page: int, body: str, *, is_last: bool) -> str:
 
 def render_entry(fields: Mapping[str, Any]) -> str:
     """Render the heading of an execution, a key-value entry or a change request."""
-    titles = {"kept_value": "Kept value", "call": "Request that waits for an agreement"}
+    titles = {"kept_value": "Stored value", "call": "Request awaiting approval"}
     title = titles.get(fields["kind"]) or fields["workflow_id"] or "Process"
     notes = [
         fields["id"],
         fields["status"],
-        fields["presence"] == "in_backups" and "deleted here; backups may still have it",
+        fields["presence"] == "in_backups" and "deleted from this system; backups may still contain it",
         fields["hosts"] and f"sent to {', '.join(fields['hosts'])}",
-        *[f"{name} data kept until {until[:10]}" for name, until in fields["kept_until"].items()],
+        *[f"{name} data retained until {until[:10]}" for name, until in fields["kept_until"].items()],
         *[f"{name} data erased {at[:10]}" for name, at in fields["erased"].items()],
     ]
     when = f", {_format_time(fields['since'])}" if fields["since"] else ""
@@ -77,7 +77,7 @@ def render_value(piece: LocatedValue, html: str) -> str:
 def render_omissions(places: Iterable[tuple[str, str]]) -> str:
     """Render the row that lists the omitted values."""
     named = ", ".join([place_text(*each) for each in places])
-    return _row("left out", escape(f"What may be about other people too, in: {named}"))
+    return _row("left out", escape(f"Data that may also be about other people, in: {named}"))
 
 
 def render_record(fields: Mapping[str, Any]) -> str:
@@ -122,13 +122,13 @@ def _facts(summary: Mapping[str, Any]) -> dict[str, str]:
     return {
         "Limited to": summary["workflow_id"] or "",
         "Processes": ", ".join(runs) or "none",
-        "Kept values": str(totals["kept_values"] or ""),
-        "Waiting requests": str(totals["calls"] or ""),
+        "Stored values": str(totals["kept_values"] or ""),
+        "Pending requests": str(totals["calls"] or ""),
         "Since": (totals["since"] or "")[:10],
         "Kinds of data": "\n".join(kinds),
         "Sent to": ", ".join(totals["hosts"]),
-        "Processes are kept": f"{_format_duration(summary['history_keep_s'])} after their end",
-        "Not included": f"{totals['hidden']} that whoever made this copy may not read"
+        "Processes are retained": f"{_format_duration(summary['history_keep_s'])} after they end",
+        "Not included": f"{totals['hidden']} that the author of this export is not allowed to read"
         if totals["hidden"]
         else "",
     }

@@ -239,19 +239,20 @@ class AuthorizeExport(Query[RetentionPeriods], frozen=True, tag=6):
             name for name in self.classes if not may(Permission.DATA_READ, PolicyResource("Class", name))
         ]:
             raise Forbidden(
-                f"the export would lack the class {', '.join(forbidden)}, which you may not see: that takes "
+                f"the export would omit the class {', '.join(forbidden)}, which you may not read: you need "
                 f'data:read on Class::"{forbidden[0]}"'
             )
         if self.is_barred and not may(Permission.DATA_HELD, TENANT):
             raise Forbidden(
-                "the export would lack data that is kept only because of a hold: a rule has to permit data:held"
+                "the export would omit data that is retained only because of a legal hold: you need a rule "
+                "that permits data:held"
             )
         named = {name: CLASSES.of(leader.state).named(callers_tenant(), name) for name in self.classes}
         known = {name: each for name, each in named.items() if each is not None}
         needing_reason = [name for name, each in known.items() if each.needs_reason]
         if needing_reason and caller is not None and not caller.reason:
             raise RequestInvalid(
-                f"the class {', '.join(needing_reason)} is shown only to who says why",
+                f"you must give a reason to read the class {', '.join(needing_reason)}",
                 code="reason_needed",
                 status=403,
             )

@@ -147,7 +147,7 @@ class SubjectDataReader:
         try:
             return value if encryptor is None else await process_value(encryptor.decrypt, value)
         except DecryptionFailed as error:
-            raise Unavailable(f"a value cannot be opened: {error}") from None
+            raise Unavailable(f"a value cannot be decrypted: {error}") from None
 
     async def unclassified(self, value: bytes) -> bytes:
         """Return the value as any reader of its execution sees it, with empty strings for the classified parts."""

@@ -33,26 +33,37 @@ class WorkflowTotal(Struct, frozen=True, kw_only=True):
 class PersonTotals(Struct, frozen=True, kw_only=True):
     """The totals of all locations of a person's data."""
 
-    executions: Annotated[Count, Doc("Those in backups too.")] = 0
-    kept_values: Annotated[Count, Doc("Of /v1/kv.")] = 0
-    calls: Annotated[Count, Doc("That wait for an agreement.")] = 0
-    dead_letters: Annotated[Count, Doc("Of these executions.")] = 0
-    running: Annotated[Count, Doc("Executions that have not ended.")] = 0
-    shared: Annotated[Count, Doc("Also about other people.")] = 0
-    barred: Annotated[Count, Doc("Would be erased but for a hold.")] = 0
-    in_backups: Annotated[Count, Doc("Gone from the cluster; their keys are not, so backups open.")] = 0
-    hidden: Annotated[Count, Doc("Rules hide them from the caller: they are in no other count.")] = 0
+    executions: Annotated[
+        Count, Doc("The number of executions, including those that exist only in backups.")
+    ] = 0
+    kept_values: Annotated[Count, Doc("The number of entries in the key-value store (/v1/kv).")] = 0
+    calls: Annotated[Count, Doc("The number of pending change requests.")] = 0
+    dead_letters: Annotated[Count, Doc("The number of dead letters of these executions.")] = 0
+    running: Annotated[Count, Doc("The number of running executions.")] = 0
+    shared: Annotated[Count, Doc("The number of entries that are also about other people.")] = 0
+    barred: Annotated[Count, Doc("The number of entries that are retained only because of a legal hold.")] = 0
+    in_backups: Annotated[
+        Count,
+        Doc(
+            "The number of executions that were deleted from the cluster. Their keys still exist, so their "
+            "data in backups can be decrypted."
+        ),
+    ] = 0
+    hidden: Annotated[
+        Count,
+        Doc("The number of executions that access rules hide from the caller. No other count includes them."),
+    ] = 0
     since: NullIfEmpty[Timestamp]
     workflows: list[WorkflowTotal]
     classes: list[str]
-    hosts: Annotated[list[str], Doc("That marked values were sent to.")]
+    hosts: Annotated[list[str], Doc("The hosts that classified data was sent to.")]
 
 
 class LocationIdentity(Struct, frozen=True):
     """The fields that identify a location."""
 
     kind: LocationKind
-    id: Annotated[str, Doc("Of the execution or the call, or the key.")]
+    id: Annotated[str, Doc("The execution ID, the change request ID, or the key of a key-value entry.")]
     workflow_id: str
 
 
@@ -62,14 +73,19 @@ class PersonItem(Struct, frozen=True, kw_only=True):
 
     identity: Flattened[LocationIdentity]
     presence: Presence
-    since: Annotated[NullIfEmpty[Timestamp], Doc("Its start; of what is in backups only, its end.")]
+    since: Annotated[
+        NullIfEmpty[Timestamp], Doc("The start time. For data that exists only in backups, the end time.")
+    ]
     classes: list[str]
-    kept_until: Annotated[dict[str, Timestamp], Doc("By class, where its time runs.")]
-    erased: Annotated[dict[str, Timestamp], Doc("By class.")]
+    kept_until: Annotated[
+        dict[str, Timestamp],
+        Doc("The end of the retention period for each data class whose period has started."),
+    ]
+    erased: Annotated[dict[str, Timestamp], Doc("The time of erasure for each erased data class.")]
     hosts: Sequence[str]
     dead_letters: Count
-    shared: Annotated[bool, Doc("Also about other people.")]
-    barred: Annotated[bool, Doc("Would be erased but for a hold.")]
+    shared: Annotated[bool, Doc("Whether the data is also about other people.")]
+    barred: Annotated[bool, Doc("Whether the data is retained only because of a legal hold.")]
 
 
 class PersonFound(Struct, frozen=True, kw_only=True):
@@ -77,7 +93,8 @@ class PersonFound(Struct, frozen=True, kw_only=True):
 
     totals: OmitIfNone[PersonTotals] = None
     fingerprint: Annotated[
-        OmitIfNone[str], Doc("What those who agree to an export or erasure see in place of the name.")
+        OmitIfNone[str],
+        Doc("The pseudonym that approvers of an export or erasure see instead of the data subject."),
     ] = None
     items: list[PersonItem]
     cursor: str | None
@@ -98,8 +115,10 @@ class PersonReads(Struct, frozen=True, kw_only=True):
     """One page of the reads of a person's data."""
 
     reads: list[PersonRead]
-    hidden: Annotated[Count, Doc("Executions that rules hide from the caller.")]
-    cut: Annotated[Count, Doc("Executions with more reads than are told; the audit log has all.")]
+    hidden: Annotated[Count, Doc("The number of executions that access rules hide from the caller.")]
+    cut: Annotated[
+        Count, Doc("The number of executions with more reads than are listed. The audit log has all reads.")
+    ]
     cursor: str | None
 
 
@@ -108,10 +127,10 @@ class PlaceMatches(Struct, frozen=True, kw_only=True):
 
     workflow_id: str
     place: Annotated[str, Schema(enum=list(PLACES))]
-    name: Annotated[str, Doc("Of the input, step, signal, tag or key.")]
-    text: Annotated[str, Doc("The place, for people.")]
-    count: Annotated[Count, Doc("Executions, or kept values.")]
-    examples: Annotated[list[str], Doc("Ids or keys of some.")]
+    name: Annotated[str, Doc("The name of the input, step, signal, tag or key.")]
+    text: Annotated[str, Doc("A human-readable description of the location.")]
+    count: Annotated[Count, Doc("The number of executions or key-value entries.")]
+    examples: Annotated[list[str], Doc("Sample execution IDs or keys.")]
 
 
 class PiiFinding(Struct, frozen=True):
@@ -126,9 +145,9 @@ class PiiFinding(Struct, frozen=True):
 class ScanCounts(Struct, frozen=True, kw_only=True):
     """The amount of data that a scan has covered."""
 
-    executions: Annotated[Count, Doc("That were looked at.")]
+    executions: Annotated[Count, Doc("The number of executions that were scanned.")]
     kept_values: Count
-    hidden: Annotated[Count, Doc("Executions that rules hide from the caller.")]
+    hidden: Annotated[Count, Doc("The number of executions that access rules hide from the caller.")]
 
 
 class PersonSearched(Struct, frozen=True, kw_only=True):
@@ -144,4 +163,4 @@ class DataChecked(Struct, frozen=True, kw_only=True):
 
     places: list[PiiFinding]
     counts: Flattened[ScanCounts]
-    complete: Annotated[bool, Doc("False: it met its bounds before the end of the sample.")]
+    complete: Annotated[bool, Doc("False if the scan reached a limit before the end of the sample.")]

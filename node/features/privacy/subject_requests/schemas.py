@@ -31,18 +31,18 @@ def _described(schema: Json, description: str) -> Json:
 
 _PLACE: Final = {
     "place": {"enum": list(PLACES)},
-    "name": _described(TEXT, "Of the input, step, signal, tag or key."),
+    "name": _described(TEXT, "The name of the input, step, signal, tag or key."),
 }
 
 
 _VALUE: Final = object_of(
     {
         **_PLACE,
-        "path": _described(_list(COUNT), "Its place in the loops around it."),
+        "path": _described(_list(COUNT), "The value's position in the enclosing loops."),
         "at": TIME,
         "value": {
-            "description": 'Any JSON. {"$file": PATH, "holds": "file" | "text" | "json"} stands for a file or a '
-            "big value, which is at PATH in the archive."
+            "description": 'Any JSON value. {"$file": PATH, "holds": "file" | "text" | "json"} refers to a file or a '
+            "large value, which is at PATH in the archive."
         },
     },
     optional=("at",),
@@ -55,7 +55,8 @@ _ENTRY: Final = object_of(
         "values": _list(_VALUE),
         "left_out": _described(
             _list(object_of({**_PLACE, "count": COUNT})),
-            "Values that are also about other people; the person's own parts of them are among `values`.",
+            "The omitted values, which are also about other people. The parts that are only about this "
+            "person are in `values`.",
         ),
     }
 )
@@ -66,10 +67,10 @@ _HEAD: Final = {
 }
 _PERSON: Final = {
     "subject": TEXT,
-    "workflow_id": _described(TEXT_OR_NULL, "The export is limited to this one."),
+    "workflow_id": _described(TEXT_OR_NULL, "The workflow that the export is limited to."),
     "entries": _list(_ENTRY | {"additionalProperties": False}),
     "totals": SchemaBuilder().inline(PersonTotals),
-    "history_keep_s": _described(SECONDS, "So long an execution is kept after its end."),
+    "history_keep_s": _described(SECONDS, "How long an execution is retained after it ends."),
     "classes": _list(object_of({"name": TEXT, "about": TEXT, "keep_s": {"type": ["number", "null"]}})),
 }
 _RECORD: Final = object_of(

@@ -115,7 +115,7 @@ async def search_for_subject(
 ) -> PersonSearched:
     """Return one page of search results: executions, newest first, and then key-value entries. Raises ApiError."""
     if cursor and not cursor.startswith(_KV_CURSOR_PREFIX) and not cursor.isdigit():
-        raise invalid_value("cursor", "is none of a search")
+        raise invalid_value("cursor", "is not a valid search cursor")
     found: dict[ValuePlace, dict[str, None]] = defaultdict(dict)
 
     def visit(place: ValuePlace, id: str, value: bytes) -> None:
@@ -209,11 +209,11 @@ def _finding(place: ValuePlace, pattern: PiiPattern, ids: dict[str, None]) -> Pi
 def _advice(place: ValuePlace, name: str) -> str:
     tag = f'"class": "{name}"'
     if place.place == "kept":
-        return f"set it again with --class {name} and --subject; keep names out of keys"
+        return f"set it again with --class {name} and --subject; do not put names in keys"
     if place.place in ("tag", "note"):
-        return f"a {place.place} cannot be marked: keep personal data out of it"
+        return f"a {place.place} cannot be classified: do not put personal data in it"
     if place.place == "input":
-        return f"give the input {tag}"
+        return f"add {tag} to the input"
     if place.place == "signal":
-        return f"give the step that waits for it {tag}"
-    return f"mark what the step reads, or give it {tag}"
+        return f"add {tag} to the step that waits for the signal"
+    return f"classify the values that the step reads, or add {tag} to the step"

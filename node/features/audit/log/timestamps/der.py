@@ -30,7 +30,7 @@ class DerValue(NamedTuple):
     def content_as(self, tag: int) -> bytes:
         """Return the content after checking the tag."""
         if self.tag != tag:
-            raise ValueError(f"a value has the tag {self.tag:#04x} in place of {tag:#04x}")
+            raise ValueError(f"a value has the tag {self.tag:#04x} instead of {tag:#04x}")
         return self.content
 
     def children(self, tag: int = SEQUENCE) -> list[DerValue]:
@@ -41,7 +41,7 @@ class DerValue(NamedTuple):
         """Decode an INTEGER."""
         number = int.from_bytes(self.content_as(INTEGER), signed=True)
         if integer(number) != self.encoded:
-            raise ValueError("an integer is not written in the shortest way")
+            raise ValueError("an integer is not minimally encoded")
         return number
 
     def oid(self) -> bytes:
@@ -49,7 +49,7 @@ class DerValue(NamedTuple):
         function.
         """
         if not _ARCS.fullmatch(self.content_as(OID)):
-            raise ValueError("an object identifier is not whole")
+            raise ValueError("an object identifier is incomplete")
         return self.encoded
 
 
@@ -64,9 +64,9 @@ def decode_all(text: bytes) -> list[DerValue]:
             begin += size - 0x80
             size = int.from_bytes(text[start + 2 : begin])
             if size < 0x80 or text[start + 2] == 0:
-                raise ValueError("a length is not said, or not in the shortest way")
+                raise ValueError("a length is indefinite or not minimally encoded")
         if begin + size > len(text):
-            raise ValueError("a value is cut off")
+            raise ValueError("a value is truncated")
         found.append(DerValue(text[start], text[begin : begin + size], text[start : begin + size]))
         start = begin + size
     return found
@@ -76,7 +76,7 @@ def decode_one(text: bytes) -> DerValue:
     """Decode exactly one value. Raises `ValueError`."""
     found = decode_all(text)
     if len(found) != 1:
-        raise ValueError("something follows its end" if found else "it is empty")
+        raise ValueError("it has trailing data" if found else "it is empty")
     return found[0]
 
 

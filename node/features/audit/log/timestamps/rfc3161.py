@@ -58,7 +58,7 @@ def encode_imprint(digest: bytes) -> bytes:
 def parse_timestamp(response: bytes) -> TimestampToken:
     """Parse a `TimeStampResp`. Raises `TimestampInvalid`."""
     if len(response) > STAMP_BYTES_MAX:
-        raise TimestampInvalid("it has more than 1 MiB")
+        raise TimestampInvalid("it is larger than 1 MiB")
     try:
         status, *token = der.decode_one(response).children()
         _check_granted(status)
@@ -69,14 +69,14 @@ def parse_timestamp(response: bytes) -> TimestampToken:
         content_kind, wrapped = enclosed.children()
         (content,) = wrapped.children(der.FIELD)
         if (kind.encoded, content_kind.encoded) != (SIGNED_DATA, STAMP_CONTENT):
-            raise ValueError("something else is in it")
+            raise ValueError("it has an unexpected content type")
         version, _, imprint, _, time, *rest = der.decode_one(content.content_as(der.OCTETS)).children()
         if version.integer() != 1:
             raise ValueError("it has an unknown version")
         nonce = next((each.integer() for each in rest if each.tag == der.INTEGER), None)
         return TimestampToken(_digest_of(imprint), _time_ms(time), nonce, content.content, signed_data)
     except ValueError as error:
-        raise TimestampInvalid("it is no time stamp of RFC 3161, or a damaged one") from error
+        raise TimestampInvalid("it is not an RFC 3161 timestamp, or it is damaged") from error
 
 
 def _check_granted(status: der.DerValue) -> None:
@@ -86,20 +86,20 @@ def _check_granted(status: der.DerValue) -> None:
     ]
     if code.integer() not in _GRANTED:
         reason = b" ".join(texts).decode(errors="replace")[:_REASON_CHARS_MAX]
-        raise TimestampInvalid("it is a refusal" + (f": {reason!r}" if reason else ""))
+        raise TimestampInvalid("the authority rejected the request" + (f": {reason!r}" if reason else ""))
 
 
 def _digest_of(imprint: der.DerValue) -> bytes:
     algorithm, digest = imprint.children()
     name, *_ = algorithm.children()
     if name.encoded != SHA256:
-        raise TimestampInvalid("it is of a digest that is no SHA-256")
+        raise TimestampInvalid("its digest is not SHA-256")
     return digest.content_as(der.OCTETS)
 
 
 def _time_ms(time: der.DerValue) -> int:
     found = _TIME.fullmatch(time.content_as(der.TIME))
     if found is None:
-        raise ValueError("its time is not in UTC, to the second or finer")
+        raise ValueError("its time is not in UTC with a precision of one second or better")
     second = datetime.strptime(found[1].decode(), "%Y%m%d%H%M%S").replace(tzinfo=UTC)
     return int(second.timestamp()) * 1000 + int((found[2] or b"").ljust(3, b"0")[:3])

@@ -41,7 +41,7 @@ class SegmentTimestamper:
             stamp = await fetch_timestamp(self._url, build_statement(segment).digest())
             if stamp.at_ms < segment.until - _CLOCK_SKEW_MS_MAX:
                 skew_s = (segment.until - stamp.at_ms) // 1000
-                raise Unavailable(f"its clock is {skew_s} s behind the cluster's; one of them is wrong")
+                raise Unavailable(f"its clock is {skew_s} s behind the cluster's; one of the clocks is wrong")
             if stamp.at_ms <= segment.until + _AGE_MS_MAX:
                 command = StoreTimestamp(segment.number, stamp.at_ms, stamp.answer)
                 await self._coordinator.commands.propose(command, size=len(stamp.answer))

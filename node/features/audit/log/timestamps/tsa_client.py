@@ -43,7 +43,7 @@ def validate_tsa_url(url: str) -> None:
         is_good = False
     if not is_good or not url.isprintable() or " " in url:
         raise ValueError(
-            "a time stamp authority has an address like https://tsa.example.org or http://HOST:PORT/PATH"
+            "a timestamp authority must be a URL such as https://tsa.example.org or http://HOST:PORT/PATH"
         )
 
 
@@ -53,22 +53,22 @@ async def fetch_timestamp(url: str, digest: bytes, *, timeout_s: float = TIMEOUT
     `url` must have passed `validate_tsa_url`. Raises `Unavailable`, whose message reveals only the scheme, host and
     port of the URL.
     """
-    authority = f"the time stamp authority {URL(url).origin()}"
+    authority = f"the timestamp authority {URL(url).origin()}"
     nonce = secrets.randbits(63)
     try:
         async with asyncio.timeout(timeout_s):
             body = await _post(url, encode_request(digest, nonce), authority)
     except TimeoutError:
-        raise Unavailable(f"{authority} did not answer within {timeout_s:g} s") from None
+        raise Unavailable(f"{authority} did not respond within {timeout_s:g} s") from None
     except (aiohttp.ClientError, OSError, ValueError) as error:
         # The original error may contain the URL.
         raise Unavailable(f"{authority} {_describe_error(error)}") from None
     try:
         token = verify_timestamp(body, digest, ())  # An invalid timestamp would stay in the archive forever.
         if token.nonce != nonce:
-            raise TimestampInvalid("it is the answer to another request (its nonce is not ours)")
+            raise TimestampInvalid("it is the response to another request (the nonce does not match)")
     except TimestampInvalid as error:
-        raise Unavailable(f"the answer of {authority} is of no use: {error}") from None
+        raise Unavailable(f"the response from {authority} is invalid: {error}") from None
     return GrantedTimestamp(body, token.at_ms)
 
 
@@ -78,24 +78,26 @@ async def _post(url: str, request: bytes, authority: str) -> bytes:
         session.post(url, data=request, headers=_HEADERS, allow_redirects=False) as response,
     ):
         if response.status != 200:
-            hint = ": give the address to which it leads" if 300 <= response.status < 400 else ""
-            raise Unavailable(f"{authority} answers with status {response.status}{hint}")
+            hint = ": use the URL that it redirects to" if 300 <= response.status < 400 else ""
+            raise Unavailable(f"{authority} returned status {response.status}{hint}")
         body = b""
         async for part in response.content.iter_chunked(_RESPONSE_BYTES_MAX):
             body += part
             if len(body) > _RESPONSE_BYTES_MAX:
-                raise Unavailable(f"{authority} answers with more than {_RESPONSE_BYTES_MAX // 1024} kB")
+                raise Unavailable(f"{authority} returned more than {_RESPONSE_BYTES_MAX // 1024} kB")
         return body
 
 
 def _describe_error(error: Exception) -> str:
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         reason = getattr(error.certificate_error, "verify_message", "it cannot be verified")
-        return f"has a TLS certificate that is not trusted ({reason}): name its CA in SSL_CERT_FILE"
+        return (
+            f"has a TLS certificate that is not trusted ({reason}): set SSL_CERT_FILE to its CA certificate"
+        )
     if isinstance(error, aiohttp.ClientSSLError):
-        return "does not speak TLS: is its address http://?"
+        return "does not use TLS: check whether its URL should start with http://"
     if isinstance(error, aiohttp.ClientConnectorDNSError):
-        return "cannot be reached: its name is not known"
+        return "cannot be reached: its host name cannot be resolved"
     if isinstance(error, aiohttp.ClientConnectorError):
         return "cannot be reached" + (f": {os.strerror(error.errno)}" if error.errno else "")
-    return f"gave no whole answer ({type(error).__name__})"
+    return f"sent an incomplete response ({type(error).__name__})"

@@ -80,7 +80,7 @@ class _RangeReader(io.RawIOBase):
     def readinto(self, buffer: Any) -> int:
         chunk = b"" if self._has_ended else self._store.read(self._name, self._start, len(buffer))
         if chunk is None:
-            raise OSError(errno.ENOENT, "the bucket lists it, and does not have it", self._name)
+            raise OSError(errno.ENOENT, "the bucket lists this object, but it does not exist", self._name)
         buffer[: len(chunk)] = chunk
         self._start, self._has_ended = self._start + len(chunk), len(chunk) < len(buffer)
         return len(chunk)

@@ -105,7 +105,10 @@ def verify_archive(
     folders, authority_files = _list_files(files)
     if not folders:
         raise AuditVerificationError(
-            "missing", "no file CLUSTER/segments/… is there: is this the top of an archive?", None, 1
+            "missing",
+            "found no files under CLUSTER/segments/: check that this is the root of an archive",
+            None,
+            1,
         )
     selected = {cluster: _segments_from(start, segments) for cluster, segments in sorted(folders.items())}
     done, total = 0, sum(map(len, selected.values()))
@@ -199,17 +202,15 @@ class _SegmentCheck:
         segment, head = signed.segment, signed.seal.head
         stem = f"{segment.number:010}-{segment.hash[:16]}"
         if files.stems != {stem}:
-            raise AuditVerificationError("moved", f"under its name is the seal of {stem}")
+            raise AuditVerificationError("moved", f"its file contains the seal of {stem}")
         if head.cluster != self.cluster:
-            raise AuditVerificationError("moved", f"its seal is of cluster {head.cluster[:40]!r}")
+            raise AuditVerificationError("moved", f"its seal belongs to cluster {head.cluster[:40]!r}")
         common.check_signed(signed.seal, self._trusted)
         at = None
         try:
             if head.chain == archive_format.CHAIN_COMPLETE and segment.first <= segment.last:
                 if _RECORDS not in files.suffixes:
-                    raise AuditVerificationError(
-                        "records", f"the file of its records, {stem}{_RECORDS}, is not there"
-                    )
+                    raise AuditVerificationError("records", f"its records file, {stem}{_RECORDS}, is missing")
                 with self.files.open(self._name(files, _RECORDS)) as file:
                     check_records(file, segment)
             if _STAMP in files.suffixes:
@@ -235,13 +236,13 @@ class _SegmentCheck:
     def _read_signed_segment(self, files: _SegmentFiles) -> SignedSegment:
         if archive_format.SEAL_SUFFIX not in files.suffixes:
             if files.suffixes:
-                raise AuditVerificationError("missing", "its seal is not there")
+                raise AuditVerificationError("missing", "its seal is missing")
             raise AuditVerificationError(
-                "missing", "it is not there (if old segments were deleted on purpose, say --from NUMBER)"
+                "missing", "it is missing (if old segments were deleted on purpose, use --from NUMBER)"
             )
         if len(files.stems) > 1:
             raise AuditVerificationError(
-                "doubled", f"it is there under several names: {', '.join(sorted(files.stems)[:3])}"
+                "doubled", f"it exists under several names: {', '.join(sorted(files.stems)[:3])}"
             )
         content = _read_bounded(self.files, self._name(files, archive_format.SEAL_SUFFIX))
         try:
@@ -284,7 +285,7 @@ class _Chain:
     def _check_follows(self, segment: SegmentStatement) -> None:
         if segment.last < segment.first:
             raise AuditVerificationError(
-                "chain", f"it ends with record {segment.last}, before its first, {segment.first}"
+                "chain", f"its last record, {segment.last}, comes before its first, {segment.first}"
             )
         if self.checked:
             first, previous = self.checked[-1].segment.last + 1, self.checked[-1].segment.hash
@@ -294,11 +295,12 @@ class _Chain:
             return
         if segment.first != first:
             raise AuditVerificationError(
-                "chain", f"it begins with record {segment.first}, where record {first} belongs"
+                "chain", f"it starts with record {segment.first} instead of record {first}"
             )
         if segment.previous != previous:
             raise AuditVerificationError(
-                "chain", "it goes on from other records than are before it: one side was written anew"
+                "chain",
+                "it does not continue the hash chain of the preceding records: either it or they were rewritten",
             )
 
     def finish(self, late_hours: float) -> VerifiedClusterFolder:
@@ -327,23 +329,26 @@ class _Chain:
     def unchecked(self) -> Iterator[str]:
         """Yield a description of each thing that the files cannot prove."""
         if self.start > 1:
-            yield f"the segments before {self.start}, and that this one follows them"
+            yield f"the segments before {self.start}, and whether this one follows them"
         if missing := self._records(archive_format.CHAIN_MISSING):
-            yield f"{_format_ranges('record', missing)}: the cluster had to let that go before it was archived"
+            yield f"{_format_ranges('record', missing)}: deleted by the cluster before archiving"
         if elsewhere := self._records(archive_format.CHAIN_ELSEWHERE):
-            yield f"{_format_ranges('record', elsewhere)}: the cluster wrote that to another archive or folder"
+            yield f"{_format_ranges('record', elsewhere)}: written to another archive or folder"
         covered = max(
             (each.segment.number for each in self.checked if each.stamped_at is not None), default=0
         )
         unstamped = [each.segment.number for each in self.checked if each.stamped_at is None]
         if early := _merge_ranges((number, number) for number in unstamped if number < covered):
-            yield f"the time of {_format_ranges('segment', early)}: only the time stamp of a later segment covers it"
+            yield f"the time of {_format_ranges('segment', early)}: covered only by the timestamp of a later segment"
         if uncovered := _merge_ranges((number, number) for number in unstamped if number > covered):
-            yield f"the time of {_format_ranges('segment', uncovered)}: without a time stamp it is the cluster's word"
+            yield (
+                f"the time of {_format_ranges('segment', uncovered)}: no timestamp confirms the time that "
+                "the cluster recorded"
+            )
         last = self.checked[-1].segment
         yield (
-            f"whether segments behind {last.number} were removed: compare record {last.last}, of "
-            f"{common.format_time(last.until)}, with what the cluster or a stream of its records has"
+            f"whether segments after {last.number} were removed: compare record {last.last}, dated "
+            f"{common.format_time(last.until)}, with the last record in the cluster or in an audit stream"
         )
 
     def _records(self, chain: str) -> list[tuple[int, int]]:

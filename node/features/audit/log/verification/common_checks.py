@@ -32,7 +32,7 @@ DOCUMENT_BYTES_MAX: Final = 1024 * 1024
 NUMBER_MAX: Final = 2**63 - 1
 LATE_HOURS: Final = 24.0
 HASH: Final = re.compile("[0-9a-f]{64}")
-NO_TSA_CA: Final = "who made the time stamps: give the time stamp authority's CA certificate with --tsa-ca"
+NO_TSA_CA: Final = "who issued the timestamps: pass the timestamp authority's CA certificate with --tsa-ca"
 _EARLY_MS_MAX: Final = 5 * 60_000  # Allows for clock skew.
 _HOUR_MS: Final = 3_600_000
 _Document = TypeVar("_Document")
@@ -63,7 +63,7 @@ def parse_json(text: str) -> Any:
     try:
         return json.loads(text, parse_constant=_no_constant)
     except json.JSONDecodeError as error:
-        raise ValueError(f"it is no JSON ({error})") from None
+        raise ValueError(f"it is not valid JSON ({error})") from None
     except RecursionError:
         raise ValueError("it is nested too deeply") from None
 
@@ -75,7 +75,7 @@ def _no_constant(name: str) -> NoReturn:
 def parse_document(content: bytes) -> Any:
     """Parse a JSON metadata file of an archive. Raises `ValueError`."""
     if len(content) > DOCUMENT_BYTES_MAX:
-        raise ValueError("it has more than 1 MiB")
+        raise ValueError("it is larger than 1 MiB")
     return parse_json(content.decode())
 
 
@@ -100,7 +100,7 @@ def parse_signed_segment(value: Any) -> SignedSegment:
     signed = convert_json(value, SignedSegment)
     segment, head = signed.segment, signed.seal.head
     if segment.format != archive_format.SEGMENT_FORMAT:
-        raise ValueError(f"it has the format {segment.format[:40]!r}, which this version does not know")
+        raise ValueError(f"it has the format {segment.format[:40]!r}, which this version does not support")
     numbers = (segment.number, segment.first, segment.last, segment.since, segment.until)
     _check_field_formats(signed.seal, numbers, (segment.previous, segment.hash, segment.root))
     if head.chain not in (
@@ -108,9 +108,9 @@ def parse_signed_segment(value: Any) -> SignedSegment:
         archive_format.CHAIN_MISSING,
         archive_format.CHAIN_ELSEWHERE,
     ):
-        raise ValueError(f"it is of {head.chain[:40]!r}, not of a segment")
+        raise ValueError(f"it is for the chain {head.chain[:40]!r}, not for a segment")
     if (head.number, head.hash) != (segment.number, segment.digest().hex()):
-        raise ValueError("what it says of the segment is not what was sealed: it was changed")
+        raise ValueError("its description of the segment was changed after it was signed")
     return signed
 
 
@@ -118,27 +118,27 @@ def _check_field_formats(seal: SignedHead, numbers: Iterable[int] = (), hashes: 
     msgspec.json.encode(seal)  # Rejects lone surrogates.
     head = seal.head
     if head.format != FORMAT:
-        raise ValueError(f"its head has the format {head.format[:40]!r}, which this version does not know")
+        raise ValueError(f"its head has the format {head.format[:40]!r}, which this version does not support")
     if not all(0 <= each <= NUMBER_MAX for each in (head.number, head.at, *numbers)):
-        raise ValueError("a number in it is below 0 or beyond 63 bits")
+        raise ValueError("it contains a number that is negative or larger than 63 bits")
     if not all(HASH.fullmatch(each) for each in (head.hash, *hashes)):
-        raise ValueError("a hash in it is not 64 lower-case hexadecimal digits")
+        raise ValueError("it contains a hash that is not 64 lowercase hexadecimal digits")
 
 
 def check_signed(seal: SignedHead, trusted: Sequence[x509.Certificate]) -> None:
     """Raise `AuditVerificationError` unless the seal's signature is valid under a trusted CA."""
     if not trusted:
         raise AuditVerificationError(
-            "signature", "no CA is known by which to check its seal: give the cluster's with --ca"
+            "signature", "there is no CA to verify its seal: pass the cluster's CA certificate with --ca"
         )
     try:
         from_base64(seal.signature)
         verify_signed_head(seal, trusted)
     except SignedHeadInvalid as error:
-        raise AuditVerificationError("signature", f"its seal does not hold: {error}") from None
+        raise AuditVerificationError("signature", f"its seal is invalid: {error}") from None
     except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
         raise AuditVerificationError(
-            "signature", "its seal does not hold: its signature or certificate cannot be read"
+            "signature", "its seal is invalid: its signature or certificate cannot be read"
         ) from None
 
 
@@ -193,7 +193,10 @@ def resolve_trusted_authorities(
 def describe_assumed_trust(cluster: str, found: Sequence[tuple[x509.Certificate, SignedHead | None]]) -> str:
     """Return the notice to show when the user supplied no CA."""
     names = ", ".join(fingerprint_of(certificate) for certificate, vouched in found if vouched is None)
-    return f"who signed for cluster {cluster}: give its CA certificate with --ca. Taken on trust: SHA-256 {names}"
+    return (
+        f"who signed for cluster {cluster}: pass its CA certificate with --ca. Trusted without "
+        f"verification: SHA-256 {names}"
+    )
 
 
 def verify_segment_timestamp(
@@ -207,12 +210,12 @@ def verify_segment_timestamp(
         token = verify_timestamp(stamp, segment.digest(), authorities, check_issuer=not authorities)
         at = token.at_ms // 1000 * 1000
     except TimestampInvalid as error:
-        raise AuditVerificationError("stamp", f"its time stamp does not hold: {error}") from None
+        raise AuditVerificationError("stamp", f"its timestamp is invalid: {error}") from None
     if segment.until - at > _EARLY_MS_MAX:
         raise AuditVerificationError(
             "stamp",
-            f"its time stamp is of {format_time(at)}, before its last record, of {format_time(segment.until)}: "
-            "the cluster's clock or the authority's was wrong",
+            f"its timestamp ({format_time(at)}) is earlier than its last record "
+            f"({format_time(segment.until)}): the cluster's clock or the authority's clock was wrong",
         )
     return at
 
@@ -223,9 +226,9 @@ def late_timestamp_error(until: int, outside_time: int, late_hours: float) -> Au
         return None
     return AuditVerificationError(
         "late",
-        f"it ends at {format_time(until)} and has no time stamp before "
-        f"{format_time(outside_time)}: it was written anew, "
-        f"or the authority was away. If that is known, --late {-((until - outside_time) // _HOUR_MS)} allows it",
+        f"it ends at {format_time(until)} and has no timestamp before {format_time(outside_time)}: it was "
+        "rewritten, or the authority was unavailable. If you know of such an outage, allow the delay with "
+        f"--late {-((until - outside_time) // _HOUR_MS)}",
     )
 
 

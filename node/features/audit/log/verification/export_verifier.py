@@ -126,7 +126,7 @@ class _ExportVerifier:
             line = _line_of(text)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
             raise ChainBroken(
-                f"line {line_number} is no line of an export ({error}): it was changed or cut off",
+                f"line {line_number} is not a valid export line ({error}): it was changed or truncated",
                 line=line_number,
                 number=self._next(),
             ) from error
@@ -134,7 +134,7 @@ class _ExportVerifier:
             self._check_signed_head(line_number, line.seal)
         elif self._first_head is None:
             raise ChainBroken(
-                "the export does not begin with a seal: its beginning was removed", line=line_number
+                "the export does not start with a seal: its start was removed", line=line_number
             )
         else:
             self._check_record(line_number, text, line)
@@ -162,15 +162,14 @@ class _ExportVerifier:
             self._withheld += 1
         if text.rstrip(b"\r\n") != canonical:
             raise ChainBroken(
-                f"record {expected} (line {line_number}) has something beside its hash and its text: it was changed",
+                f"record {expected} (line {line_number}) contains more than its hash and its text: it was changed",
                 line=line_number,
                 number=expected,
             )
         self._hash = link(self._hash, record_digest)
         if line.hash != self._hash.hex():
             raise ChainBroken(
-                f"record {expected} (line {line_number}) does not fit its hash: "
-                "it was changed, or put in the place of another",
+                f"record {expected} (line {line_number}) does not match its hash: it was changed or replaced",
                 line=line_number,
                 number=expected,
             )
@@ -188,22 +187,22 @@ class _ExportVerifier:
                 verify_signed_head(seal, self._authorities)
             except SignedHeadInvalid as error:
                 raise ChainBroken(
-                    f"the seal in line {line_number} does not hold: {error}", line=line_number
+                    f"the seal in line {line_number} is invalid: {error}", line=line_number
                 ) from error
         if self._first_head is None:
             self._first_head = head
             self._number, self._hash = head.number, _decode_hash(head.hash)
             if head.number == 0 and self._hash != START:
-                raise ChainBroken("the chain does not begin as every chain does", line=line_number)
+                raise ChainBroken("the chain does not start with the standard initial hash", line=line_number)
         elif (head.chain, head.cluster) != (self._first_head.chain, self._first_head.cluster):
             raise ChainBroken(
-                f"the seal in line {line_number} is of another chain or cluster", line=line_number
+                f"the seal in line {line_number} belongs to another chain or cluster", line=line_number
             )
         elif head.number != self._number:
             missing = self._number + 1 if head.number > self._number else head.number + 1
             raise ChainBroken(
-                f"the seal in line {line_number} is of record {head.number}, "
-                f"and the record before it is {self._number}: "
+                f"the seal in line {line_number} is for record {head.number}, but the record before it is "
+                f"{self._number}: "
                 + ("records are missing" if head.number > self._number else "records were added"),
                 line=line_number,
                 number=missing,
@@ -211,9 +210,8 @@ class _ExportVerifier:
         elif head.hash != self._hash.hex():
             first = self._head.number + 1 if self._head is not None else self._number
             raise ChainBroken(
-                f"records {first} to {self._number} are not those that were "
-                f"sealed (line {line_number}): one of them was "
-                "changed, and the hashes behind it were made anew",
+                f"records {first} to {self._number} do not match their seal (line {line_number}): one of "
+                "them was changed, and the later hashes were recomputed",
                 line=line_number,
                 number=first,
             )
@@ -225,7 +223,7 @@ class _ExportVerifier:
             raise ChainBroken("the export is empty", line=0)
         if self._head.number != self._number or line < 2:
             raise ChainBroken(
-                f"the export ends behind record {self._number} without a seal: what followed was cut off",
+                f"the export ends after record {self._number} without a seal: it was truncated",
                 line=line,
                 number=self._number + 1,
             )
@@ -252,10 +250,10 @@ def _decode_hash(text: str) -> bytes:
 
 def _out_of_order(line_number: int, expected: int, found: int | None) -> str:
     if found is None:
-        return f"line {line_number} should hold record {expected}, and holds none"
+        return f"line {line_number} should contain record {expected}, but contains no record"
     if found > expected:
         return f"record {expected} is missing: line {line_number} has record {found}"
     return (
-        f"line {line_number} should hold record {expected}, "
-        f"and holds record {found}: it was moved, repeated or added"
+        f"line {line_number} should contain record {expected}, but contains record {found}: it was moved, "
+        "repeated or added"
     )

@@ -42,7 +42,7 @@ def parallel_map(
             while pending:
                 yield pending.popleft().result()
     except BrokenExecutor:
-        raise OSError("a process that took part was ended, perhaps for lack of memory") from None
+        raise OSError("a verification process was killed, possibly because it ran out of memory") from None
 
 
 def _init_process(work: Callable[[Any], Any], lifeline: Connection) -> None:

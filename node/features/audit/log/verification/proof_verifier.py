@@ -77,9 +77,9 @@ def verify_proof(
         raise
     unchecked = [] if authorities else [common.describe_assumed_trust(cluster, found)]
     if at is None:
-        advice = "" if segment.number else ". Its segment was still open: prove it again in an hour"
+        advice = "" if segment.number else ". Its segment was still open: request the proof again in an hour"
         unchecked.append(
-            f"since when the record is there: without a time stamp that is the cluster's word{advice}"
+            f"when the record was written: no timestamp confirms the time that the cluster recorded{advice}"
         )
     elif not time_authorities:
         unchecked.append(common.NO_TSA_CA)
@@ -89,23 +89,23 @@ def verify_proof(
 def _read(content: bytes) -> tuple[_ProofFields, SignedSegment]:
     try:
         if len(content) > PROOF_BYTES_MAX:
-            raise ValueError("it has more than 16 MiB")
+            raise ValueError("it is larger than 16 MiB")
         text = content.decode(detect_encoding(content))
         if not text.strip():
             raise ValueError("it is empty")
         value = common.parse_json(text)
         proof = common.convert_json(value, _ProofFields)
         if proof.format != archive_format.PROOF_FORMAT:
-            raise ValueError(f"it has the format {proof.format[:40]!r}, which this version does not know")
+            raise ValueError(f"it has the format {proof.format[:40]!r}, which this version does not support")
         f"{proof.record}{proof.stamp}".encode()  # Rejects lone surrogates.
         if not all(map(common.HASH.fullmatch, proof.path)):
-            raise ValueError("a hash of its path is not 64 lower-case hexadecimal digits")
+            raise ValueError("a hash in its path is not 64 lowercase hexadecimal digits")
         signed = common.parse_signed_segment(value)
         if signed.seal.head.chain != archive_format.CHAIN_COMPLETE:
-            raise ValueError("its seal is of a segment without records")
+            raise ValueError("its seal is for a segment without records")
     except UnicodeError:
         raise AuditVerificationError(
-            "seal", "it cannot be read as a proof: it is no text in UTF-8 or UTF-16"
+            "seal", "it cannot be read as a proof: it is not UTF-8 or UTF-16 text"
         ) from None
     except ValueError as error:
         raise AuditVerificationError("seal", f"it cannot be read as a proof: {error}") from None
@@ -117,18 +117,20 @@ def _verify_inclusion(proof: _ProofFields, segment: SegmentStatement, *, is_reco
         text = proof.record.encode()
         begin = parse_number_and_time(text)
         if begin is None or len(text) > TEXT_BYTES_MAX or b"\n" in text:
-            raise ValueError("it does not look like one")
+            raise ValueError("it does not have the structure of a proof")
         record: dict[str, Any] = common.parse_json(proof.record)
     except ValueError:
-        raise AuditVerificationError("records", "what it has as its record is not the text of one") from None
+        raise AuditVerificationError(
+            "records", "its `record` field does not contain an audit record"
+        ) from None
     index, size = begin[0] - segment.first, segment.last - segment.first + 1
     path = [bytes.fromhex(each) for each in proof.path]
     if not verify_inclusion(bytes.fromhex(segment.root), leaves_of([text])[0], index, size, path):
-        problem = f"record {begin[0]} is not the one that was sealed: it or its path was changed"
+        problem = f"record {begin[0]} does not match the seal: the record or its path was changed"
         if is_recoded and not text.isascii():
             problem += (
-                ". PowerShell's `>` may have done that to its letters outside ASCII: save it again after "
-                "`[Console]::OutputEncoding = [Text.Encoding]::UTF8`"
+                ". PowerShell's `>` may have changed its non-ASCII characters: run "
+                "`[Console]::OutputEncoding = [Text.Encoding]::UTF8` and save it again"
             )
         raise AuditVerificationError("records", problem)
     return record
@@ -138,4 +140,4 @@ def _decode_timestamp(stamp: str) -> bytes:
     try:
         return common.from_base64(stamp)
     except ValueError:
-        raise AuditVerificationError("stamp", "its time stamp is not in base64") from None
+        raise AuditVerificationError("stamp", "its timestamp is not base64") from None

@@ -47,7 +47,9 @@ def check_records(file: IO[bytes], segment: SegmentStatement) -> None:
             _check_numbers(texts, number)
         number += len(texts)
         if number - 1 > segment.last:
-            raise AuditVerificationError("records", f"records were added behind {segment.last}, its last")
+            raise AuditVerificationError(
+                "records", f"records were added after its last record, {segment.last}"
+            )
         for text in texts:
             # Inlines `link`, to save two calls per record.
             chain = sha256(chain + sha256(text).digest()).digest()
@@ -57,18 +59,20 @@ def check_records(file: IO[bytes], segment: SegmentStatement) -> None:
             del leaves[:_LEAVES]
         first, last = first or texts[0], texts[-1]
     if number <= segment.last:
-        raise AuditVerificationError("records", f"its records from {number} to {segment.last} were cut off")
+        raise AuditVerificationError(
+            "records", f"its records {number} to {segment.last} are missing from the end"
+        )
     if chain.hex() != segment.hash:
         raise AuditVerificationError(
             "records",
-            f"records {segment.first} to {segment.last} are not those that were sealed: one at least was changed",
+            f"records {segment.first} to {segment.last} do not match their seal: at least one was changed",
         )
     if root_of([*roots, root_of(leaves)] if leaves else roots).hex() != segment.root:
-        raise AuditVerificationError("records", "its records do not give the root that its seal says")
+        raise AuditVerificationError("records", "its records do not match the Merkle root in its seal")
     ends = (parse_number_and_time(first), parse_number_and_time(last))
     if ends != ((segment.first, segment.since), (segment.last, segment.until)):
         raise AuditVerificationError(
-            "records", "its first or last record is of another time than its seal says"
+            "records", "the time of its first or last record does not match its seal"
         )
 
 
@@ -77,12 +81,12 @@ def _check_numbers(texts: Sequence[bytes], first: int) -> None:
         found = parse_number_and_time(text)
         if found is None:
             raise AuditVerificationError(
-                "records", f"where record {expected} belongs is a line that is no record"
+                "records", f"expected record {expected}, but found a line that is not a record"
             )
         if found[0] != expected:
             what = "was removed or moved" if found[0] > expected else "was added, repeated or moved"
             raise AuditVerificationError(
-                "records", f"where record {expected} belongs is record {found[0]}: one {what}"
+                "records", f"expected record {expected}, but found record {found[0]}: a record {what}"
             )
 
 
@@ -91,12 +95,12 @@ def _blocks(file: IO[bytes]) -> Iterator[bytes]:
     partial_line = b""
     for part in _decompress(file):
         if len(partial_line) + len(part.partition(b"\n")[0]) > TEXT_BYTES_MAX:
-            raise AuditVerificationError("records", "a line of its records has more than 1 MiB")
+            raise AuditVerificationError("records", "a line in its records file is larger than 1 MiB")
         block, ended, partial_line = (partial_line + part).rpartition(b"\n")
         if ended:
             yield block
     if partial_line:
-        raise AuditVerificationError("records", "the last line of its records is cut off")
+        raise AuditVerificationError("records", "the last line of its records file is truncated")
 
 
 def _decompress(file: IO[bytes]) -> Iterator[bytes]:
@@ -109,10 +113,8 @@ def _decompress(file: IO[bytes]) -> Iterator[bytes]:
                 yield member.decompress(packed, _BLOCK_BYTES)
             except zlib.error as error:
                 raise AuditVerificationError(
-                    "records", f"the file of its records is damaged, or no gzip ({error})"
+                    "records", f"its records file is damaged or not in gzip format ({error})"
                 ) from None
             packed, member = (member.unused_data, None) if member.eof else (member.unconsumed_tail, member)
     if member is not None:
-        raise AuditVerificationError(
-            "records", "the file of its records is cut off, or has something behind its end"
-        )
+        raise AuditVerificationError("records", "its records file is truncated or has trailing data")

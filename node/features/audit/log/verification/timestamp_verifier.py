@@ -72,7 +72,7 @@ def verify_timestamp(
     """
     token = parse_timestamp(response)
     if token.digest != digest:
-        raise TimestampInvalid("it is of another digest")
+        raise TimestampInvalid("it is for a different digest")
     try:
         with warnings.catch_warnings(action="ignore"):  # Third-party certificates can trigger warnings.
             _check_signed(token, authorities, check_issuer)
@@ -85,10 +85,10 @@ def _check_signed(token: TimestampToken, authorities: Sequence[x509.Certificate]
     version, algorithms, _, *optional, signers = token.signed_data
     version.integer()
     if [each.tag for each in optional] not in ([der.FIELD], [der.FIELD, der.FIELD + 1]):
-        raise TimestampInvalid("it does not carry the certificate that signed it")
+        raise TimestampInvalid("it does not include the certificate that signed it")
     carried = [x509.load_der_x509_certificate(each.encoded) for each in optional[0].children(der.FIELD)]
     if len(carried) > _CERTIFICATES_MAX:
-        raise TimestampInvalid(f"it carries more than {_CERTIFICATES_MAX} certificates")
+        raise TimestampInvalid(f"it includes more than {_CERTIFICATES_MAX} certificates")
     for each in carried:
         _check_encoding(each)
     (signer_info,) = signers.children(der.SET)
@@ -96,9 +96,9 @@ def _check_signed(token: TimestampToken, authorities: Sequence[x509.Certificate]
     version.integer()
     _algorithm_oid(signed_by)  # This field is unsigned, so the key type decides the algorithm.
     if [each.tag for each in unsigned] not in ([], [der.FIELD + 1]):
-        raise ValueError("something follows the signature")
+        raise ValueError("there is data after the signature")
     if _algorithm_oid(algorithm) not in [_algorithm_oid(each) for each in algorithms.children(der.SET)]:
-        raise ValueError("the signer's hash is not announced")
+        raise ValueError("the signer's hash algorithm is not declared")
     hash = _HASHES.get(_algorithm_oid(algorithm))
     if hash is None:
         raise TimestampInvalid("it is signed with a hash that is not SHA-256, SHA-384 or SHA-512")
@@ -113,7 +113,7 @@ def _check_signed(token: TimestampToken, authorities: Sequence[x509.Certificate]
     content = hashes.Hash(hash)
     content.update(token.content)
     if content_digest.content_as(der.OCTETS) != content.finalize():
-        raise TimestampInvalid("its signature is of another time or digest than it says")
+        raise TimestampInvalid("its signature does not match its time or digest")
     _check_signing_certificate(signer, signed_attributes)
     _check_purpose(signer)
     at = datetime.fromtimestamp(token.at_ms // 1000, UTC)
@@ -137,7 +137,7 @@ def _check_encoding(certificate: x509.Certificate) -> None:
 def _algorithm_oid(algorithm: der.DerValue) -> bytes:
     name, *parameters = algorithm.children()
     if len(parameters) > 1:
-        raise ValueError("an algorithm has one value for its parameters")
+        raise ValueError("an algorithm must have at most one parameter value")
     if any(each.tag != der.SEQUENCE and each.encoded != der.encode(der.NULL) for each in parameters):
         raise ValueError("the parameters of an algorithm are malformed")
     return name.oid()
@@ -148,7 +148,7 @@ def _signer_among(carried: Sequence[x509.Certificate], signer_id: der.DerValue) 
     for each in carried:
         if each.serial_number == serial.integer() and each.issuer.public_bytes() == issuer.encoded:
             return each
-    raise TimestampInvalid("it does not carry the certificate that signed it")
+    raise TimestampInvalid("it does not include the certificate that signed it")
 
 
 def _check_signature(
@@ -163,7 +163,7 @@ def _check_signature(
         else:
             raise InvalidSignature
     except InvalidSignature:
-        raise TimestampInvalid("its signature is no good one of ECDSA or RSA (PKCS #1 v1.5)") from None
+        raise TimestampInvalid("its signature is not a valid ECDSA or RSA (PKCS #1 v1.5) signature") from None
 
 
 def _check_signing_certificate(signer: x509.Certificate, attributes: dict[bytes, der.DerValue]) -> None:
@@ -183,7 +183,7 @@ def _check_signing_certificate(signer: x509.Certificate, attributes: dict[bytes,
         hash = _HASHES[_algorithm_oid(named)]
         named, *_ = rest
     if named.content_as(der.OCTETS) != signer.fingerprint(hash):
-        raise TimestampInvalid("its signature names another certificate than it carries")
+        raise TimestampInvalid("its signature refers to a certificate other than the included one")
 
 
 def _check_purpose(signer: x509.Certificate) -> None:
@@ -204,7 +204,7 @@ def _check_purpose(signer: x509.Certificate) -> None:
         )
         is_for_stamps &= (key_usage.digital_signature or key_usage.content_commitment) and not any(others)
     if not is_for_stamps:
-        raise TimestampInvalid("the certificate that signed it is not one for time stamps alone")
+        raise TimestampInvalid("the certificate that signed it is not restricted to timestamping")
 
 
 def _check_trusted(
@@ -216,22 +216,20 @@ def _check_trusted(
     for below in range(len(carried) + 1):
         if not _is_valid(certificate, at):
             raise TimestampInvalid(
-                f"it is of {at:%Y-%m-%d}, when a certificate of its authority was not valid"
+                f"it is dated {at:%Y-%m-%d}, when a certificate of its authority was not valid"
             )
         if any(
             each.critical and not isinstance(each.value, _SUPPORTED_EXTENSIONS)
             for each in certificate.extensions
         ):
-            raise TimestampInvalid(
-                "a certificate of its authority has a critical extension that is not known here"
-            )
+            raise TimestampInvalid("a certificate of its authority has an unknown critical extension")
         if certificate in authorities:
             return
         issuers = [each for each in (*authorities, *carried) if _has_issued(each, certificate, below)]
         if not issuers:
             break
         certificate = next((each for each in issuers if _is_valid(each, at)), issuers[0])
-    raise TimestampInvalid("it was made by another authority than was given with --tsa-ca")
+    raise TimestampInvalid("it was not issued by the authority given with --tsa-ca")
 
 
 def _check_carried_issuer(
