@@ -970,6 +970,6 @@ def _alive_message_for(row: Member) -> Alive:
 def _check_meta_size(meta: bytes, settings: GossipSettings) -> None:
     if len(meta) > settings.meta_bytes_max:
         raise MetaTooLarge(
-            f"metadata has {len(meta)} bytes, at most {settings.meta_bytes_max} are spread; "
-            "shorten labels or queues"
+            f"the metadata has {len(meta)} bytes, but the limit is {settings.meta_bytes_max}; shorten the "
+            "labels or queue names"
         )

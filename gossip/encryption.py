@@ -72,7 +72,7 @@ class Keyring:
         """Add `key` for decryption. Raises `SettingsInvalid`."""
         hint = _key_hint(key)
         if hint not in self._keys and len(self._keys) >= self.keys_max:
-            raise SettingsInvalid(f"the keyring holds {self.keys_max} keys already; remove an old one first")
+            raise SettingsInvalid(f"the keyring already holds {self.keys_max} keys; remove an old one first")
         self._keys.setdefault(hint, AESGCM(key))
 
     def use(self, key: bytes) -> None:
@@ -86,7 +86,7 @@ class Keyring:
         """Stop accepting packets encrypted with `key`. Raises `SettingsInvalid` for the primary key."""
         hint = _key_hint(key)
         if hint == self.primary()[0]:
-            raise SettingsInvalid("the key in use cannot be removed; use another one first")
+            raise SettingsInvalid("the active key cannot be removed; activate another one first")
         self._keys.pop(hint, None)
 
     def replace(self, keys: Sequence[bytes]) -> None:
@@ -115,7 +115,7 @@ class PacketCipher:
         is evicted.
         """
         if len(session) != SESSION_BYTES:
-            raise SettingsInvalid(f"a session has {SESSION_BYTES} bytes, not {len(session)}")
+            raise SettingsInvalid(f"a session id must have {SESSION_BYTES} bytes, not {len(session)}")
         self._keyring = keyring
         self._cluster = cluster_id.encode()
         self._cluster_hint = hashlib.sha256(b"thaiyyal gossip cluster\0" + self._cluster).digest()[:4]
@@ -127,7 +127,7 @@ class PacketCipher:
     def encrypt(self, plain: bytes) -> bytes:
         """Encrypt `plain` into a packet that is `OVERHEAD_BYTES` longer. Raises `CounterExhausted`."""
         if self._counter >= _COUNTER_MAX:
-            raise CounterExhausted("2**32 packets were sealed in this session; restart the node")
+            raise CounterExhausted("2**32 packets were encrypted in this session; restart the node")
         self._counter += 1
         hint, cipher = self._keyring.primary()
         nonce = self._session + self._counter.to_bytes(4, "big")
@@ -194,5 +194,5 @@ class _ReplayWindow:
 
 def _key_hint(key: bytes) -> bytes:
     if len(key) != KEY_BYTES:
-        raise SettingsInvalid(f"a gossip key has {KEY_BYTES} bytes (AES-256), not {len(key)}")
+        raise SettingsInvalid(f"a gossip key must have {KEY_BYTES} bytes (AES-256), not {len(key)}")
     return hashlib.sha256(b"thaiyyal gossip key\0" + key).digest()[:4]

@@ -38,8 +38,8 @@ def encode_meta(meta: NodeMeta) -> bytes:
     encoded = _encoder.encode(meta)
     if len(encoded) > META_BYTES_MAX:
         raise MetaTooLarge(
-            f"roles, queues and labels take {len(encoded)} bytes, at most {META_BYTES_MAX} are spread; "
-            "use fewer or shorter ones"
+            f"roles, queues and labels use {len(encoded)} bytes, but the limit is {META_BYTES_MAX}; use fewer "
+            "or shorter ones"
         )
     return encoded
 

@@ -29,7 +29,7 @@ def parse_seed(seed: str, default_port: int) -> tuple[str, int]:
     else:
         host, _, port_text = text.partition(":")
     if not host:
-        raise SettingsInvalid(f"seed {seed!r} names no host; write host:port")
+        raise SettingsInvalid(f"seed {seed!r} has no host; use host:port")
     if not port_text:
         return host, default_port
     if not port_text.isascii() or not port_text.isdigit() or not 0 < int(port_text) < 65536:

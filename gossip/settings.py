@@ -118,12 +118,13 @@ class GossipSettings:
     def __post_init__(self) -> None:
         if not 0 < 2 * self.probe_timeout_s <= self.probe_period_s:
             raise SettingsInvalid(
-                f"probe_timeout_s={self.probe_timeout_s} must be over 0 and at most half of "
-                f"probe_period_s={self.probe_period_s}: the direct and the indirect probe share the period"
+                f"probe_timeout_s={self.probe_timeout_s} must be greater than 0 and at most half of "
+                f"probe_period_s={self.probe_period_s}, because the direct and indirect probes share the "
+                "period"
             )
         for name in ("gossip_period_s", "exchange_period_s", "rejoin_period_s", "tombstone_s", "stall_s"):
             if getattr(self, name) <= 0:
-                raise SettingsInvalid(f"{name} must be over 0, is {getattr(self, name)}")
+                raise SettingsInvalid(f"{name} must be greater than 0, got {getattr(self, name)}")
         for name in (
             "awareness_max",
             "suspicion_mult",
@@ -134,13 +135,14 @@ class GossipSettings:
             "rest_exchanges",
         ):
             if getattr(self, name) < 1:
-                raise SettingsInvalid(f"{name} must be at least 1, is {getattr(self, name)}")
+                raise SettingsInvalid(f"{name} must be at least 1, got {getattr(self, name)}")
         if self.suspicion_confirmations < 0:
             raise SettingsInvalid(
-                f"suspicion_confirmations must not be negative, is {self.suspicion_confirmations}"
+                f"suspicion_confirmations must not be negative, got {self.suspicion_confirmations}"
             )
         if self.meta_bytes_max > 512 or self.datagram_bytes_max < 1200:
             raise SettingsInvalid(
                 f"meta_bytes_max={self.meta_bytes_max} must be at most 512 and "
-                f"datagram_bytes_max={self.datagram_bytes_max} at least 1200: one update always fits"
+                f"datagram_bytes_max={self.datagram_bytes_max} at least 1200, so that one update always fits "
+                "into a datagram"
             )

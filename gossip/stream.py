@@ -66,13 +66,13 @@ class TcpStreams:
         try:
             reader, writer = await asyncio.open_connection(address.host, address.port)
         except OSError as error:
-            raise StreamFailed(f"no stream to {address}: {error}") from error
+            raise StreamFailed(f"cannot open a stream to {address}: {error}") from error
         try:
             _write_frame(writer, request)
             await writer.drain()
             return await _read_frame(reader)
         except (OSError, EOFError) as error:
-            raise StreamFailed(f"the stream to {address} broke: {error}") from error
+            raise StreamFailed(f"the stream to {address} failed: {error}") from error
         finally:
             writer.close()
 
@@ -117,5 +117,7 @@ def _write_frame(writer: asyncio.StreamWriter, body: bytes) -> None:
 async def _read_frame(reader: asyncio.StreamReader) -> bytes:
     length = int.from_bytes(await reader.readexactly(_LENGTH_BYTES), "big")
     if length > FRAME_BYTES_MAX:
-        raise StreamFailed(f"a frame of {length} bytes was announced, at most {FRAME_BYTES_MAX} are read")
+        raise StreamFailed(
+            f"the peer announced a frame of {length} bytes, but the limit is {FRAME_BYTES_MAX}"
+        )
     return await reader.readexactly(length)

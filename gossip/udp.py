@@ -140,12 +140,12 @@ class Gossip:
         try:
             if ipaddress.ip_address(host).is_unspecified:
                 raise SettingsInvalid(
-                    f"others cannot reach {host}; set advertise_host to an address of this host"
+                    f"other nodes cannot reach {host}; set advertise_host to an address of this host"
                 )
         except ValueError as error:
             raise SettingsInvalid(f"{host!r} is not a numeric IP address") from error
         if not 0 < len(node_id) <= 64:
-            raise SettingsInvalid(f"a node id has 1 to 64 characters, not {len(node_id)}")
+            raise SettingsInvalid(f"a node id must have 1 to 64 characters, not {len(node_id)}")
         self._node_id = NodeId(node_id)
         self._bind = bind
         self._advertise_host = host
@@ -491,7 +491,7 @@ class Gossip:
             return
         self._stream_only.add(member)
         log.warning(
-            "member answers by stream but not by datagram; is UDP blocked?",
+            "a member responds over TCP but not over UDP; check whether UDP is blocked",
             extra={"event": "gossip.stream_only", "member": member},
         )
 
@@ -508,9 +508,7 @@ class Gossip:
             },
         )
         if conflict.fatal:
-            self._fail(
-                IdConflict(f"{text}; this one came later and does not start: give it an id of its own")
-            )
+            self._fail(IdConflict(f"{text}; this node started later and cannot join: give it a unique id"))
 
     def _arm_timer(self) -> None:
         core = self._core
@@ -551,12 +549,12 @@ class Gossip:
         response: Request | Response | None = None
         try:
             if self._allowed_addresses is not None and address not in self._allowed_addresses:
-                raise StreamFailed("this member is silent")
+                raise StreamFailed("this member is isolated")
             async with asyncio.timeout(_STREAM_TIMEOUT_S):
                 packet = await self._streams.ask(address, self._cipher.encrypt(codec.encode(request)))
         except (StreamFailed, TimeoutError) as error:
             if not self._joined.is_set():
-                self._join_error = f"{address}: {str(error) or 'no answer in time'}"
+                self._join_error = f"{address}: {str(error) or 'timed out'}"
         else:
             response = self._decode_stream_packet(packet)
             if response is not None and not _is_response_to(request, response):
@@ -588,7 +586,7 @@ class Gossip:
             delay_s = retry_delay_s(self._join_rounds, self._rng)
             log.log(
                 logging.WARNING if self._join_rounds == 1 else logging.DEBUG,  # see also `status()`
-                "no seed answered; trying on",
+                "no seed responded; retrying",
                 extra={
                     "event": "gossip.searching",
                     "node_id": self._node_id,
@@ -647,7 +645,7 @@ class Gossip:
                 return await self._resolve(host, port)
         except OSError as error:  # TimeoutError included
             if not self._joined.is_set():
-                self._join_error = f"{host} does not resolve: {str(error) or 'no answer in time'}"
+                self._join_error = f"{host} cannot be resolved: {str(error) or 'timed out'}"
             return ()
 
     def _fail(self, error: Exception) -> None:

@@ -19,14 +19,14 @@ def parse_address(text: str, *, default_port: int | None = None) -> tuple[str, i
     found = _HOST_AND_PORT.fullmatch(text.strip())
     if found is None:
         if text.count(":") > 1 and "[" not in text:
-            raise ValueError(f"{text!r} is not HOST:PORT; an IPv6 address stands in brackets, [::1]:7411")
+            raise ValueError(f"{text!r} is not HOST:PORT; put an IPv6 address in brackets, as in [::1]:7411")
         raise ValueError(f"{text!r} is not HOST:PORT, for example 127.0.0.1:7410")
     host = found[1] or found[2]
     if found[3] is None and (default_port is None or not host):
         raise ValueError(f"{text!r} is not HOST:PORT, for example 127.0.0.1:7410")
     port = default_port if found[3] is None else int(found[3])
     if port is None or port > 65535:
-        raise ValueError(f"{text!r}: a port is at most 65535")
+        raise ValueError(f"{text!r}: the port must be at most 65535")
     return host or "127.0.0.1", port
 
 

@@ -119,21 +119,23 @@ CATCHING_UP: Final = frozenset({BEHIND, "taking_over", "copying"})
 """The reasons for gaps that a voter is still filling, and that other voters may not have."""
 
 GAP_REASONS = {
-    BEHIND: "the node that answered is behind the cluster, or cannot reach the leader; try again in a moment",
-    "taking_over": "the history from before the tables is still being taken over",
-    "copying": "this node still copies them from another voter",
-    "not_taken": "they left the history before they were taken over",
-    "damaged": "a file was damaged, and its rows are not back yet",
-    "unreadable": "a record of the history gives no rows; the node's log names it",
-    "disk": "they were dropped to keep within analytics_bytes_max",
+    BEHIND: "the responding node lags behind the cluster or cannot reach the leader; try again in a moment",
+    "taking_over": "older executions are still being imported from the history",
+    "copying": "this node is still copying the data from another voter",
+    "not_taken": "the executions were deleted from the history before they were ingested",
+    "damaged": "a file was damaged, and its rows have not been restored yet",
+    "unreadable": "a history record could not be converted to rows; see the node's log",
+    "disk": "the executions were deleted to stay within analytics_bytes_max",
 }
 
 
 class Freshness(Struct, frozen=True):
     """Describes how complete a result from `node` is: it covers everything up to `complete_until`, except `gaps`."""
 
-    node: Annotated[str, After("gaps"), Doc("The voter that has answered.")]
-    complete_until: Annotated[Timestamp, Doc("All that ended up to then is in the answer, but for the gaps.")]
+    node: Annotated[str, After("gaps"), Doc("The voter that ran the query.")]
+    complete_until: Annotated[
+        Timestamp, Doc("The result includes all executions that ended up to this time, except for `gaps`.")
+    ]
     gaps: tuple[DataGap, ...] = ()
     withheld: Internal[tuple[WithheldValue, ...]] = ()
 

@@ -33,7 +33,7 @@ from node.language.v2.child_workflows import version_label_paths
 from node.language.v2.steps import approval_forms
 from node.language.v2.steps.analytics import is_analytics_step
 
-HAS_ANALYTICS_STEP: Final = "it has a step of the type `analytics`"
+HAS_ANALYTICS_STEP: Final = "it has a step of type `analytics`"
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
     ]
     needs += [
         FeatureRequirement(
-            APPROVAL_FORMS_LEVEL, f"nodes[{step.index}].data", "`link` is told whom it is sent to"
+            APPROVAL_FORMS_LEVEL, f"nodes[{step.index}].data", "`link` is called with a recipient"
         )
         for step in definition.steps
         for expression in getattr(step.data, "expressions", ())
@@ -79,7 +79,7 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
     reminded = {edge.source for edge in definition.edges if edge.handle == approval_forms.REMIND}
     needs += [
         FeatureRequirement(
-            APPROVAL_FORMS_LEVEL, places[step.id], "steps stand behind the `remind` port of an approval"
+            APPROVAL_FORMS_LEVEL, places[step.id], "the `remind` port of an approval has downstream steps"
         )
         for step in approvals
         if step.id in reminded
@@ -91,19 +91,21 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
             )
         )
     if GIVEN in definition.step_types:
-        needs.append(FeatureRequirement(TEST_RUNS_LEVEL, TEST_RUN_KEY, "it is a trial"))
+        needs.append(FeatureRequirement(TEST_RUNS_LEVEL, TEST_RUN_KEY, "it is a test run"))
         if not SAMPLED_TYPES.keys().isdisjoint(control.step_types):
-            needs.append(FeatureRequirement(TEMPLATES_LEVEL, TEST_RUN_KEY, "it is a trial on a sample"))
+            needs.append(
+                FeatureRequirement(TEMPLATES_LEVEL, TEST_RUN_KEY, "it is a test run with sample data")
+            )
     if definition.limits.labels.keys() - FIELD_LABELS:
         needs.append(
-            FeatureRequirement(POLICY_LABELS_LEVEL, "policy.labels", "it has `labels` for all its steps")
+            FeatureRequirement(POLICY_LABELS_LEVEL, "policy.labels", "its workflow policy has `labels`")
         )
     needs += [
-        FeatureRequirement(LABELS_LEVEL, place, "a sub-workflow is named with `@` or by a label")
+        FeatureRequirement(LABELS_LEVEL, place, "a sub-workflow is referenced with `@` or by a label")
         for place in version_label_paths(definition)
     ]
     if control.packages:
-        needs.append(FeatureRequirement(PACKAGES_LEVEL, "packages", "it has steps of a package"))
+        needs.append(FeatureRequirement(PACKAGES_LEVEL, "packages", "it has steps from an integration"))
     needs += [
         FeatureRequirement(ANALYTICS_LEVEL, places[step.id], HAS_ANALYTICS_STEP)
         for step in definition.steps

@@ -167,7 +167,7 @@ class HelperProcess:
         except FrameTooLarge as error:
             if not what:
                 raise EOFError from None
-            raise TooLarge(f"{what} would have {error.size} bytes (limit: {bytes_max})") from None
+            raise TooLarge(f"{what} would be {error.size} bytes (limit: {bytes_max})") from None
 
     def close_input(self) -> None:
         """Tell the helper that no more messages follow, so that it exits. Raises `OSError`."""
@@ -317,12 +317,12 @@ class SupervisedHelper:
         try:
             process = self._process = await HelperProcess.start(self._module)
         except OSError as error:
-            raise Unavailable(f"no process can be started to compute this: {error}") from None
+            raise Unavailable(f"cannot start a helper process: {error}") from None
         try:
             async with asyncio.timeout(START_S_MAX):
                 await process.ready()
         except (TimeoutError, EOFError):
-            raise Unavailable("the process that computes this does not start; see the node's log") from None
+            raise Unavailable("the helper process failed to start; see the node's log") from None
         return process
 
 

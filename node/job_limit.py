@@ -23,10 +23,10 @@ class JobLimit:
     @contextlib.contextmanager
     def admit(self, caller: str) -> Iterator[None]:
         """Count one job for the duration of the block. Raises `Overloaded`."""
-        wait = f"{self.state} at this node; ask again in a moment"
+        wait = f"{self.state} on this node; try again in a moment"
         if self._callers.count(caller) >= self.of_caller_max:
             raise Overloaded(
-                f"{self.of_caller_max} {self.noun} of yours {wait}", limit=f"{self.name}_of_caller_max"
+                f"{self.of_caller_max} of your {self.noun} {wait}", limit=f"{self.name}_of_caller_max"
             )
         if len(self._callers) >= self.total_max:
             raise Overloaded(f"{self.total_max} {self.noun} {wait}", limit=f"{self.name}_max")

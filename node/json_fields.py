@@ -102,7 +102,7 @@ TimeText = Annotated[str, Schema(format="date-time")]
 """A time that is already formatted as RFC 3339."""
 Count = Annotated[int, Schema(minimum=0)]
 Seconds = Annotated[float, Schema(minimum=0)]
-ClaimedName = Annotated[str, Doc("Who else they said to be; it proves nothing.")]
+ClaimedName = Annotated[str, Doc("The name that the caller claimed. It is not verified.")]
 
 NullIfEmpty = Annotated[T, Rule.NULL_IF_EMPTY]
 """A value that is rendered as null if it is empty, zero or false."""

@@ -39,5 +39,7 @@ def duration_s(text: str) -> float:
     """Convert `90`, `90s`, `5m`, `2h` or `1d` to seconds. Raises `ValueError` for anything else."""
     found = _DURATION.fullmatch(text.strip().lower())
     if found is None:
-        raise ValueError(f"{text!r} is not a time; give seconds, or 90s, 5m, 2h, 1d")
+        raise ValueError(
+            f"{text!r} is not a duration; use a number of seconds, or a value such as 90s, 5m, 2h or 1d"
+        )
     return float(found[1]) * _UNITS_S[found[2]]

@@ -48,8 +48,9 @@ def load_site(data_dir: Path) -> Site | None:
         return NO_SITE
     except (ValueError, KeyError, TypeError, RecursionError):
         raise SiteDamaged(
-            f'{path} is damaged. It has one line: {{"region": "NAME"}}, of a witness {{"region": "NAME", "witness": '
-            "true}; `thaiyyal-node cluster members` at another node shows what this one is"
+            f'{path} is damaged. It must contain one line: {{"region": "NAME"}}, or for a witness '
+            '{"region": "NAME", "witness": true}. To see this node\'s region and role, run `thaiyyal-node '
+            "cluster members` on another node"
         ) from None
 
 

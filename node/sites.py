@@ -18,13 +18,13 @@ HOME: Final = "=home"
 _NAMES: Final = frozenset({REGION, WITNESS, HOME})
 
 SITES_UNSUPPORTED: Final = (
-    "the node has a site (--region), which needs a feature that this build does not include"
+    "the node has a region (--region), but this build does not include the regions feature"
 )
 """The reason why a cluster without the regions feature refuses a node with a site."""
 
 MAY_BE_CUT_OFF: Final = (
-    "This region may only be cut off while the others go on, and a recovery would then make a second cluster: ask "
-    "a node of another region first."
+    "This region may only be cut off while the others are still running. A recovery would then create a "
+    "second cluster, so check a node in another region first."
 )
 """The warning that accompanies every suggestion to run `recover` on a node without a quorum."""
 
@@ -80,9 +80,9 @@ def check_site(labels: Mapping[str, str], *, role: str, slots: int) -> None:
         if name in labels:
             checked_region(labels[name])
     if REGION not in labels and (WITNESS in labels or HOME in labels):
-        raise ValueError("a witness names its region, and so does a node that names a home")
+        raise ValueError("a witness needs a region, and so does a node with a home region")
     if WITNESS in labels and (role != "voter" or slots):
-        raise ValueError("a witness has the role of a voter, and no slots")
+        raise ValueError("a witness must have the voter role and no slots")
 
 
 def describe_site_conflict(who: str, before: Site, now: Site) -> str:
@@ -91,20 +91,23 @@ def describe_site_conflict(who: str, before: Site, now: Site) -> str:
     A node without a region may be given one.
     """
     rejoin_hint = (
-        "let it leave (`thaiyyal-node cluster leave`), and join with an empty --data-dir and a new token"
+        "run `thaiyyal-node cluster leave`, then join again with an empty --data-dir and a new token"
     )
     if before.region and now.region != before.region:
         where = f"in {now.region}" if now.region else "without a region"
         return (
-            f"{who} stands in {before.region}, and is started {where}: the cluster counts on where its nodes stand. "
-            f"Start it with --region {before.region}; to move it, {rejoin_hint}"
+            f"{who} belongs to region {before.region}, but was started {where}. A node cannot change its "
+            f"region. Start it with --region {before.region}; to move it, {rejoin_hint}"
         )
     if before.is_witness and not now.is_witness:
-        return f"{who} is a witness, and stays one. Start it with --role witness; to run steps there, {rejoin_hint}"
+        return (
+            f"{who} is a witness and cannot change its role. Start it with --role witness; to run steps "
+            f"there, {rejoin_hint}"
+        )
     if now.is_witness and not before.is_witness:
         return (
-            f"{who} is no witness, and may hold keys that a witness must not. Start it without --role witness; to "
-            f"have a witness there, {rejoin_hint}"
+            f"{who} is not a witness, and may hold keys that a witness must not have. Start it without --role "
+            f"witness; to run a witness there, {rejoin_hint}"
         )
     return ""
 
@@ -123,9 +126,9 @@ def no_such_region(region: str, known_regions: list[str]) -> tuple[str, str]:
     """Return the problem and the remedy for a region that has no nodes."""
     start = f"start a node with --region {shlex.quote(region[:80])}"
     if not known_regions:
-        return f"no node stands in region {region[:80]}: the nodes of this cluster name no regions", start
+        return f"there is no node in region {region[:80]}: the nodes of this cluster have no regions", start
     similar = get_close_matches(region[:80], known_regions, 1)
     return (
-        f"no node stands in region {region[:80]}; the cluster has {', '.join(known_regions)}",
+        f"there is no node in region {region[:80]}; the cluster's regions are {', '.join(known_regions)}",
         f"{start}, or correct the policy" + (f" (did you mean {similar[0]}?)" if similar else ""),
     )

@@ -281,10 +281,10 @@ class Core:
         Raises `NotLeader`, or `Overloaded` during a leadership transfer. Nothing is appended in either case.
         """
         if self.role is not Role.LEADER:
-            raise self._not_leader("take the command")
+            raise self._not_leader("accept the command")
         if self.transfer_target is not None:
             raise Overloaded(
-                f"{self.node_id} is handing leadership to {self.transfer_target}; try again in a moment",
+                f"{self.node_id} is transferring leadership to {self.transfer_target}; try again in a moment",
                 limit="leadership_transfer",
                 retry_after_s=self._settings.heartbeat_interval_s,
             )
@@ -308,18 +308,22 @@ class Core:
         old = self.log.config
         if self.log.config_index > self.commit_index or self.commit_index < self.term_start:
             raise MembershipRefused(
-                f"the change of members at index {self.log.config_index} or the start of term {self.term} is "
-                f"not committed yet (commit index {self.commit_index}); one change at a time"
+                f"the membership change at index {self.log.config_index} or the start of term {self.term} is "
+                f"not committed yet (commit index {self.commit_index}); only one change can run at a time"
             )
         if self.transfer_target is not None:
-            raise MembershipRefused(f"leadership is moving to {self.transfer_target}; ask the new leader")
+            raise MembershipRefused(
+                f"leadership is being transferred to {self.transfer_target}; send the request to the new leader"
+            )
         if not config.voters:
             raise MembershipRefused("a group needs at least one voter")
         if config.voters.keys() & config.learners.keys():
-            raise MembershipRefused("a member is either voter or learner")
+            raise MembershipRefused("a member cannot be both a voter and a learner")
         added = config.voters.keys() - old.voters.keys()
         if len(added) + len(old.voters.keys() - config.voters.keys()) > 1:
-            raise MembershipRefused("one voter may change at a time, so that old and new majorities overlap")
+            raise MembershipRefused(
+                "only one voter may change at a time, so that the old and new majorities overlap"
+            )
         for node_id in added:
             self._check_caught_up(node_id)
         self._append_own([Entry(self.log.last_index + 1, self.term, KIND_CONFIG, encode_config(config))])
@@ -342,14 +346,16 @@ class Core:
         Proposals are rejected until the transfer completes or times out. Raises `NotLeader` or `MembershipRefused`.
         """
         if self.role is not Role.LEADER:
-            raise self._not_leader("hand over leadership")
+            raise self._not_leader("transfer leadership")
         if target is None:
             voters = [peer for peer in self.progress if peer in self.log.config.voters]
             if not voters:
-                raise MembershipRefused("there is no other voter to hand leadership to")
+                raise MembershipRefused("there is no other voter to transfer leadership to")
             target = max(voters, key=lambda peer: (self.progress[peer].match, peer))
         if target not in self.log.config.voters or target == self.node_id:
-            raise MembershipRefused(f"{target} is not another voter, so it cannot lead")
+            raise MembershipRefused(
+                f"{target} is not one of the other voters, so it cannot become the leader"
+            )
         self.record_activity()
         self.transfer_target = target
         self._transfer_deadline = now + self._settings.transfer_timeout_s + 2 * self.round_trip_s

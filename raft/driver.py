@@ -345,7 +345,7 @@ class Raft:
         size = len(command) + COMMAND_OVERHEAD_BYTES
         if size + COMMAND_OVERHEAD_BYTES > settings.entry_bytes_max:
             raise CommandTooLarge(
-                f"a command of {len(command)} bytes does not fit into an entry of {settings.entry_bytes_max} "
+                f"a command of {len(command)} bytes exceeds the entry limit of {settings.entry_bytes_max} "
                 "bytes (entry_bytes_max); store the value elsewhere and refer to it"
             )
         if len(proposals.queue) >= settings.proposals_max:
@@ -488,9 +488,7 @@ class Raft:
             if core.role is Role.LEADER and core.transfer_target is None:
                 break
             await self._wait_leader_change()
-        raise Unavailable(
-            f"{chosen} did not take over leadership from {self.node_id} in time; it goes on leading"
-        )
+        raise Unavailable(f"{chosen} did not take over leadership in time; {self.node_id} remains the leader")
 
     # -- incoming events -------------------------------------------------------------------------------------
 
@@ -525,7 +523,8 @@ class Raft:
         has_space = self._journal.has_space(size + 64 * len(message.entries), use_reserve=True)
         if not has_space and not self._storage_full:
             log.error(
-                "disk full, entries refused", extra={"event": "raft.storage_full", "node_id": self.node_id}
+                "the disk is full; rejecting log entries",
+                extra={"event": "raft.storage_full", "node_id": self.node_id},
             )
         self._storage_full = not has_space
         return has_space
@@ -598,7 +597,7 @@ class Raft:
         if not self._journal.has_space(proposals.queued_bytes + 64 * len(proposals.queue)):
             if not self._storage_full:
                 log.error(
-                    "disk full, commands refused",
+                    "the disk is full; rejecting commands",
                     extra={"event": "raft.storage_full", "node_id": self.node_id},
                 )
             self._storage_full = True
@@ -691,8 +690,8 @@ class Raft:
                     commands = decode_commands(entry.payload)
                 elif entry.kind not in (KIND_NOOP, KIND_CONFIG):
                     raise EntryUnknown(
-                        f"entry {index} of the log is of kind {entry.kind}, which this version does not know; start "
-                        "the version that wrote it, or a newer one"
+                        f"log entry {index} is of kind {entry.kind}, which this version does not support; "
+                        "start the version that wrote it, or a newer one"
                     )
                 results = machine.apply(index, entry.term, commands)
                 self._applied_index = applied = index
@@ -766,8 +765,8 @@ class Raft:
     def _lose_leadership(self, change: RoleChanged) -> None:
         def unknown(index: int) -> RaftError:
             return OutcomeUnknown(
-                f"{self.node_id} lost leadership (now term {change.term}) before entry {index} was "
-                "committed; it may still commit: ask for the outcome before repeating it"
+                f"{self.node_id} lost leadership (now term {change.term}) before entry {index} was committed; "
+                "it may still commit, so check the outcome before you retry"
             )
 
         self._proposals.fail_in_flight(unknown)
@@ -805,7 +804,7 @@ class Raft:
 
     def _fail_pending(self, reason: Stopped) -> None:
         def unknown(index: int) -> RaftError:
-            error = OutcomeUnknown(f"{reason}; entry {index} may still commit on the others")
+            error = OutcomeUnknown(f"{reason}; entry {index} may still commit on the other nodes")
             error.__cause__ = reason.__cause__
             return error
 
@@ -826,8 +825,7 @@ class Raft:
         leader = self._core.leader_id
         where = f"send it to {leader}" if leader else "no leader is known yet, try again shortly"
         return NotLeader(
-            f"{self.node_id} did not take the command: it is not the leader in term {self._core.term}; "
-            f"{where}",
+            f"{self.node_id} did not accept the command: it is not the leader in term {self._core.term}; {where}",
             leader,
         )
 
@@ -840,6 +838,6 @@ class Raft:
 
     def _no_space(self) -> StorageFull:
         return StorageFull(
-            f"{self.node_id} refused the command: the disk has no room left for the log; free some space. "
-            "Reads go on, and nothing acknowledged is lost"
+            f"{self.node_id} refused the command: the disk is too full to write the log; free some space. "
+            "Reads still work, and no acknowledged data is lost"
         )

@@ -231,8 +231,8 @@ class DirectoryLock:
             os.close(self._descriptor)
             holder = int(text) if text.isdigit() else None
             raise DataDirectoryLocked(
-                f"the data directory {folder} is in use by the process with pid {holder or 'unknown'}; "
-                f"stop that process, or give this node a directory of its own",
+                f"the data directory {folder} is in use by the process with pid {holder or 'unknown'}; stop "
+                "that process, or use a different directory for this node",
                 holder,
             ) from None
         except OSError:

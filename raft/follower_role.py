@@ -114,10 +114,10 @@ def on_heartbeat(core: Core, now: float, sender: str, message: Heartbeat) -> Non
     if core._installing is None and message.commit > core.commit_index:
         if message.commit > core.log.last_index:
             raise LogWentBack(
-                f"the log of {core.node_id} ends at entry {core.log.last_index}, and it has acknowledged entry "
-                f"{message.commit} in this term: the data directory is an older copy of what it was, or the disk "
-                "has lost what it had synced. Do not start it again: remove the node from the cluster, move the "
-                "directory away, and join as a new node"
+                f"the log of {core.node_id} ends at entry {core.log.last_index}, but the node has "
+                f"acknowledged entry {message.commit} in this term. The data directory was replaced by an "
+                "older copy, or the disk has lost synced data. Do not restart the node: remove it from the "
+                "cluster, move the directory away, and join as a new node"
             )
         if core.log.matches(message.commit, message.commit_term):
             core._verified = max(core._verified, message.commit)

@@ -49,9 +49,8 @@ _NOTHING_CACHED = 1 << 63  # above any index, while the journal is being recover
 _first_index = attrgetter("first")
 
 _RECOVERY_ADVICE = (
-    "The node does not start, because entries that it had acknowledged may be missing. If the other "
-    "voters are well, move this node's data directory away and let it join as a new node; else restore it "
-    "from a backup."
+    "The node cannot start, because entries that it acknowledged may be missing. If the other voters are "
+    "healthy, move this node's data directory away and join as a new node. Otherwise, restore from a backup."
 )
 
 
@@ -183,7 +182,9 @@ class FileJournal:
         except OSError as error:
             journal.close()
             if error.errno in _SPACE_ERRORS:
-                raise StorageFull(f"no space to begin a journal in {journal._directory}: {error}") from error
+                raise StorageFull(
+                    f"not enough disk space to create a journal in {journal._directory}: {error}"
+                ) from error
             raise StorageFailed(f"the journal in {journal._directory} cannot be read: {error}") from error
         except BaseException:
             journal.close()
@@ -301,7 +302,7 @@ class FileJournal:
             size = fmt.FRAME_OVERHEAD_BYTES
             for number, entry in enumerate(entries, first):
                 if entry.index != number:
-                    raise ValueError(f"entry {entry.index} stands where {number} belongs")
+                    raise ValueError(f"found entry {entry.index} where {number} was expected")
                 size = max(size, fmt.FRAME_OVERHEAD_BYTES + len(entry.payload))
             if size > self._settings.segment_bytes - fmt.HEAD_BYTES:
                 raise ValueError(f"an entry of {size} bytes is larger than a segment of the journal")
@@ -320,7 +321,7 @@ class FileJournal:
         """
         vote = voted_for.encode()
         if len(vote) > fmt.VOTE_BYTES_MAX:
-            raise ValueError(f"the name of a candidate has at most {fmt.VOTE_BYTES_MAX} bytes")
+            raise ValueError(f"a candidate's name is limited to {fmt.VOTE_BYTES_MAX} bytes")
         with self._lock:
             self._raise_if_unusable()
             if term < self._term or (term == self._term and self._vote not in (b"", vote)):
@@ -339,7 +340,7 @@ class FileJournal:
             self._raise_if_unusable()
             if index < self._base_index:
                 raise ValueError(
-                    f"the log cannot go back to {index}: entries up to {self._base_index} are gone"
+                    f"the log cannot be truncated to {index}: entries up to {self._base_index} have been compacted"
                 )
             self._reserve_space([Entry(0, 0, 0, b"")], cuts=False)
             self._buffer_frame(FrameKind.RESET, 0, index, term, b"")
@@ -608,8 +609,9 @@ class FileJournal:
         while len(self._spares) < count:
             if not self._make_spare():
                 raise StorageFull(
-                    f"the disk of {self._directory} has no room for another segment of the journal "
-                    f"({self._settings.segment_bytes} bytes); free some space, and it goes on"
+                    f"the disk of {self._directory} has no space for another journal segment "
+                    f"({self._settings.segment_bytes} bytes); free some space, and the node resumes "
+                    "automatically"
                 )
 
     def _available_bytes(self) -> int:
@@ -699,7 +701,7 @@ class FileJournal:
                 break  # probably past the block; the next read starts here and verifies it
             if entry is None or entry.index != index:
                 self._failure = self._corruption_error(
-                    segment.path, offset, f"entry {index} does not read back"
+                    segment.path, offset, f"entry {index} cannot be read back"
                 )
                 raise self._failure
             found.append(entry)
@@ -754,7 +756,7 @@ class FileJournal:
             return
         for (sequence, _), (following, name) in pairwise(names):
             if following != sequence + 1:
-                reason = f"the segment before it, number {following - 1}, is missing"
+                reason = f"the previous segment, number {following - 1}, is missing"
                 raise self._corruption_error(self._path(name), 0, reason)
         self._cache_first = _NOTHING_CACHED
         for sequence, name in names:
@@ -804,7 +806,7 @@ class FileJournal:
         segment.salt = head.salt
         follows = len(self._segments) == 1 or self._continues(head, previous_end)
         if head.sequence != sequence or not path.endswith(_segment_name(head)) or not follows:
-            reason = "it does not continue the segment before it, which may have lost its end"
+            reason = "it does not continue the previous segment, which may be truncated"
             raise self._corruption_error(path, 0, reason)
         if len(self._segments) == 1:
             self._base_index = self._last_index = head.base_index
@@ -871,7 +873,7 @@ class FileJournal:
             if kind == 4:
                 if index != expected:
                     raise self._corruption_error(
-                        segment.path, offset, f"entry {index} stands where {expected} belongs"
+                        segment.path, offset, f"found entry {index} where {expected} was expected"
                     )
                 offsets.append(offset)
                 if term != term_runs[-1][1]:
@@ -905,7 +907,7 @@ class FileJournal:
             case FrameKind.RESET:
                 self._forget_all(index, frame.term)
             case _:
-                reason = f"a frame of kind {frame.kind} for entry {index} makes no sense here"
+                reason = f"unexpected frame of kind {frame.kind} for entry {index}"
                 raise self._corruption_error(segment.path, offset, reason)
 
     # Errors
@@ -919,8 +921,8 @@ class FileJournal:
     def _fail(self, error: BaseException) -> StorageFailed:
         """Mark the journal as permanently failed because of `error`, and return the exception to raise."""
         self._failure = StorageFailed(
-            f"the journal in {self._directory} could not be read or written: {error}. The node stops; what "
-            f"it had acknowledged is on the disk. Check the disk, then start it again"
+            f"the journal in {self._directory} could not be read or written: {error}. The node is stopping; "
+            "all acknowledged data is on disk. Check the disk, then restart the node"
         )
         return self._failure
 

@@ -97,7 +97,9 @@ def decode_head(block: bytes) -> SegmentHead:
     if magic != _HEAD_MAGIC:
         raise ValueError("this is not a journal segment")
     if version != _FORMAT_VERSION:
-        raise ValueError(f"the segment has format version {version}, this program reads {_FORMAT_VERSION}")
+        raise ValueError(
+            f"the segment has format version {version}, but this program supports {_FORMAT_VERSION}"
+        )
     sequence, base_index, base_term, term, previous_end, salt = numbers
     vote = body[_HEAD.size : _HEAD.size + vote_length]
     return SegmentHead(sequence, base_index, base_term, term, vote, previous_end, salt)
@@ -161,13 +163,13 @@ def diagnose_tail(data: bytes, offset: int, salt: int) -> str | None:
     try:
         next_good, known_synced = _find_later_frames(data, offset, end, salt)
     except _SearchTooLongError:
-        return "what follows could not be searched for further frames in reasonable time"
+        return "the search for later frames would take too long"
     if known_synced > offset:
-        return f"later frames say that the journal was on disk up to byte {known_synced}"
+        return f"later frames show that the journal was synced up to byte {known_synced}"
     if _has_zeroed_sector(data, offset, end if next_good is None else next_good):
         return None
     if next_good is not None:
-        return f"sound frames follow at byte {next_good}"
+        return f"valid frames follow at byte {next_good}"
     return _diagnose_last_frame(data, offset, end, salt)
 
 
@@ -184,7 +186,7 @@ def _diagnose_last_frame(data: bytes, offset: int, end: int, salt: int) -> str |
     if frame_end > len(data) > end:
         return f"a frame claims {length} bytes of payload, more than the segment has left"
     if end >= frame_end:
-        return "the checksum is wrong, and the frame is there to its last byte"
+        return "the checksum is wrong, although the frame is complete"
     return None  # zeros from some byte on: the write was cut short
 
 

@@ -65,11 +65,11 @@ def check_caught_up(core: Core, node_id: str) -> None:
     """Raise `MembershipRefused` unless `node_id` is a learner that has caught up enough to vote."""
     progress = core.progress.get(node_id)
     if progress is None:
-        raise MembershipRefused(f"{node_id} is not a learner; a new voter begins as one")
+        raise MembershipRefused(f"{node_id} is not a learner; a new voter must be a learner first")
     lag = core.log.last_index - progress.match
     if progress.match < core.term_start or lag > core._settings.learner_lag_entries_max:
         raise MembershipRefused(
-            f"{node_id} lacks {lag} entries; a voter that is behind would hold up commits. Try again later"
+            f"{node_id} lags by {lag} entries, and a lagging voter would delay commits. Try again later"
         )
 
 

@@ -57,7 +57,7 @@ class OfflineLog:
         directory = Path(data_dir) / "raft"
         if not (directory / "node_id").is_file() or not (directory / "journal").is_dir():
             raise LogUnsuitable(
-                f"{data_dir} has no log: it is not the data directory of a node that may vote (a worker keeps none)"
+                f"{data_dir} has no Raft log, so it is not the data directory of a voter (a worker has no log)"
             )
         self._lock = DirectoryLock(directory)
         try:
@@ -122,14 +122,17 @@ class OfflineLog:
         if self._node_id not in config.voters:
             is_learner = self._node_id in config.learners
             role = (
-                "it is a learner, which may lack what was acknowledged"
+                "it is a learner, which may lack acknowledged writes"
                 if is_learner
-                else "it waits to be added"
+                else "it is still waiting to be added"
             )
-            raise LogUnsuitable(f"the node {self._node_id} has no vote: {role}; use the directory of a voter")
+            raise LogUnsuitable(
+                f"the node {self._node_id} is not a voter: {role}; use the directory of a voter"
+            )
         if len(config.voters) == 1 and not config.learners:
             raise LogUnsuitable(
-                f"the node {self._node_id} is the only member of its cluster: nothing is to be recovered, start it"
+                f"the node {self._node_id} is the only member of its cluster, so it needs no recovery; start "
+                "it normally"
             )
 
     def force_single_member(self, commands: Sequence[bytes] = ()) -> LogStatus:
@@ -198,7 +201,7 @@ def bootstrap_from_snapshot(
     """
     directory = Path(data_dir) / "raft"
     if (directory / "node_id").exists() or (directory / "journal").exists():
-        raise LogUnsuitable(f"{directory} has a log already")
+        raise LogUnsuitable(f"{directory} already has a log")
     lock = DirectoryLock(directory)
     try:
         node_id = load_or_create_node_id(directory, None, may_be_incomplete=True)

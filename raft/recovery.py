@@ -32,25 +32,26 @@ def load_or_create_node_id(directory: Path, node_id: str | None, *, may_be_incom
     unfinished = directory / INCOMPLETE_MARKER
     if not may_be_incomplete and unfinished.exists():
         reason = unfinished.read_bytes()[:1000].decode("utf-8", "replace").strip()
-        raise SettingsInvalid(f"the data directory {directory.parent} is not complete: {reason}")
+        raise SettingsInvalid(f"the data directory {directory.parent} is incomplete: {reason}")
     path = directory / "node_id"
     if path.exists():
         known = path.read_bytes().decode("utf-8", "replace").strip()
         if not known or "\ufffd" in known or len(known.encode()) > _NODE_ID_BYTES_MAX:
             raise SettingsInvalid(
-                f"the file {path} is damaged: it should hold this node's id; restore it, or move the data "
-                "directory away and let the node join as a new one"
+                f"the file {path}, which stores this node's id, is damaged; restore it, or move the data "
+                "directory away and join as a new node"
             )
         if node_id is not None and node_id != known:
             raise SettingsInvalid(
-                f"the data directory {directory} belongs to node {known}, not to {node_id}; a node keeps its "
-                "directory"
+                f"the data directory {directory} belongs to node {known}, not to {node_id}; each node needs "
+                "its own directory"
             )
         return known
     name = node_id if node_id is not None else secrets.token_hex(8)
     if not name or len(name.encode()) > _NODE_ID_BYTES_MAX or name != name.strip():
         raise SettingsInvalid(
-            f"{name!r} is no node id: 1 to {_NODE_ID_BYTES_MAX} bytes, no space at the ends"
+            f"{name!r} is not a valid node id: use 1 to {_NODE_ID_BYTES_MAX} bytes, without leading or "
+            "trailing spaces"
         )
     _write_durably(path, name)
     return name
@@ -82,7 +83,7 @@ def bootstrap_log(
         return
     voters = {node_id: ""} if initial_voters is None else dict(sorted(initial_voters.items()))
     if node_id not in voters:
-        raise SettingsInvalid(f"{node_id} is not among the founding voters {sorted(voters)}")
+        raise SettingsInvalid(f"{node_id} is not among the initial voters {sorted(voters)}")
     journal.set_term_vote(1, "")
     journal.append([Entry(1, 1, KIND_CONFIG, encode_config(Config(voters, {})))])
     journal.sync()
@@ -97,14 +98,12 @@ def reconcile_journal(journal: Journal, snapshots: SnapshotStore) -> None:
     if latest is None:
         if journal.base_index:
             raise StorageFailed(
-                f"the log begins at {journal.base_index + 1}, but no snapshot is left that covers what was "
-                "before"
+                f"the log starts at {journal.base_index + 1}, but no snapshot covers the earlier entries"
             )
         return
     if latest.index < journal.base_index:
         raise StorageFailed(
-            f"the log begins at {journal.base_index + 1}, but the newest readable snapshot ends at "
-            f"{latest.index}"
+            f"the log starts at {journal.base_index + 1}, but the newest readable snapshot ends at {latest.index}"
         )
     if latest.index <= journal.last_index:
         entry_term = journal.base_term
@@ -125,8 +124,8 @@ def restore_state_machine(journal: Journal, snapshots: SnapshotStore, machine: S
         applied = latest.index
     if applied > journal.last_index:
         raise StorageFailed(
-            f"the state machine has applied entry {applied}, but the log ends at {journal.last_index}: "
-            "they are not of the same node or the same time"
+            f"the state machine has applied entry {applied}, but the log ends at {journal.last_index}: they "
+            "come from different nodes or different points in time"
         )
     return applied
 

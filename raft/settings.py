@@ -120,17 +120,19 @@ class Settings:
         if not 0 < self.heartbeat_interval_s * 2 <= self.election_timeout_min_s:
             raise SettingsInvalid(
                 f"heartbeat_interval_s {self.heartbeat_interval_s} must be at most half of "
-                f"election_timeout_min_s {self.election_timeout_min_s}, or lost heartbeats cause elections"
+                f"election_timeout_min_s {self.election_timeout_min_s}; otherwise lost heartbeats cause "
+                "elections"
             )
         if self.election_timeout_max_s < self.election_timeout_min_s * 1.2:
             raise SettingsInvalid(
                 f"election_timeout_max_s {self.election_timeout_max_s} must exceed election_timeout_min_s "
-                f"{self.election_timeout_min_s} by a fifth, or votes split again and again"
+                f"{self.election_timeout_min_s} by at least 20%; otherwise elections often end in split votes"
             )
         if self.frame_bytes_max < 2 * max(self.entry_bytes_max, self.append_bytes_max):
             raise SettingsInvalid(
-                f"frame_bytes_max {self.frame_bytes_max} must be twice entry_bytes_max {self.entry_bytes_max} and "
-                f"append_bytes_max {self.append_bytes_max}, or an entry may not fit into a frame"
+                f"frame_bytes_max {self.frame_bytes_max} must be at least twice entry_bytes_max "
+                f"{self.entry_bytes_max} and append_bytes_max {self.append_bytes_max}; otherwise an entry may "
+                "not fit into a frame"
             )
         for name in (
             "entry_bytes_max",

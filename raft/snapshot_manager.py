@@ -162,7 +162,9 @@ class SnapshotManager:
                 await self._journal_worker.run(lambda: journal.compact(index))
                 if journal.first_segment >= segment:
                     return
-        raise Unavailable("the old log was not dropped: the leader's snapshot is taking its place; try again")
+        raise Unavailable(
+            "the old log was not dropped, because the leader's snapshot is being installed; try again"
+        )
 
     async def _wait_log_applied(self, wait_s: float) -> int:
         """Wait until all current entries are applied or truncated by a new leader, and return the last index."""
@@ -173,7 +175,7 @@ class SnapshotManager:
         ):
             raise Unavailable(
                 f"the old log was not dropped: entry {last} was not applied within {wait_s:g} s (leader: "
-                f"{core.leader_id or 'none'}); try again when this node hears a leader"
+                f"{core.leader_id or 'none'}); try again when this node can reach a leader"
             )
         return min(last, core.applied_index)
 

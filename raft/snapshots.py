@@ -66,7 +66,7 @@ class FileSnapshotStore:
     ) -> None:
         """Initialize the object without disk access. `open` calls this and then scans the directory."""
         if retained_max < 1:
-            raise ValueError("at least one snapshot must be kept")
+            raise ValueError("at least one snapshot must be retained")
         self._directory = str(directory)
         self._files: Files = LocalFiles() if files is None else files
         self._retained_max = retained_max
@@ -188,7 +188,7 @@ class FileSnapshotStore:
             try:
                 found_index, found_term, found_config = reader.head()
                 if (found_index, found_term, found_config) != (meta.index, meta.term, meta.config):
-                    raise reader.damaged("it is not the snapshot that its name says")
+                    raise reader.damaged("its content does not match its file name")
                 yield from reader.chunks()
             except OSError as error:
                 raise reader.damaged(f"it cannot be read ({error})") from error
@@ -213,7 +213,7 @@ class FileSnapshotStore:
 
     def _open_retained(self, meta: SnapshotMeta) -> int:
         if meta not in self._retained:
-            raise SnapshotDamaged(f"the snapshot at index {meta.index} is no longer kept")
+            raise SnapshotDamaged(f"the snapshot at index {meta.index} has been deleted")
         try:
             return self._files.open(self._path(_name(meta)))
         except OSError as error:
@@ -249,12 +249,12 @@ class FileSnapshotStore:
         finally:
             self._files.close(descriptor)
         if _name(meta) != name:
-            raise SnapshotDamaged(f"the snapshot {self._path(name)} says that it is {_name(meta)}")
+            raise SnapshotDamaged(f"the snapshot {self._path(name)} identifies itself as {_name(meta)}")
         return meta
 
     def _quarantine(self, name: str, reason: str) -> None:
         log.warning(
-            "a snapshot is damaged; the one before it is used",
+            "a snapshot is damaged; using the previous one",
             extra={"event": "raft.snapshot_damaged", "path": self._path(name), "reason": reason},
         )
         for other in self._files.list_directory(self._directory):
@@ -335,7 +335,7 @@ class FileSnapshotReceiver:
             except SnapshotDamaged as error:
                 raise self._refuse(str(error)) from error
             if found != meta:
-                raise self._refuse(f"it says that it is {found}, and not {meta}")
+                raise self._refuse(f"it identifies itself as {found}, not as {meta}")
             self.abort()
             self._store._publish(self._path, meta)
         except OSError as error:
@@ -350,13 +350,13 @@ class FileSnapshotReceiver:
 
     def _open_descriptor(self) -> int:
         if self._descriptor < 0:
-            raise StorageFailed("this receiver of a snapshot is closed; ask the store for a new one")
+            raise StorageFailed("this snapshot receiver is closed; get a new one from the store")
         return self._descriptor
 
     def _refuse(self, reason: str) -> SnapshotDamaged:
         self.abort()
         self._store._discard(self._path)
-        return SnapshotDamaged(f"the snapshot at index {self._meta.index} was received damaged: {reason}")
+        return SnapshotDamaged(f"the snapshot at index {self._meta.index} was damaged in transfer: {reason}")
 
     def _truncate_to_valid_prefix(self) -> int:
         """Truncate the partial file after its last valid chunk, and return the new size."""
@@ -397,7 +397,7 @@ class _Writer:
         for chunk in chunks:
             if len(chunk) > CHUNK_BYTES_MAX:
                 raise ValueError(
-                    f"a snapshot chunk has {len(chunk)} bytes, at most {CHUNK_BYTES_MAX} are allowed"
+                    f"a snapshot chunk has {len(chunk)} bytes, but the limit is {CHUNK_BYTES_MAX}"
                 )
             head = _CHUNK.pack(len(chunk), count)
             self._put([head + _CRC.pack(crc32(chunk, crc32(head))), chunk])
@@ -441,13 +441,15 @@ class _Reader:
         if magic != _MAGIC:
             raise self.damaged("it is not a snapshot")
         if version != _FORMAT_VERSION:
-            raise self.damaged(f"it has format version {version}, this program reads {_FORMAT_VERSION}")
+            raise self.damaged(
+                f"it has format version {version}, but this program supports {_FORMAT_VERSION}"
+            )
         if config_bytes > _CONFIG_BYTES_MAX:
-            raise self.damaged(f"its list of members would have {config_bytes} bytes")
+            raise self.damaged(f"its member list has an invalid size of {config_bytes} bytes")
         rest = self._read(config_bytes + _CRC.size, _HEAD.size)
         encoded = rest[:config_bytes]
         if crc32(encoded, crc32(fixed)) != _CRC.unpack_from(rest, config_bytes)[0]:
-            raise self.damaged("the checksum of its head is wrong")
+            raise self.damaged("the checksum of its header is wrong")
         try:
             config = msgspec.msgpack.decode(encoded, type=Config)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
@@ -465,7 +467,7 @@ class _Reader:
                 self._footer(count, total)
                 return
             if number != count or length > CHUNK_BYTES_MAX:
-                raise self.damaged(f"the head of chunk {count} is wrong")
+                raise self.damaged(f"the header of chunk {count} is invalid")
             chunk = self._read(length, self.offset + _CHUNK_HEAD_BYTES)
             if crc32(chunk, crc32(head[: _CHUNK.size])) != _CRC.unpack_from(head, _CHUNK.size)[0]:
                 raise self.damaged(f"the checksum of chunk {count} is wrong")
@@ -481,10 +483,10 @@ class _Reader:
         if crc32(footer[: _FOOTER.size]) != _CRC.unpack_from(footer, _FOOTER.size)[0]:
             raise self.damaged("the checksum of its footer is wrong")
         if (footer_count, footer_total, footer_digest) != (count, total, self.digest.digest()):
-            raise self.damaged("its footer tells of other chunks")
+            raise self.damaged("its footer does not match its chunks")
         self._consume(footer)
         if self._files.size(self._descriptor) != self.offset:
-            raise self.damaged("it goes on behind its footer")
+            raise self.damaged("it has data after its footer")
 
     def _read(self, length: int, offset: int) -> bytes:
         data = self._files.read_at(self._descriptor, length, offset)
@@ -498,7 +500,7 @@ class _Reader:
 
     def damaged(self, reason: str) -> SnapshotDamaged:
         """Return a corruption error for this file at the current offset."""
-        return SnapshotDamaged(f"the snapshot {self._path} is damaged behind byte {self.offset}: {reason}")
+        return SnapshotDamaged(f"the snapshot {self._path} is damaged after byte {self.offset}: {reason}")
 
 
 def _check_file(files: Files, descriptor: int, path: str) -> SnapshotMeta:
@@ -513,16 +515,16 @@ def _check_file(files: Files, descriptor: int, path: str) -> SnapshotMeta:
 def _encode_head(index: int, term: int, config: Config) -> bytes:
     encoded = msgspec.msgpack.encode(config)
     if len(encoded) > _CONFIG_BYTES_MAX:
-        raise ValueError(
-            f"the list of members has {len(encoded)} bytes, at most {_CONFIG_BYTES_MAX} are allowed"
-        )
+        raise ValueError(f"the member list has {len(encoded)} bytes, but the limit is {_CONFIG_BYTES_MAX}")
     head = _HEAD.pack(_MAGIC, _FORMAT_VERSION, index, term, len(encoded)) + encoded
     return head + _CRC.pack(crc32(head))
 
 
 def _storage_error(what: str, error: OSError) -> StorageFull | StorageFailed:
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
-        return StorageFull(f"{what}: the disk is full ({error}); free some space, and it is tried again")
+        return StorageFull(
+            f"{what}: the disk is full ({error}); free some space, and the node retries automatically"
+        )
     return StorageFailed(f"{what}: {error}")
 
 

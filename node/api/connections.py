@@ -109,7 +109,9 @@ class _Connection(RequestHandler):
         self._head_bytes += len(data)
         if self._head_bytes > self._head_bytes_max:
             limit = f"(limit: head_bytes_max={self._head_bytes_max})"
-            refusal = ApiError("headers_too_large", f"the request's headers are too large together {limit}")
+            refusal = ApiError(
+                "headers_too_large", f"the total size of the request headers is too large {limit}"
+            )
             _write_error(cast(asyncio.WriteTransport, self.transport), refusal, self._common_lines)
             self._is_refused = True
             self._loop.call_later(LINGER_S, self.force_close)
@@ -125,7 +127,7 @@ class _Connection(RequestHandler):
         if not isinstance(exc, HttpProcessingError):
             log.error("a connection failed", exc_info=exc, extra={"event": "api.connection_fault"})
         if request.writer.output_size > 0:
-            raise ConnectionResetError("the answer has begun")
+            raise ConnectionResetError("the response has already started")
         self._is_refused = True
         request.request_id = "none"  # type: ignore[attr-defined]  # see `ApiRequest`
         refusal = self._to_api_error(exc) if status == 400 else ApiError("internal", "the connection failed")
@@ -137,9 +139,9 @@ class _Connection(RequestHandler):
         if isinstance(error, LineTooLong):
             if error.args[1] == self.max_field_size:
                 limit = f"(limit: header_bytes_max={self.max_field_size})"
-                return ApiError("headers_too_large", f"a header of the request is too long {limit}")
+                return ApiError("headers_too_large", f"a request header is too long {limit}")
             limit = f"(limit: request_line_bytes_max={self.max_line_size})"
-            return ApiError("address_too_long", f"the address that is asked for is too long {limit}")
+            return ApiError("address_too_long", f"the request URL is too long {limit}")
         if str(error).endswith("Too many headers received"):
             return ApiError(
                 "headers_too_large",
@@ -151,7 +153,7 @@ class _Connection(RequestHandler):
 def describe_http_error(error: BaseException | None) -> str:
     """Return the HTTP parser's error message, without any text that it quotes from the request."""
     if isinstance(error, InvalidURLError):
-        return "the address that is asked for cannot be read"
+        return "the request URL is malformed"
     text = error.message if isinstance(error, HttpProcessingError) else str(error or "")
     text = text.partition("\n\n")[0][:300]
     if type(error) is not BadHttpMessage:  # this error type quotes only header names
@@ -192,7 +194,7 @@ class _RefusingProtocol(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Respond immediately, without reading the request."""
         full = Overloaded(
-            f"all {self._connections_max} connections are taken (limit: connections_max)",
+            f"all {self._connections_max} connections are in use (limit: connections_max)",
             limit="connections_max",
         )
         writer = cast(asyncio.WriteTransport, transport)

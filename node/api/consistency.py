@@ -43,7 +43,9 @@ def read_context_of(
     """Decide whether a request may read locally. `outer` belongs to the enclosing request. Raises `ApiError`."""
     header = request.headers.get(CONSISTENCY_HEADER)
     if header is not None and header not in _STRONG:
-        raise ApiError("invalid_value", f"the header {CONSISTENCY_HEADER} takes strong, got {header[:50]!r}")
+        raise ApiError(
+            "invalid_value", f"the {CONSISTENCY_HEADER} header must be strong, got {header[:50]!r}"
+        )
     requested = (
         request.rel_url.query.get("consistency", header) if request.rel_url.raw_query_string else header
     )

@@ -137,7 +137,7 @@ class Router:
             allowed = ", ".join(sorted(methods))
             raise ApiError(
                 "method_not_allowed",
-                f"{method} is not a method of {raw_path[:200]}; it takes {allowed}",
+                f"{method} is not allowed for {raw_path[:200]}; use {allowed}",
                 headers={"Allow": allowed},
             )
         return route, parameters
@@ -163,4 +163,4 @@ class Router:
         shown = raw_path[:200]
         similar = difflib.get_close_matches(shown, [route.path for route in self.routes], n=1, cutoff=0.7)
         hint = f"; did you mean {similar[0]}?" if similar else ""
-        return ApiError("no_such_route", f"there is nothing at {shown}{hint}")
+        return ApiError("no_such_route", f"no route matches {shown}{hint}")

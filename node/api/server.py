@@ -107,8 +107,8 @@ class Call:
     def check_level(self, level: int, what: str) -> None:
         """Raise `Conflict` if the cluster is below a feature level. `what` names the features, in the plural."""
         if self.node.level() < level:
-            text = f"{what} need feature level {level} of the cluster"
-            raise Conflict(f"{text}: upgrade the nodes that `status` names first")
+            text = f"{what} require cluster feature level {level}"
+            raise Conflict(f"{text}; first upgrade the nodes that `thaiyyal-node status` lists")
 
     async def body(self) -> bytes:
         """Read the whole JSON body. This can fail with status 408, 413, 415 or 429."""
@@ -152,10 +152,10 @@ class Call:
         known = [each["name"] for each in self.route.parameters if each["in"] == "query"]
         for name, value in parse_qsl(text, keep_blank_values=True, errors="replace"):
             if name not in known:
-                listed = f"it takes {', '.join(known)}" if known else "it takes none"
+                listed = f"the valid parameters are {', '.join(known)}" if known else "it has no parameters"
                 raise invalid_query(name, f"is not a parameter of this route; {listed}")
             if name in values:
-                raise invalid_query(name, "is given twice")
+                raise invalid_query(name, "is given more than once")
             if name == "consistency" and STRONG_QUERY in self.route.parameters:
                 STRONG_ONLY.parse(value)
             values[name] = value
@@ -171,7 +171,7 @@ def _check_content_type(content_type: str) -> None:
         return
     raise ApiError(
         "unsupported_media_type",
-        f"the body is declared as {content_type[:100]}; this route takes application/json",
+        f"the content type is {content_type[:100]}, but this route requires application/json",
         what_to_do="Send `Content-Type: application/json` (curl: add -H 'content-type: application/json').",
         headers={"Accept": "application/json"},
     )
@@ -532,10 +532,10 @@ class ApiServer:
 def _internal_error_reply(request_id: str, route: Route | None) -> Reply:
     """Log the exception that is being handled, and return a 500 reply."""
     log.exception(
-        "a request failed by a fault of ours",
+        "a request failed with an internal error",
         extra={"event": "api.fault", "request_id": request_id, "route": route and route.path},
     )
-    fault = ApiError("internal", "the node met an unexpected error and logged it under this request id")
+    fault = ApiError("internal", "an unexpected error occurred; the node logged it under this request id")
     return error_reply(fault, request_id)
 
 

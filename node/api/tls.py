@@ -64,9 +64,7 @@ class ApiTls:
             try:
                 load_chain(context, identity.node_cert + identity.chain + identity.node_key)
             except (OSError, ValueError) as error:  # SSLError is an OSError
-                raise ApiTlsInvalid(
-                    f"the API cannot speak TLS with the node's certificate: {error}"
-                ) from error
+                raise ApiTlsInvalid(f"the API cannot use the node's certificate for TLS: {error}") from error
         return context
 
     def reload(self) -> None:
@@ -74,7 +72,7 @@ class ApiTls:
         if self._renew():
             names = [str(path) for path in _files(self._settings)]
             log.info(
-                "the certificate files of the API were read again",
+                "the API's TLS certificate was reloaded",
                 extra={"event": "api.certificate_reloaded", "files": names},
             )
 
@@ -85,7 +83,7 @@ class ApiTls:
             self._newest = self._create_context()
         except (ApiTlsInvalid, OSError) as error:  # the files may be half written; the next handshake retries
             log.warning(
-                "the new certificate of the API cannot be used; the one before goes on",
+                "the API's new TLS certificate is not usable; the previous one stays in use",
                 extra={"event": "api.certificate_unusable", "reason": str(error)},
             )
             return False
@@ -117,8 +115,8 @@ def _load_files(context: ssl.SSLContext, settings: AccessSettings) -> None:
             context.verify_mode = ssl.CERT_OPTIONAL
     except (OSError, ValueError) as error:
         names = " and ".join(dict.fromkeys(map(str, _files(settings))))
-        reason = "no certificate or no key in PEM form is there" if "PEM lib" in str(error) else str(error)
-        raise ApiTlsInvalid(f"the API cannot speak TLS with {names}: {reason}") from error
+        reason = "no PEM certificate or key was found" if "PEM lib" in str(error) else str(error)
+        raise ApiTlsInvalid(f"the API cannot use {names} for TLS: {reason}") from error
 
 
 def _files(settings: AccessSettings) -> list[Path]:
@@ -126,7 +124,7 @@ def _files(settings: AccessSettings) -> list[Path]:
 
 
 def _no_password() -> str:
-    raise ValueError("the key is encrypted; nodes read keys without a password")
+    raise ValueError("the key is encrypted; provide a key without a passphrase")
 
 
 _FIELDS: Final = {"commonName": "CN", "organizationName": "O", "organizationalUnitName": "OU"}
@@ -143,7 +141,8 @@ def identity_of_certificate(certificate: Mapping[str, Any]) -> AuthenticatedIden
     name, tenant, role = found.get("CN", ""), found.get("O", ""), found.get("OU", "")
     if not name or role not in ROLES or not (tenant == "*" or TENANT_NAME.fullmatch(tenant)):
         raise Unauthenticated(
-            "the client certificate does not say who this is: its subject needs CN=name, O=tenant (or *), and OU=role"
+            "the client certificate does not identify a user: its subject needs CN=name, O=tenant (or *), "
+            "and OU=role"
         )
     issued_at = certificate.get("notBefore")
     login_at = float(ssl.cert_time_to_seconds(issued_at)) if issued_at else 0.0

@@ -74,24 +74,36 @@ class ClusterView(Struct, frozen=True, kw_only=True):
     voters: Count
     voters_live: Count
     voters_wanted: Count
-    losses_survived: Annotated[int, Doc("So many voters may be lost now, and the cluster goes on.")]
+    losses_survived: Annotated[
+        int, Doc("The number of voters that can fail now without stopping the cluster.")
+    ]
     members: Count
     members_up: Count
     commit_index: Count
     applied_index: Count
     executions_live: Count
     executions_without_next_step: Annotated[
-        Count | None, Doc("Must be 0. null, as below: not known while nobody leads.")
+        Count | None,
+        Doc(
+            "The number of stuck executions, which must be 0. This count and those below are null while "
+            "there is no leader."
+        ),
     ]
     tasks_queued: Count | None
     tasks_running: Count | None
     slots: Count
-    next: Annotated[str, Doc("What is being done about the voters; empty: nothing.")]
-    feature_level: Annotated[Count, Doc("What all members know may be used. Never falls.")] = BASE_LEVEL
-    feature_level_max: Annotated[Count, Doc("The highest level that a member speaks.")] = BASE_LEVEL
-    feature_level_held_by: Annotated[list[str], Doc("Members that do not speak it: upgrade them.")] = []
+    next: Annotated[str, Doc("The current or pending change to the set of voters. Empty if there is none.")]
+    feature_level: Annotated[
+        Count, Doc("The cluster feature level, which all members support. It never decreases.")
+    ] = BASE_LEVEL
+    feature_level_max: Annotated[Count, Doc("The highest feature level that any member supports.")] = (
+        BASE_LEVEL
+    )
+    feature_level_held_by: Annotated[
+        list[str], Doc("The members that must be upgraded before the feature level can rise.")
+    ] = []
     trust: Annotated[
-        str, Doc("What is being replaced of CA and keys, and who holds it up; empty: nothing.")
+        str, Doc("The running CA or key rotation, and the members that block it. Empty if there is none.")
     ] = ""
 
 

@@ -360,7 +360,7 @@ class ClusterControl:
         while True:
             await self._leaving.wait()
             self._leaving.clear()
-            log.info("this node leaves the cluster", extra={"event": "cluster.leaving"})
+            log.info("this node is leaving the cluster", extra={"event": "cluster.leaving"})
             if await self._leave_or_be_refused():
                 log.info("this node has left the cluster", extra={"event": "cluster.left"})
                 self._on_left()
@@ -395,7 +395,10 @@ class ClusterControl:
             try:
                 me = await self._call_leader("find", _NodeRequest(self._node_id), MemberView)
                 if not me.draining:
-                    log.info("the drain was taken back; this node stays", extra={"event": "cluster.stays"})
+                    log.info(
+                        "the drain was canceled; this node stays in the cluster",
+                        extra={"event": "cluster.stays"},
+                    )
                     return False
                 idle = me.drained or (
                     self._clock() >= tasks_until and me.vote in ("none", "standby", "learner")
@@ -407,7 +410,10 @@ class ClusterControl:
             except NotFound:
                 return True  # already removed by someone else
             except ThaiyyalError as error:  # the drain is recorded, so any error can be retried
-                log.info("leaving goes on", extra={"event": "cluster.leave_waits", "reason": str(error)})
+                log.info(
+                    "still waiting to leave the cluster",
+                    extra={"event": "cluster.leave_waits", "reason": str(error)},
+                )
             await asyncio.sleep(self._settings.leave_poll_s)
 
     # ---- admin requests: handlers on the leader ------------------------------------------------------------
@@ -435,7 +441,7 @@ class ClusterControl:
             try:
                 request = decode(payload)
             except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-                raise RequestInvalid(f"{sender} asked what cannot be read: {error}") from error
+                raise RequestInvalid(f"{sender} sent a malformed request: {error}") from error
             if method == "remove":
                 self._check_may_remove(sender, request)
             try:
@@ -454,8 +460,8 @@ class ClusterControl:
         roles = {member.id: member.role for member in coordinator.cluster.members()}
         if roles.get(sender) == "worker" and request.node != sender:
             raise RequestInvalid(
-                f"{sender} is a worker, and may remove no other node; ask a node that may vote "
-                "(`thaiyyal-node cluster members` shows them)",
+                f"{sender} is a worker and cannot remove other nodes; send the request to a node with the "
+                "voter role (`thaiyyal-node cluster members` lists them)",
                 code="role_forbidden",
                 status=403,
             )
@@ -463,8 +469,8 @@ class ClusterControl:
     def _check_leading(self) -> None:
         if not self.membership.leads():
             leader = self._watch.leader_id if self._watch.leader_id != self._node_id else None
-            where = f"ask {leader}" if leader else "no leader is known yet"
-            raise NotLeader(f"{self._node_id} does not lead the cluster; {where}", leader_id=leader)
+            where = f"send the request to {leader}" if leader else "no leader is known yet"
+            raise NotLeader(f"{self._node_id} is not the leader; {where}", leader_id=leader)
 
     def observe_as_leader(self) -> tuple[ClusterObservation, AutopilotMemory]:
         """Return the current inputs of the `VoterPolicy`. Raises `NotLeader`."""
@@ -495,7 +501,7 @@ class ClusterControl:
         for view in self._observer.members(self.membership.observe_now(), self._clock()):
             if view.id == node_id:
                 return view
-        raise NotFound(f"{node_id} is not a member any more")
+        raise NotFound(f"{node_id} is no longer a member")
 
     async def _on_create_token(self, request: _TokenRequest) -> TokenView:
         coordinator, _ = self._coordinator_and_log()
@@ -536,8 +542,8 @@ class ClusterControl:
         member = self._find(request.node)
         if len(coordinator.cluster.members()) == 1:
             raise Conflict(
-                f"{member.id} is the only node of the cluster: nothing would be left of it. Stop it with Ctrl-C or "
-                "SIGTERM (its data stay), or let another node join first"
+                f"{member.id} is the only node of the cluster, so it cannot leave. Stop it with Ctrl-C or "
+                "SIGTERM (its data is retained), or add another node first"
             )
         self._refuse_last(member, "leave")
         await coordinator.cluster.drain_member(member.id, True)
@@ -549,13 +555,14 @@ class ClusterControl:
         others = [other for other in coordinator.cluster.members() if other.id != member.id]
         if not others:
             raise Conflict(
-                f"{member.id} cannot {verb}: it is the only node of the cluster. Let another one join first "
+                f"{member.id} cannot {verb}: it is the only node of the cluster. Add another node first "
                 "(thaiyyal-node start --join …)"
             )
         if member.up and member.slots and not any(o.up and o.slots and not o.draining for o in others):
             raise Conflict(
-                f"{member.id} cannot {verb}: it is the only node that runs tasks. Let another node with slots join "
-                "first (thaiyyal-node start --join …), or end the drain of one (thaiyyal-node cluster drain NODE --off)"
+                f"{member.id} cannot {verb}: it is the only node that runs tasks. First add another node with "
+                "slots (thaiyyal-node start --join …), or cancel a node's drain (thaiyyal-node cluster drain "
+                "NODE --off)"
             )
         seats = self._observer.cluster_now().seats
         votes = any(seat.id == member.id and seat.vote == "voter" for seat in seats)
@@ -564,14 +571,14 @@ class ClusterControl:
         ]
         if votes and successors and all(seat.is_witness for seat in successors):
             raise Conflict(
-                f"{member.id} cannot {verb}: only witnesses would be left, and a witness does not lead. Let another "
-                "node with role voter join first (thaiyyal-node start --join … --region NAME)"
+                f"{member.id} cannot {verb}: only witnesses would remain, and a witness cannot be the leader. "
+                "First add another node with the voter role (thaiyyal-node start --join … --region NAME)"
             )
         if votes and not successors:
             raise Conflict(
-                f"{member.id} cannot {verb}: no other node lives that may vote, so the cluster would stop. Let another "
-                "node with role voter join first (thaiyyal-node start --join …), or end the drain of one "
-                "(thaiyyal-node cluster drain NODE --off)"
+                f"{member.id} cannot {verb}: no other live node can vote, so the cluster would stop. First "
+                "add another node with the voter role (thaiyyal-node start --join …), or cancel a node's "
+                "drain (thaiyyal-node cluster drain NODE --off)"
             )
 
     async def _on_transfer(self, request: _TransferRequest) -> str:
@@ -581,7 +588,8 @@ class ClusterControl:
         if request.to is None:
             if not successors:
                 raise Conflict(
-                    "there is no other voter that lives and keeps up to hand leadership to; see `thaiyyal-node cluster members`"
+                    "cannot transfer leadership: no other voter is up and caught up; see `thaiyyal-node "
+                    "cluster members`"
                 )
             return await replicated.transfer_leadership(successors[0])
         target = self._find(request.to)
@@ -591,15 +599,16 @@ class ClusterControl:
         voters = replicated.status().voters
         if target.id not in voters:
             raise Conflict(
-                f"{target.id} has no vote, so it cannot lead; voters are {', '.join(sorted(voters))}"
+                f"{target.id} is not a voter, so it cannot be the leader; the voters are "
+                f"{', '.join(sorted(voters))}"
             )
         if target.draining:
             raise Conflict(
-                f"{target.id} drains; end that first (thaiyyal-node cluster drain {target.id} --off)"
+                f"{target.id} is draining; cancel the drain first (thaiyyal-node cluster drain {target.id} --off)"
             )
         if target.id not in successors:
             raise Conflict(
-                f"{target.id} does not answer or is behind, so it cannot lead now; try again later"
+                f"{target.id} is not responding or is lagging, so it cannot be the leader now; try again later"
             )
         return await replicated.transfer_leadership(target.id)
 
@@ -610,8 +619,9 @@ class ClusterControl:
         lives = view.status in ("up", "deaf") or view.gossip in ("alive", "suspect")
         if lives and not view.drained and not request.force:
             raise Conflict(
-                f"{member.id} lives and is not drained: run `thaiyyal-node cluster drain {member.id} --wait` first, or "
-                "remove it with --force (its running tasks are then lost)" + self._cost_of_removal(member.id)
+                f"{member.id} is up and not drained: run `thaiyyal-node cluster drain {member.id} --wait` "
+                "first, or remove it with --force (its running tasks are then lost)"
+                + self._cost_of_removal(member.id)
             )
         status = replicated.status()
         if member.id in status.voters:
@@ -620,17 +630,19 @@ class ClusterControl:
                 successors = self._observer.successors(self.membership.observe_now())
                 if not successors:
                     raise Conflict(
-                        f"{member.id} leads, and no other voter can take over now; try again later"
+                        f"{member.id} is the leader, and no other voter can take over now; try again later"
                     )
                 leader = await replicated.transfer_leadership(successors[0])
-                raise NotLeader(f"{member.id} has handed leadership over; ask {leader}", leader_id=leader)
+                raise NotLeader(
+                    f"{member.id} has transferred leadership; send the request to {leader}", leader_id=leader
+                )
         await self._expel(member.id)
         await coordinator.cluster.remove_member(member.id, revoked=request.revoke)
         await self._wait_out_of_log(member.id)
 
     async def _on_replace_trust(self, request: _RotateRequest) -> str:
         if self._rotation is None:
-            raise Unavailable(f"{self._node_id} has no keys to replace")
+            raise Unavailable(f"{self._node_id} has no keys to rotate")
         if request.what == "ca":
             return await self._rotation.replace_ca(finish=request.finish)
         return await self._rotation.replace_gossip_keys()
@@ -644,7 +656,7 @@ class ClusterControl:
                 await self._workers.expel(node_id)
         except TimeoutError:
             raise Unavailable(
-                f"{node_id} was not removed: what it had could not be recorded as lost in time; try again"
+                f"{node_id} was not removed: recording its tasks as lost timed out; try again"
             ) from None
 
     def _cost_of_removal(self, node_id: str) -> str:
@@ -659,19 +671,20 @@ class ClusterControl:
         working = [seat for seat in rest if memory.health[seat.id].working]
         if working and all(seat.is_witness for seat in working):
             raise Conflict(
-                f"without {node_id} only witnesses would vote, and a witness does not lead: the cluster would stop. "
-                "Let another node with role voter join first, and wait until it votes"
+                f"without {node_id}, only witnesses would vote. A witness cannot be the leader, so the "
+                "cluster would stop. First add another node with the voter role, and wait until it is a voter"
             )
         if removal_is_safe(now, memory, node_id):
             return
         if not rest:
             raise Conflict(
-                f"{node_id} is the only voter: the cluster would end with it. Let another node with role voter join "
-                "first, and wait until `thaiyyal-node status` shows it as a voter"
+                f"{node_id} is the only voter, so removing it would stop the cluster. First add another node "
+                "with the voter role, and wait until `thaiyyal-node status` shows it as a voter"
             )
         raise Conflict(
-            f"without {node_id} only {len(working)} of {len(rest)} voters would work, and {majority(len(rest))} are "
-            "needed: the cluster would stop. Bring the others back, or remove a dead one first"
+            f"without {node_id}, only {len(working)} of {len(rest)} voters would be up, but "
+            f"{majority(len(rest))} are needed, so the cluster would stop. First restart the other voters, or "
+            "remove a dead one"
         )
 
     async def _wait_out_of_log(self, node_id: str) -> None:
@@ -701,10 +714,12 @@ def resolve_member(members: list[ClusterMember], node: str) -> ClusterMember:
         host = node.strip("[]")
         found = [m for m in members if host and m.address.rpartition(":")[0].strip("[]") == host]
     if not found:
-        raise NotFound(f"no member has the id, the address or a beginning of the id {node!r}")
+        raise NotFound(f"no member has the id, id prefix or address {node!r}")
     if len(found) > 1:
         names = ", ".join(sorted(member.id for member in found)[:5])
-        raise RequestInvalid(f"{node!r} fits several members ({names}): write more of the id", status=400)
+        raise RequestInvalid(
+            f"{node!r} matches several members ({names}); give more characters of the id", status=400
+        )
     return found[0]
 
 

@@ -57,6 +57,6 @@ class LeaderWatch:
                 return self.leader_id
         except TimeoutError:
             raise Unavailable(
-                f"the cluster has had no leader for {timeout_s:g} s: fewer than a majority of its voters reach each "
-                "other; nothing was accepted"
+                f"the cluster has had no leader for {timeout_s:g} s, because a majority of its voters cannot "
+                "reach each other; the request was not accepted"
             ) from None

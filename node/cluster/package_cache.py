@@ -100,5 +100,5 @@ class PackageCache:
 def package_not_found(name: str) -> NotFound:
     """Return the error for an unknown package name or pin."""
     return NotFound(
-        f"the cluster has no package {name[:200]}; `thaiyyal-node integrations list` shows those it has"
+        f"the cluster has no package {name[:200]}; `thaiyyal-node integrations list` shows the installed ones"
     )

@@ -34,5 +34,5 @@ class SignalLinkSource:
         """Return the link parameters for an execution. Raises `KeyMissing`."""
         key = self._vault.link_key()
         if key is None:
-            raise KeyMissing("the cluster has no key for such addresses yet; try again in a moment")
+            raise KeyMissing("the cluster has no key for signed links yet; try again in a moment")
         return link_signer_for(key, self._base(), execution_id)

@@ -235,7 +235,7 @@ class VaultRows:
     def _leading(self) -> Coordinator:
         assert self._coordinator is not None, "served by nodes with a replica"
         if not self._coordinator.is_leading:
-            raise NotLeader("this node does not lead; nothing was done")
+            raise NotLeader("this node is not the leader; nothing was changed")
         return self._coordinator
 
 

@@ -31,11 +31,12 @@ class NameSettings:
         if self.issuer:
             _check_issuer(self.issuer)
         if not _LIFE_S_MIN <= self.life_s <= LIFE_S_MAX:
-            raise ValueError(f"--identity-life is from 2s to 5m, not {self.life_s:g}s")
+            raise ValueError(f"--identity-life must be from 2s to 5m, not {self.life_s:g}s")
         if 0 < self.key_life_s < self.notice_s:
             raise ValueError(
-                "--identity-key-life is less than --identity-notice: a key signs until the next one has been "
-                "published for that long; 0 leaves it until `access identity rotate`"
+                "--identity-key-life must not be less than --identity-notice, because a key is used until "
+                "its successor has been published for that long; use 0 to rotate only with `access identity "
+                "rotate`"
             )
 
 
@@ -47,11 +48,13 @@ def _check_issuer(url: str) -> None:
         is_address = False
     if not is_address or not url.isascii() or not url.isprintable() or any(char in url for char in " @?#"):
         raise ValueError(
-            f"--identity-issuer {url[:200]!r} is no address such as https://flows.example.org: it has a scheme, "
-            "a host, maybe a port and a path, and nothing else"
+            f"--identity-issuer {url[:200]!r} must be a URL such as https://flows.example.org, with only a "
+            "scheme, a host, and an optional port and path"
         )
     if "/.well-known" in parts.path:
         before = url.partition("/.well-known")[0]
-        raise ValueError(f"--identity-issuer is what stands before /.well-known: give {before}")
+        raise ValueError(f"--identity-issuer must be the part of the URL before /.well-known: use {before}")
     if len(url) > _ISSUER_CHARS_MAX:
-        raise ValueError(f"--identity-issuer has {len(url)} characters; clouds take {_ISSUER_CHARS_MAX}")
+        raise ValueError(
+            f"--identity-issuer has {len(url)} characters, but cloud providers accept at most {_ISSUER_CHARS_MAX}"
+        )

@@ -68,7 +68,7 @@ class Acceptor:
         """Handle GET /cluster/link, a websocket whose first message is a hello."""
         certified = self._access.certified(request)
         if self._local.tls and certified is None:
-            raise web.HTTPForbidden(text="a link needs a certificate of this cluster")
+            raise web.HTTPForbidden(text="a peer connection requires a certificate of this cluster")
         if (
             self._access.allowed_peers is not None
             and certified is not None
@@ -77,7 +77,7 @@ class Acceptor:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._access.partition_changed.wait(), _PARTITION_DELAY_S)
         if len(self._greeting) >= self._settings.hellos_max or self._table.closing:
-            raise web.HTTPServiceUnavailable(text="too many connections at once")
+            raise web.HTTPServiceUnavailable(text="too many concurrent connections")
         websocket = web.WebSocketResponse(
             compress=False, autoclose=False, max_msg_size=self._message_bytes_max, timeout=0.1
         )
@@ -144,30 +144,34 @@ class Acceptor:
             cls = TrafficClass(hello.cls)
         except ValueError:
             return PeerRefusal(
-                self._local.node_id, "not_served", f"does not know {hello.cls} links: upgrade it"
+                self._local.node_id, "not_served", f"does not support {hello.cls} connections; upgrade it"
             )
         if certified is not None and not may_send(certified.role, f"link.{cls}"):
-            return PeerRefusal(self._local.node_id, "role", f"lets no {certified.role} have {cls} links")
+            return PeerRefusal(
+                self._local.node_id, "role", f"does not accept {cls} connections from a {certified.role}"
+            )
         peer = hello.node_id
         if (peer, cls) not in self._table.pairs and len(self._table.pairs) >= self._settings.peers_max * len(
             TrafficClass
         ):
-            return PeerRefusal(self._local.node_id, "full", f"has {self._settings.peers_max} peers already")
+            return PeerRefusal(self._local.node_id, "full", f"already has {self._settings.peers_max} peers")
         pair = self._table.pair(peer, cls)
         if pair.hello_answered is not None and dial_conflicts.defers_response(self._local.node_id, peer):
             await asyncio.wait([pair.hello_answered])  # bounded by the dial's timeout, and the hello's
         # No awaits from here on.
         if self._table.closing:
             self._table.drop_if_unused(pair)
-            return PeerRefusal(self._local.node_id, "not_served", "takes no links: it stops")
+            return PeerRefusal(self._local.node_id, "not_served", "is stopping and accepts no connections")
         if peer in self._access.refused:
             self._table.drop_if_unused(pair)
             return PeerRefusal(
-                self._local.node_id, "removed", "does not talk to us: this node was removed from the cluster"
+                self._local.node_id,
+                "removed",
+                "rejects our connection: this node was removed from the cluster",
             )
         if self._table.handlers[cls].on_frames is None:
             self._table.drop_if_unused(pair)
-            return PeerRefusal(self._local.node_id, "not_served", f"serves no {cls} links (now)")
+            return PeerRefusal(self._local.node_id, "not_served", f"is not accepting {cls} connections now")
         rejection = self._access.rejection_reason(peer, cls)
         if rejection:
             self._table.drop_if_unused(pair)
@@ -182,8 +186,10 @@ class Acceptor:
                 hello=hello,
             ):
                 old.ping(asyncio.get_running_loop().time())
-                return PeerRefusal(self._local.node_id, "duplicate", "keeps another link", old.name)
-            self._table.down(old, "replaced: the other side dialled anew")
+                return PeerRefusal(
+                    self._local.node_id, "duplicate", "already has another connection to this node", old.name
+                )
+            self._table.down(old, "replaced: the peer reconnected")
         protocol = protocol_of(
             hello, own_min=self._settings.protocol_min, own_max=self._settings.protocol_max
         )
@@ -207,4 +213,4 @@ class Acceptor:
 
 def _gone() -> web.Response:
     """Return the response for a client that left before the upgrade. An unprepared websocket cannot be closed."""
-    return web.Response(status=503, text="the caller is gone")
+    return web.Response(status=503, text="the caller disconnected")

@@ -52,7 +52,7 @@ class PeerAccess:
             return
         self.logged_refusals.add((who, code))
         log.warning(
-            "another node refuses this one",
+            "another node rejected this node",
             extra={"event": "links.refused_by", "peer": who, "code": code, "reason": reason},
         )
 
@@ -72,9 +72,9 @@ class PeerAccess:
         name = peer_name(session)
         if name and self.is_trusted and not self.is_trusted(session.getpeercert(True)):
             log.info(
-                "a connection is ended: its certificate is of a CA that was replaced",
+                "closing a connection whose certificate is from a retired CA",
                 extra={"event": "links.untrusted", "peer": name.node_id},
             )
             transport.abort()
-            raise web.HTTPForbidden(text="the certificate is of a CA that was replaced")
+            raise web.HTTPForbidden(text="the certificate is from a retired CA")
         return name

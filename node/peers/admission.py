@@ -68,8 +68,8 @@ class PeerAdmission:
         if self.is_open or (cls is TrafficClass.RAFT and peer in self._voters()):
             return ""
         if self._clock() < self._patient_until:
-            return "has just started, and does not know yet who is a member"
+            return "has just started, and does not know the cluster's members yet"
         members = self._members()
         if cls is TrafficClass.RAFT or not members or peer in members:
             return ""
-        return "has found no leader yet, and does not know of us"
+        return "has not found a leader yet, and does not know this node"

@@ -31,7 +31,7 @@ class MeshTasks:
         if error is None:
             return
         log.error(
-            "a task of the mesh failed",
+            "a background task of the peer mesh failed",
             exc_info=error,
             extra={"event": "links.failed", "background": background.get_name()},
         )

@@ -202,7 +202,7 @@ class PeerConnection:
             now, handed_bytes=self._handed_bytes, buffered_bytes=self._socket.buffered_bytes()
         )
         if verdict is LivenessVerdict.DEAD:
-            return f"no answer for {self._liveness.silent_s:.1f} s"
+            return f"no response for {self._liveness.silent_s:.1f} s"
         if verdict is LivenessVerdict.PING:
             self.ping(now)
         return None
@@ -242,7 +242,7 @@ class PeerConnection:
         """Read and write until the connection ends, then call `on_end` with the reason. Cancellation aborts it."""
         writing = asyncio.create_task(self._write(), name=f"link {self.peer}/{self.cls} writes")
         writing.add_done_callback(lambda _: self._socket.abort())
-        reason = "this node closes"
+        reason = "this node is shutting down"
         try:
             reason = await self._read()
         finally:
@@ -264,7 +264,7 @@ class PeerConnection:
             try:
                 message = await receive()
             except CONNECTION_ERRORS as error:
-                return f"the connection broke: {str(error) or type(error).__name__}"
+                return f"the connection was lost: {str(error) or type(error).__name__}"
             if self.down_reason is not None:
                 if self._is_abandoned and message is not None:
                     continue
@@ -274,7 +274,7 @@ class PeerConnection:
             try:
                 close_reason = self._on_message(message)
             except wire.MalformedPeerMessage as garbage:
-                return f"the other side sent garbage: {garbage}"
+                return f"the peer sent malformed data: {garbage}"
             if close_reason is not None:
                 return close_reason
 
@@ -300,7 +300,7 @@ class PeerConnection:
             case wire.PONG:
                 self._liveness.pong(now, int.from_bytes(message[1:9], "big"))
             case wire.BYE:
-                return f"the other side closed it: {wire.decode_bye(message)}"
+                return f"the peer closed the connection: {wire.decode_bye(message)}"
             case _:
                 self.unknown_messages += 1
         return None

@@ -85,7 +85,7 @@ class ConnectionTable:
             if pair.dialler is not None:
                 pair.dialler.cancel()
             if pair.link is not None:
-                self.down(pair.link, "this node closes")
+                self.down(pair.link, "this node is shutting down")
             self.release_waiters(pair)
 
     def pair(self, peer: str, cls: TrafficClass) -> PeerPair:
@@ -145,7 +145,7 @@ class ConnectionTable:
             handler(*arguments)
         except Exception:
             self.handler_errors += 1
-            log.exception("a handler of links failed", extra={"event": "links.handler_failed"})
+            log.exception("a peer connection handler failed", extra={"event": "links.handler_failed"})
 
     def release_waiters(self, pair: PeerPair) -> None:
         waiters, pair.waiters = pair.waiters, []
@@ -155,7 +155,7 @@ class ConnectionTable:
 
     def unreachable_reason(self, peer: str) -> str:
         if self.closing:
-            return "this node closes"
+            return "this node is shutting down"
         if peer in self._access.refused:
             return "it was removed from the cluster"
         if self._access.is_partitioned_from(peer):

@@ -149,7 +149,7 @@ class Dialler:
                 socket = await self._client.connect(address, LINK_PATH)
                 link = await self._send_hello(pair, socket, address, instead_of)
         except DialTimedOut as error:
-            raise _DialFailed(f"{address} does not answer within {error.after_s:g} s") from None
+            raise _DialFailed(f"{address} did not respond within {error.after_s:g} s") from None
         except CONNECTION_ERRORS as error:
             raise _DialFailed(explain_dial_error(address, error)) from error
         finally:
@@ -165,7 +165,9 @@ class Dialler:
             there = None if found is None else found.node_id
             raise _DialFailed(wrong_node(there, address=address, expected=pair.peer))
         if found is not None and not may_send(found.role, f"link.{pair.cls}"):
-            raise _DialFailed(f"node {pair.peer} is a {found.role}, and has no {pair.cls} links")
+            raise _DialFailed(
+                f"node {pair.peer} is a {found.role}, and does not accept {pair.cls} connections"
+            )
         if pair.link is not None and pair.link is not instead_of:  # it came up while we dialled
             return None
         hello = PeerHello(
@@ -202,14 +204,14 @@ class Dialler:
     ) -> PeerConnection | None:
         try:
             if not reply:
-                raise _DialFailed(f"{address} closed the connection without an answer")
+                raise _DialFailed(f"{address} closed the connection without a response")
             if reply[0] == wire.REFUSAL:
                 self._handle_refusal(pair, decode_refusal(reply[1:]), address)
             if reply[0] != wire.WELCOME:
-                raise _DialFailed(f"{address} answered with something that is no answer to a hello")
+                raise _DialFailed(f"{address} sent an unexpected response to the handshake")
             welcome = decode_welcome(reply[1:])
         except HelloMalformed as error:
-            raise _DialFailed(f"{address} answered with something that cannot be read: {error}") from error
+            raise _DialFailed(f"{address} sent a malformed response: {error}") from error
         if welcome.node_id != pair.peer:
             raise _DialFailed(wrong_node(welcome.node_id, address=address, expected=pair.peer))
         if (
@@ -223,7 +225,7 @@ class Dialler:
                 node_id=self._local.node_id, peer=pair.peer, outgoing=pair.link.outgoing
             ):
                 return None
-            self._table.down(pair.link, "replaced: both sides had dialled")
+            self._table.down(pair.link, "replaced: both nodes connected at the same time")
         link = self._table.make_link(
             pair.peer,
             pair.cls,
@@ -242,7 +244,7 @@ class Dialler:
     def _handle_refusal(self, pair: PeerPair, refusal: PeerRefusal, address: str) -> None:
         if refusal.code == "duplicate":
             pair.without = refusal.link
-            raise _DialFailed("the other side keeps another link", at_once=True)
+            raise _DialFailed("the peer already has another connection to this node", at_once=True)
         reason = explain_refusal(refusal, address=address, expected=pair.peer)
         self._access.record_refusal(pair.peer, refusal.code, reason)
         raise _DialFailed(reason)

@@ -46,7 +46,7 @@ class MeshStreams:
             await self._mesh.listen(host, port)
             self._bound_here = True
         elif port not in (0, self._mesh.port):
-            raise OSError(f"the mesh listens on port {self._mesh.port}, gossip wants {port}")
+            raise OSError(f"the peer mesh listens on port {self._mesh.port}, but gossip needs port {port}")
         self._respond = respond
         bound = self._mesh.port
         assert bound is not None
@@ -76,10 +76,10 @@ class MeshStreams:
             if isinstance(error, PeerRequestRefused) and error.response_text == removed_text(
                 self._mesh.node_id
             ):
-                explained = f"the node at {endpoint} says that this node was removed from the cluster"
+                explained = f"the node at {endpoint} reports that this node was removed from the cluster"
                 self._mesh.record_refusal(endpoint, "removed", explained)
             reason = error.os_error.strerror if isinstance(error, aiohttp.ClientConnectorError) else error
-            raise StreamFailed(explained or f"no answer from {address}: {reason}") from error
+            raise StreamFailed(explained or f"no response from {address}: {reason}") from error
 
     def foreign(self) -> list[str]:
         """Return the contacted addresses if all of them belong to another cluster, and otherwise [].
@@ -94,14 +94,15 @@ class MeshStreams:
             return
         self._foreign.add(address)
         log.error(
-            "%s; this node will not find it",
+            "%s; this node cannot join it",
             explained,
             extra={
                 "event": "gossip.another_cluster",
                 "address": address,
-                "what_to_do": "This node's data directory keeps it in the cluster that it is of. If the other one is "
-                "where it should be (the cluster was recovered or restored meanwhile), stop it, and start it with an "
-                "empty --data-dir, --join and a new token; what only the old directory holds is not in that cluster.",
+                "what_to_do": "This node's data directory ties it to its original cluster. If it should join the other "
+                "cluster (for example, after a recovery or restore), stop it, and start it with an empty "
+                "--data-dir, --join and a new token. Data that exists only in the old directory will not "
+                "be in that cluster.",
             },
         )
 
@@ -120,13 +121,13 @@ class MeshStreams:
         respond = self._respond
         if (self._mesh.tls and caller is None) or respond is None:
             self.refused += 1
-            raise web.HTTPForbidden(text="gossip is for members")
+            raise web.HTTPForbidden(text="only cluster members may use gossip")
         body = await request.read()
         # check again: the peer may have been removed, or its CA replaced, during a slow body
         self._mesh.caller_id(request)
         response = respond(body)
         if response is None:
             self.refused += 1
-            raise web.HTTPForbidden(text="this is not a member's request")
+            raise web.HTTPForbidden(text="the request is not from a cluster member")
         self._has_met = self._has_met or caller != self._mesh.node_id
         return web.Response(body=response, content_type="application/octet-stream")

@@ -81,7 +81,7 @@ def decode_hello(body: bytes) -> PeerHello:
     """Decode and validate a hello. Raises `HelloMalformed`."""
     hello = _decode(_hello_decoder, body)
     if not 0 < len(hello.node_id) <= NODE_ID_LENGTH_MAX or not 0 < len(hello.link) <= NODE_ID_LENGTH_MAX:
-        raise HelloMalformed(f"an id has 1 to {NODE_ID_LENGTH_MAX} characters")
+        raise HelloMalformed(f"an id must have 1 to {NODE_ID_LENGTH_MAX} characters")
     if (
         max(map(len, (hello.version, hello.cluster_id, hello.cls, hello.to, hello.instance)))
         > _TEXT_LENGTH_MAX
@@ -102,7 +102,7 @@ def decode_refusal(body: bytes) -> PeerRefusal:
 
 def _decode(decoder: msgspec.msgpack.Decoder[_T], body: bytes) -> _T:
     if len(body) > HELLO_BYTES_MAX:
-        raise HelloMalformed(f"{len(body)} bytes, at most {HELLO_BYTES_MAX} are read")
+        raise HelloMalformed(f"the handshake has {len(body)} bytes, but the limit is {HELLO_BYTES_MAX}")
     try:
         return decoder.decode(body)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
@@ -132,20 +132,24 @@ def check_hello(
             node_id, "cluster", f"belongs to another cluster ({cluster_id}, not {hello.cluster_id})"
         )
     if tls and certified != hello.node_id:
-        named = f"the certificate names {certified}" if certified else "there is no certificate"
-        return PeerRefusal(node_id, "certificate", f"does not believe that we are {hello.node_id}: {named}")
+        named = f"the certificate is for {certified}" if certified else "there is no certificate"
+        return PeerRefusal(
+            node_id, "certificate", f"cannot verify that this node is {hello.node_id}: {named}"
+        )
     if hello.to != node_id:
         return PeerRefusal(node_id, "wrong_node", f"is not {hello.to}")
     if hello.node_id == node_id:
         return PeerRefusal(
-            node_id, "same_node", "has our node id: two nodes run from copies of one data directory"
+            node_id,
+            "same_node",
+            "has the same node id as this node: two nodes are running from copies of one data directory",
         )
     if protocol_of(hello, own_min=protocol_min, own_max=protocol_max) is None:
         older = "this node" if hello.protocol_max < protocol_min else f"node {node_id}"
         return PeerRefusal(
             node_id,
             "protocol",
-            f"(version {version}) speaks protocol {protocol_min}..{protocol_max}, we speak "
+            f"(version {version}) supports protocol {protocol_min}..{protocol_max}, but this node supports "
             f"{hello.protocol_min}..{hello.protocol_max}: upgrade {older}",
         )
     return None
@@ -166,4 +170,4 @@ def removed_text(node_id: str) -> str:
 def wrong_node(found: str | None, *, address: str, expected: str) -> str:
     """Return the error message for an address at which an unexpected node responds."""
     who = f"node {found}" if found else "a node without a certificate"
-    return f"{who} answers at {address}, {expected} was expected"
+    return f"expected {expected} at {address}, but found {who}"

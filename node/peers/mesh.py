@@ -50,7 +50,7 @@ class Mesh:
     ) -> None:
         """Create the mesh with both TLS contexts or neither. Without TLS, any client can impersonate any node."""
         if (server_tls is None) != (client_tls is None):
-            raise ValueError("a mesh has both TLS contexts or none")
+            raise ValueError("a mesh needs both TLS contexts or neither")
         self.node_id = node_id
         self.cluster_id = cluster_id
         self.version = version
@@ -152,7 +152,7 @@ class Mesh:
         handlers = self._table.handlers[cls]
         if on_frames is not None:
             if handlers.on_frames is not None:
-                raise RuntimeError(f"the frames of {cls} links are taken already")
+                raise RuntimeError(f"{cls} connections already have a frame handler")
             handlers.on_frames = on_frames
         if on_up is not None:
             handlers.on_up.append(on_up)
@@ -218,7 +218,7 @@ class Mesh:
                 while pair.link is None:
                     if self._table.closing or peer in self._access.refused:
                         raise Unavailable(
-                            f"this node has no link to node {peer}: {self._table.unreachable_reason(peer)}"
+                            f"this node has no connection to node {peer}: {self._table.unreachable_reason(peer)}"
                         )
                     waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
                     pair.waiters.append(waiter)
@@ -231,7 +231,7 @@ class Mesh:
                             pair.waiters.remove(waiter)
         except TimeoutError:
             why = pair.last_error or self._table.unreachable_reason(peer) or "no answer"
-            raise Unavailable(f"this node has no {cls} link to node {peer}: {why}") from None
+            raise Unavailable(f"this node has no {cls} connection to node {peer}: {why}") from None
 
     def send(self, peer: str, cls: TrafficClass, frame: bytes) -> bool:
         """Queue a frame without blocking.
@@ -303,7 +303,7 @@ class Mesh:
         for pair in list(self._pairs.values()):
             certificate = None if pair.link is None else pair.link.peer_certificate()
             if pair.link is not None and certificate is not None and not is_trusted(certificate):
-                self._table.down(pair.link, "its certificate is of a CA that was replaced")
+                self._table.down(pair.link, "its certificate is from a retired CA")
 
     def refuse(self, node_id: str) -> None:
         """Block a removed member: close its connections, stop dialling it, and reject its hellos and requests."""

@@ -49,7 +49,7 @@ class ClusterPort:
     async def listen(self, host: str, port: int) -> int:
         """Start listening and return the bound port. Raises `OSError`."""
         if self._site is not None:
-            raise RuntimeError("this mesh listens already")
+            raise RuntimeError("this mesh is already listening")
         if self._runner is None:
             runner = web.AppRunner(
                 self._app,

@@ -75,12 +75,14 @@ class PortClient:
         ) as response:
             if response.status != 200:
                 response_text = (await response.content.read(_ERROR_BYTES_MAX)).decode("utf-8", "replace")
-                raise PeerRequestRefused(f"{address} answered {response.status} to {path}", response_text)
+                raise PeerRequestRefused(
+                    f"{address} returned status {response.status} for {path}", response_text
+                )
             content = bytearray()
             async for chunk in response.content.iter_any():
                 content += chunk
                 if len(content) > answer_bytes_max:
-                    raise Unavailable(f"{address} answered more than {answer_bytes_max} bytes to {path}")
+                    raise Unavailable(f"{address} returned more than {answer_bytes_max} bytes for {path}")
             return bytes(content)
 
     async def close(self) -> None:
@@ -169,12 +171,12 @@ def explain_dial_error(address: str, error: Exception) -> str:
     """Return a readable reason why `connect` failed."""
     match error:
         case aiohttp.ClientConnectorCertificateError():
-            return f"{address} belongs to another cluster: its certificate is not of our authority"
+            return f"{address} belongs to another cluster: its certificate is not from this cluster's CA"
         case aiohttp.WSServerHandshakeError(status=403):
-            return f"{address} does not take our certificate"
+            return f"{address} rejected this node's certificate"
         case aiohttp.WSServerHandshakeError(status=status):
-            return f"{address} answered {status}: it is no cluster port, or overloaded"
+            return f"{address} returned status {status}: it is not a cluster port, or it is overloaded"
         case aiohttp.ClientConnectorError():
             return f"{address} cannot be reached: {error.os_error.strerror or error.os_error}"
         case _:
-            return f"the connection to {address} broke: {str(error) or type(error).__name__}"
+            return f"the connection to {address} was lost: {str(error) or type(error).__name__}"

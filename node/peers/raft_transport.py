@@ -25,7 +25,7 @@ class MeshTransport:
 
     async def start(self, node_id: str, on_frame: OnFrame, on_link_closed: OnLinkClosed) -> None:
         if node_id != self._mesh.node_id:
-            raise ValueError(f"the log runs as {node_id}, the mesh as {self._mesh.node_id}")
+            raise ValueError(f"Raft has the node id {node_id}, but the mesh has {self._mesh.node_id}")
         self._on_frame = on_frame
         self._on_link_closed = on_link_closed
         self._mesh.handle(TrafficClass.RAFT, on_frames=self._on_frames, on_down=self._on_down)

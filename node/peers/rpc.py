@@ -104,7 +104,7 @@ class PeerRpc:
     def _check_rule(self, method: str) -> None:
         if rule_of(f"call.{method}") is None and self._mesh.tls:
             log.error(
-                "nobody may ask for this: node/identity/node_roles.py has to say who may",
+                "no role may call this method; add it to node/identity/node_roles.py",
                 extra={"event": "calls.no_rule", "method": method},
             )
 
@@ -135,7 +135,7 @@ class PeerRpc:
                 return await outgoing.response
         except TimeoutError:
             raise OutcomeUnknown(
-                f"node {peer} did not answer {method} within {timeout_s:g} s; it may have carried it out"
+                f"node {peer} did not respond to {method} within {timeout_s:g} s; the request may have taken effect"
             ) from None
         finally:
             self._finish(outgoing)
@@ -168,7 +168,7 @@ class PeerRpc:
         """Cancel all incoming calls and fail all outgoing ones."""
         self._closed = True
         for outgoing in list(self._outgoing.values()):
-            outgoing.fail(OutcomeUnknown(f"this node stopped while it waited for {outgoing.method}"))
+            outgoing.fail(OutcomeUnknown(f"this node stopped while it was waiting for {outgoing.method}"))
         incoming = [each.background for each in self._incoming.values()]
         for background in incoming:
             background.cancel()
@@ -194,7 +194,8 @@ class PeerRpc:
     ) -> _OutgoingCall:
         if len(payload) > self._payload_bytes_max:
             raise TooLarge(
-                f"{method} with {len(payload)} bytes is over the {self._payload_bytes_max} bytes that links carry"
+                f"the {method} request has {len(payload)} bytes, but peer messages are limited to "
+                f"{self._payload_bytes_max} bytes"
             )
         mesh = self._mesh
         if self._closed:
@@ -210,10 +211,10 @@ class PeerRpc:
             self._outgoing.pop(outgoing.id)
             if mesh.is_up(peer, TrafficClass.API):
                 raise Overloaded(
-                    f"too much waits to be sent to node {peer}; nothing was sent",
+                    f"the send buffer for node {peer} is full; nothing was sent",
                     limit="links.api.queue_bytes_max",
                 )
-            raise Unavailable(f"the link to node {peer} broke before {method} was sent")
+            raise Unavailable(f"the connection to node {peer} was lost before {method} was sent")
         self._called += 1
         return outgoing
 
@@ -238,7 +239,7 @@ class PeerRpc:
             if not limit.expired():
                 raise
             raise OutcomeUnknown(
-                f"this node did not answer {method} within {timeout_s:g} s; it may have carried it out"
+                f"this node did not respond to {method} within {timeout_s:g} s; the request may have taken effect"
             ) from None
 
     async def _stream_here(self, method: str, payload: bytes) -> AsyncIterator[bytes]:
@@ -254,7 +255,7 @@ class PeerRpc:
 
     def _unknown(self, method: str) -> Unavailable:
         return Unavailable(
-            f"node {self._mesh.node_id} (version {self._mesh.version}) does not know {method}; upgrade it"
+            f"node {self._mesh.node_id} (version {self._mesh.version}) does not support {method}; upgrade it"
         )
 
     # ---- frames -----------------------------------------------------------------------------------------------
@@ -291,8 +292,8 @@ class PeerRpc:
         for outgoing in [each for each in self._outgoing.values() if each.peer == peer]:
             outgoing.fail(
                 OutcomeUnknown(
-                    f"the link to node {peer} broke ({reason}) before it answered {outgoing.method}; it may have "
-                    "carried it out"
+                    f"the connection to node {peer} was lost ({reason}) before it responded to "
+                    f"{outgoing.method}; the request may have taken effect"
                 )
             )
         for incoming in [each for each in self._incoming.values() if each.peer == peer]:
@@ -314,13 +315,14 @@ class PeerRpc:
         rejection = self._mesh.rejection_reason(peer, TrafficClass.API)
         if rejection:
             self._refused += 1
-            later = Unavailable(f"node {self._mesh.node_id} {rejection}; nothing was done")
+            later = Unavailable(f"node {self._mesh.node_id} {rejection}; the request was not processed")
             self._mesh.send(peer, TrafficClass.API, encode(serialize_error(request.id, later)))
             return
         if len(self._incoming) >= self._served_max:
             self._refused += 1
             overloaded = Overloaded(
-                f"node {self._mesh.node_id} serves {self._served_max} calls already", limit="calls.served_max"
+                f"node {self._mesh.node_id} is already serving {self._served_max} calls",
+                limit="calls.served_max",
             )
             self._mesh.send(peer, TrafficClass.API, encode(serialize_error(request.id, overloaded)))
             return
@@ -336,7 +338,7 @@ class PeerRpc:
                 del self._incoming[key]
             if not background.cancelled() and (error := background.exception()) is not None:
                 log.error(
-                    "an answer could not be made",
+                    "cannot build the response to a peer request",
                     exc_info=error,
                     extra={"event": "calls.failed", "method": request.method, "peer": peer},
                 )
@@ -363,13 +365,13 @@ class PeerRpc:
             last = serialize_error(request.id, error)
         except Exception:
             log.exception(
-                "a call's handler failed",
+                "the handler of a peer request failed",
                 extra={"event": "calls.handler_failed", "method": request.method, "peer": peer},
             )
             last = serialize_error(
                 request.id,
                 ThaiyyalError(
-                    f"{request.method} failed on node {self._mesh.node_id}; its log has the reason"
+                    f"{request.method} failed on node {self._mesh.node_id}; see its log for the reason"
                 ),
             )
         await self._mesh.send_with_backpressure(peer, TrafficClass.API, encode(last))
@@ -393,7 +395,8 @@ class PeerRpc:
 
     def _response_too_large(self, method: str, size: int) -> TooLarge:
         return TooLarge(
-            f"the answer to {method} has {size} bytes, over the {self._payload_bytes_max} that links carry"
+            f"the response to {method} has {size} bytes, but peer messages are limited to "
+            f"{self._payload_bytes_max} bytes"
         )
 
 
@@ -415,7 +418,7 @@ class _OutgoingCall:
             case StreamChunk():
                 if len(self.chunks) >= WINDOW_CHUNKS:
                     self.fail(
-                        Unavailable(f"node {self.peer} sent more of {self.method} than it was allowed to")
+                        Unavailable(f"node {self.peer} sent more {self.method} data than flow control allows")
                     )
                     self.ended = False
                     return

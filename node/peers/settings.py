@@ -38,7 +38,9 @@ class TrafficLimits(Struct, frozen=True, kw_only=True):
             or self.queue_bytes_max < self.frame_bytes_max
             or self.ping_interval_s <= 0
         ):
-            raise ValueError("a queue holds at least one frame, and pings need an interval over 0")
+            raise ValueError(
+                "a queue must hold at least one frame, and the ping interval must be greater than 0"
+            )
 
 
 class PeerSettings(Struct, frozen=True, kw_only=True):

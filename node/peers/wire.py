@@ -54,7 +54,7 @@ def decode_frames(message: bytes) -> list[bytes]:
     try:
         return _frames_decoder.decode(memoryview(message)[1:])
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise MalformedPeerMessage(f"frames that cannot be read: {error}") from error
+        raise MalformedPeerMessage(f"malformed frames: {error}") from error
 
 
 def encode_piece(piece: memoryview, *, last: bool) -> bytes:

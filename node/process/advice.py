@@ -65,20 +65,21 @@ def advise(state: NotReadyState) -> StartupAdvice:
     if state.removed:
         return StartupAdvice(
             "removed",
-            f"node {state.node_id} was removed from its cluster, and a removed node never comes back. To let this "
-            "machine in again as a new node, make a token on a member, then move the data away and join here:",
+            f"node {state.node_id} was removed from its cluster, and a removed node cannot rejoin. To add "
+            "this machine as a new node, create a join token on a member, then move the data directory away "
+            "and join from here:",
             _rejoin(state),
             is_final=True,
         )
     if state.foreign and state.alone:
         return StartupAdvice(
             "foreign",
-            f"wherever node {state.node_id} looks for its cluster there is "
-            f"another one ({_format_list(state.foreign)}): it was "
-            "recovered or restored meanwhile, or its CA was replaced without this node. If its own cluster is "
-            "elsewhere, start it with --join HOST:PORT of a member there. To join what is here instead, make a token "
-            "on a member, then move the data away and start here (what only this directory holds is not in that "
-            "cluster):",
+            f"node {state.node_id} finds only a different cluster at the addresses that it knows "
+            f"({_format_list(state.foreign)}). The cluster was recovered or restored, or its CA was rotated "
+            "without this node. If this node's cluster is elsewhere, start it with --join HOST:PORT of one "
+            "of its members. To join the cluster that it found, create a join token on a member, then move "
+            "the data directory away and start again (data that exists only in this directory will not be in "
+            "that cluster):",
             _rejoin(state),
             is_final=True,
         )
@@ -89,27 +90,26 @@ def advise(state: NotReadyState) -> StartupAdvice:
         caution = f"{MAY_BE_CUT_OFF} " if state.is_spread else ""
         return StartupAdvice(
             "voters",
-            f"{len(state.silent)} of {state.voters} voters do not answer, and without a majority nothing is accepted: "
-            f"{silent}. {caution}Start them; this node goes on by itself then. Only if they are gone for good, stop "
-            "what is left, and see what this node alone would keep:",
-            (state.command.subcommand("recover", "--single", "--data-dir", str(state.data_dir)),),
+            f"{len(state.silent)} of {state.voters} voters are not responding, and the cluster accepts "
+            f"nothing without a majority: {silent}. {caution}Start them, and this node will continue "
+            "automatically. Only if they are permanently lost, stop the remaining nodes and preview a "
+            "recovery from this node alone:",
+            (state.command.subcommand("cluster", "recover", "--single", "--data-dir", str(state.data_dir)),),
         )
     if state.alone:
-        last_word = f" (last word: {state.last_error})" if state.last_error else ""
+        last_word = f" (last error: {state.last_error})" if state.last_error else ""
         return StartupAdvice(
             "alone",
-            f"no other node answers at {_format_list(state.places)}{last_word}. "
-            "This node goes on trying: start the others. If "
-            "they are elsewhere, stop this node and name the cluster port of one of them (`thaiyyal-node cluster members` "
-            "shows it as ADDRESS):",
+            f"no other node responds at {_format_list(state.places)}{last_word}. Start the other nodes; this "
+            "node will continue to retry. If they have moved, stop this node and give it the cluster port of "
+            "one of them (the ADDRESS column of `thaiyyal-node cluster members`):",
             (state.command.with_options(join=_ADDRESS_PLACEHOLDER, token=None),),  # A member needs no token.
         )
     return StartupAdvice(
         "leader",
-        f"{state.reason}. Other nodes answer, and none of them leads: "
-        "most voters are away, or do not reach each other. "
-        "See which, and start them:",
-        (state.command.subcommand("members", *(("--node", state.api) if state.api else ())),),
+        f"{state.reason}. Other nodes respond, but none is the leader: most voters are down or cannot reach "
+        "each other. Find out which ones, and start them:",
+        (state.command.subcommand("cluster", "members", *(("--node", state.api) if state.api else ())),),
     )
 
 
@@ -120,7 +120,7 @@ def commands_after_join_refusal(
 
     `reason` is a code of `JoinRefused`. `address` is the cluster port that was found in place of the given one.
     """
-    make_token = command.subcommand("token", "create")
+    make_token = command.subcommand("cluster", "tokens", "create")
     if reason in _NEW_TOKEN:
         return (make_token, command.with_options(token=TOKEN_PLACEHOLDER))
     if reason in _NEW_DIRECTORY:
@@ -135,7 +135,7 @@ def _rejoin(state: NotReadyState) -> tuple[str, ...]:
     # Prefer an address that responded.
     address = next(iter((*state.foreign, *state.refused_at, *state.places)), _ADDRESS_PLACEHOLDER)
     return (
-        state.command.subcommand("token", "create"),
+        state.command.subcommand("cluster", "tokens", "create"),
         _move(state.data_dir, state.node_id),
         state.command.with_options(join=address, token=TOKEN_PLACEHOLDER),
     )

@@ -72,7 +72,7 @@ class ApiEndpoint:
         """Log the URL of the web console at startup."""
         where = self.node_option()
         log.info(
-            "the web console is there",
+            "the web console is available",
             extra={
                 "event": "node.console",
                 "url": next(iter(self._settings.api.public_urls), "") or self._url(self._local_address()),
@@ -97,6 +97,6 @@ class ApiEndpoint:
             self.on_bound(*self.address)
         except OSError as error:
             log.warning(
-                "the credential of this user's own commands names the CA from before: they need THAIYYAL_CA",
+                "the local credential still refers to the previous CA, so this user's commands need THAIYYAL_CA",
                 extra={"event": "api.local_credential_unwritten", "reason": str(error)},
             )

@@ -103,7 +103,7 @@ async def remember_first_region(settings: NodeSettings, welcome: asyncio.Event) 
             await asyncio.to_thread(save_site, directory, settings.cluster.site)
         except OSError as error:
             log.warning(
-                "the region cannot be written down: give --region at the next start, too",
+                "cannot save the region; pass --region at the next start too",
                 extra={"event": "node.region_not_kept", "reason": error.strerror or str(error)},
             )
     await asyncio.Event().wait()
@@ -123,8 +123,8 @@ async def establish_identity(settings: NodeSettings, *, address: str) -> NodeIde
             await asyncio.to_thread(_check_log, directory, known.node_id)
         if cluster.own_pki is not None and not known.is_external:
             raise ExternalPkiInvalid(
-                f"the cluster of node {known.node_id} has a CA of its own; --tls-cert, --tls-key and --tls-ca are for "
-                "clusters that were founded with them. Start it without"
+                f"the cluster of node {known.node_id} has its own CA; --tls-cert, --tls-key and --tls-ca are "
+                "only for clusters that were created with them. Start the node without these options"
             )
         if cluster.own_pki is not None:
             known = await asyncio.to_thread(cluster.own_pki.applied_to, known)
@@ -135,11 +135,11 @@ async def establish_identity(settings: NodeSettings, *, address: str) -> NodeIde
         return await asyncio.to_thread(renew_if_expired, directory, known, days, now=datetime.now(UTC))
     if cluster.role == "worker" and not cluster.join:
         raise CannotJoin(
-            "a worker holds no log and cannot be alone: name a node of the cluster with --join HOST:PORT"
+            "a worker has no Raft log and cannot run alone; join a cluster with --join HOST:PORT"
         )
     if cluster.site.is_witness and not cluster.join:
         raise CannotJoin(
-            "a witness does not lead, so it founds no cluster: name a node of one with --join HOST:PORT"
+            "a witness cannot be the leader, so it cannot create a cluster; join one with --join HOST:PORT"
         )
     node_id = await asyncio.to_thread(node_name, directory)
     if not cluster.join:
@@ -157,13 +157,13 @@ async def establish_identity(settings: NodeSettings, *, address: str) -> NodeIde
         )
     if (directory / "raft" / "journal").exists():
         raise CannotJoin(
-            f"the data directory {directory} was a cluster of its own, and what it holds would be lost by joining "
-            "another one; start it without --join, or join with an empty --data-dir"
+            f"the data directory {directory} belongs to a separate cluster, whose data would be lost by "
+            "joining another one; start without --join, or join with an empty --data-dir"
         )
     if cluster.token is None:
         raise CannotJoin(
-            "a join token is needed for the first start with --join; `thaiyyal-node cluster tokens create` on a member "
-            "prints one"
+            "the first start with --join requires a join token; run `thaiyyal-node cluster tokens create` on "
+            "a member to get one"
         )
     await asyncio.to_thread(save_site, directory, cluster.site)  # takes effect once the identity exists
     protocol = WITNESS_PROTOCOL if cluster.site.is_witness else PROTOCOL
@@ -199,8 +199,8 @@ def _warn_if_foreign_token(known: NodeIdentity, cluster: ClusterSettings) -> Non
         return
     if parse(cluster.token).ca_fingerprint not in map(fingerprint, (known.ca_cert, *known.also_trusted)):
         log.warning(
-            "this node stays in its cluster: the join token is of another one, or older than this one's CA. To join "
-            "another cluster, start with an empty --data-dir",
+            "this node stays in its current cluster: the join token is for another cluster, or is older than "
+            "this cluster's CA. To join another cluster, start with an empty --data-dir",
             extra={"event": "cluster.token_of_another", "cluster_id": known.cluster_id},
         )
 
@@ -217,9 +217,10 @@ def renew_if_expired(data_dir: Path, identity: NodeIdentity, days: float, *, now
     key = load_ca_key(data_dir)
     if key is None:
         raise NodeCertificateExpired(
-            f"the certificate of node {identity.node_id} ended on {ended_at:%Y-%m-%d %H:%M} UTC, while the node was "
-            "off (or this machine's clock is ahead), so the others do not talk to it. Move the data directory "
-            f"{data_dir} away and join as a new node, with a new token; then `thaiyyal-node cluster remove {identity.node_id}`"
+            f"the certificate of node {identity.node_id} expired on {ended_at:%Y-%m-%d %H:%M} UTC while the "
+            "node was down (or this machine's clock is ahead), so the other nodes reject it. Move the data "
+            f"directory {data_dir} away and join as a new node with a new token; then run `thaiyyal-node "
+            f"cluster remove {identity.node_id}`"
         )
     node_key, csr = make_key_and_csr(identity.node_id)
     certificate = CertificateAuthority.from_pem(identity.ca_cert, key).sign(
@@ -228,7 +229,7 @@ def renew_if_expired(data_dir: Path, identity: NodeIdentity, days: float, *, now
     renewed = replace(identity, node_key=node_key, node_cert=certificate)
     store_identity(data_dir, renewed)
     log.warning(
-        "the node's certificate had ended while the node was off; it has signed itself a new one",
+        "the node's certificate expired while the node was down; the node has issued itself a new one",
         extra={"event": "security.certificate_revived", "ended_at": ended_at.isoformat()},
     )
     return renewed
@@ -260,9 +261,10 @@ def _check_log(data_dir: Path, node_id: str) -> None:
     ):
         return
     raise LogLost(
-        f"the data directory {data_dir} is that of node {node_id}, but its log (raft/) is gone: without it the node "
-        "could outvote what it has acknowledged. Bring the directory back as it was; or remove the node "
-        f"(thaiyyal-node cluster remove {node_id}, at another one), move the whole directory away and join as a new node"
+        f"the data directory {data_dir} belongs to node {node_id}, but its log (raft/) is missing. Without "
+        "the log, the node's vote could discard writes that it has acknowledged. Restore the directory; or "
+        f"remove the node (run `thaiyyal-node cluster remove {node_id}` on another node), move the whole "
+        "directory away and join as a new node"
     )
 
 
@@ -280,7 +282,7 @@ def check_ports(settings: NodeSettings) -> None:
     api, cluster = settings.api, settings.cluster
     if api.port and api.port == cluster.port:
         raise ListenSettingsInvalid(
-            f"port {api.port} cannot be both the API's and the cluster's; give --api and --cluster different ones"
+            f"the API and the cluster cannot both use port {api.port}; give --api and --cluster different ports"
         )
     for what, option, host, port, kinds in (
         ("the cluster port", "--cluster", cluster.host, cluster.port, _CLUSTER_KINDS),
@@ -291,8 +293,8 @@ def check_ports(settings: NodeSettings) -> None:
         except OSError as error:
             if error.errno == errno.EADDRINUSE:
                 raise CannotListen(
-                    f"port {port} on {host}, for {what}, is in use by another process; choose another one with "
-                    f"{option} HOST:PORT, or port 0 for a free one"
+                    f"port {port} on {host} ({what}) is in use by another process; choose another one with "
+                    f"{option} HOST:PORT, or use port 0 to pick a free one"
                 ) from None
             kind = ListenSettingsInvalid if error.errno == errno.EACCES else CannotListen
             raise kind(
@@ -355,7 +357,7 @@ async def numeric_address(name: str) -> str:
         found = await asyncio.get_running_loop().getaddrinfo(name, None, type=socket.SOCK_STREAM)
     except OSError as error:
         raise CannotJoin(
-            f"the address to advertise, {name!r}, cannot be resolved ({error}); use one that other hosts can dial"
+            f"the advertised address {name!r} cannot be resolved ({error}); use one that other hosts can connect to"
         ) from None
     return str(min(found, key=_ipv4_first)[4][0])
 

@@ -106,7 +106,7 @@ def _text_of(error: BaseException, settings: NodeSettings) -> str | None:
         return f"a store in {settings.data_dir} cannot be opened: {error}"
     if isinstance(error, OSError):
         if error.errno == errno.EADDRINUSE:  # Another process took the port after `check_ports`.
-            return "a port that was free a moment ago is in use by another process; start the node again"
+            return "another process took a port while the node was starting; start the node again"
         where = error.filename or settings.data_dir
         return f"the data directory cannot be used: {where}: {error.strerror or error}"
     return None

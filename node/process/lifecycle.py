@@ -59,7 +59,7 @@ class NodeLifecycle(AsyncExitStack):
             if isinstance(error, PeerFailed):  # The task did not crash. It detected a fatal condition.
                 raise error
             log.error(
-                "a part of the node has ended",
+                "a component of the node has stopped",
                 exc_info=error,
                 extra={"event": "node.part_ended", "part": names[task]},
             )
@@ -67,7 +67,7 @@ class NodeLifecycle(AsyncExitStack):
                 raise PeerFailed(error.message, remedy_for(error)) from error
             reason = f"{type(error).__name__}: {error}" if error is not None else "it returned"
             raise PeerFailed(
-                f"the node stops: its {names[task]} has failed ({reason})", remedy_for(error)
+                f"the node is stopping, because its {names[task]} failed ({reason})", remedy_for(error)
             ) from error
 
     def on_loop_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
@@ -79,7 +79,7 @@ class NodeLifecycle(AsyncExitStack):
         error = context.get("exception")
         if "protocol" in context and "the handler is closed" in str(error):
             # This is harmless: uvloop tried to write TLS data to a connection that had just been closed.
-            log.info("a connection had been closed already", extra={"event": "node.connection_closed"})
+            log.info("a connection was already closed", extra={"event": "node.connection_closed"})
             return
         log.error(
             context.get("message", "unhandled exception in the event loop"),

@@ -125,8 +125,9 @@ async def _started(peer: Peer, signalled: asyncio.Event) -> AsyncIterator[bool]:
             token = await peer.first_token()
             if token is not None:
                 sys.stderr.write(
-                    "The first admin token is shown only now and expires in one hour. Commands of this user need "
-                    f"no token. Create a lasting one with `thaiyyal-node access tokens create`. Token: {token}\n"
+                    "The first admin token is shown only once and expires in one hour. Commands run by this "
+                    "user need no token. Create a long-lived token with `thaiyyal-node access tokens "
+                    f"create`. Token: {token}\n"
                 )
         yield True
     finally:

@@ -181,7 +181,7 @@ class Peer:
         port = cluster.port or free_port(cluster.host)
         host = "127.0.0.1" if cluster.host == "localhost" else cluster.host
         self.cluster_address = format_address(cluster.advertise or host, port)
-        self._reason = f"starting: {'joining' if cluster.join else 'founding'} the cluster"
+        self._reason = f"starting: {'joining' if cluster.join else 'creating'} the cluster"
         identity = await establish_identity(settings, address=self.cluster_address)
         self._reason = "starting: starting"
         bind = Address(await numeric_address(host), port)
@@ -289,7 +289,7 @@ class Peer:
     async def stop(self) -> None:
         """Drain the node for at most `stop_timeout_s`, and then close all components."""
         self._reason = "the node is stopping"
-        log.info("the node stops", extra={"event": "node.stopping"})
+        log.info("the node is stopping", extra={"event": "node.stopping"})
         running, self._running = self._running, None
         try:
             async with asyncio.timeout(self._settings.stop_timeout_s):
@@ -297,7 +297,7 @@ class Peer:
                     await self._drain(running)
         except TimeoutError:
             log.warning(
-                "the stop took too long and is cut short; nothing acknowledged is lost",
+                "the shutdown timed out and was cut short; no acknowledged data is lost",
                 extra={"event": "node.stop_cut_short", "limit": "stop_timeout_s"},
             )
         finally:
@@ -330,11 +330,11 @@ def _log_data_dir(settings: NodeSettings) -> None:
     """Log whether the data directory is new, so that an operator notices a start in the wrong one."""
     directory, join = settings.data_dir, settings.cluster.join
     if any((directory / name).exists() for name in ("security", "raft")):
-        what = "this node goes on with its data"
+        what = "resuming with the existing data directory"
     elif join:
-        what = "no data is here yet: a new node joins a cluster"
+        what = "the data directory is empty: joining a cluster as a new node"
     else:
-        what = "no data is here yet: a new and empty cluster begins"
+        what = "the data directory is empty: creating a new cluster"
     log.info(
         what,
         extra={

@@ -37,7 +37,7 @@ async def monitor_readiness(node: NodeAssembly, not_ready: Callable[[], str]) ->
             if advice.topic != last_topic:
                 last_topic = advice.topic
                 log.warning(
-                    "this node waits for others: %s",
+                    "this node is waiting for other nodes: %s",
                     advice.text,
                     extra={
                         "event": "node.waits",
@@ -58,11 +58,11 @@ def why_not_ready(node: NodeAssembly) -> str:
     leader = network.watch.leader_id
     if leader is None:
         found = network.neighbours.join_error
-        return "no leader is known here" + (f" ({found})" if found else "")
+        return "this node knows no leader" + (f" ({found})" if found else "")
     if leader == network.node_id:
         leads = node.voter is not None and node.voter.coordinator.is_leading
-        return "" if leads else "this node begins to lead"
-    return "" if network.mesh.is_up(leader, TrafficClass.API) else f"no link to the leader {leader} yet"
+        return "" if leads else "this node is taking over as leader"
+    return "" if network.mesh.is_up(leader, TrafficClass.API) else f"no connection to the leader {leader} yet"
 
 
 def _why_offline(node: NodeAssembly) -> str:

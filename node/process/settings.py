@@ -79,16 +79,19 @@ class ClusterSettings:
     def __post_init__(self) -> None:
         if self.voters not in (1, 3, 5, 7):
             raise ValueError(
-                f"voters must be 1, 3, 5 or 7, not {self.voters}: even numbers survive no more losses"
+                f"voters must be 1, 3, 5 or 7, not {self.voters}: an even number adds no fault tolerance"
             )
         if self.insecure and not is_loopback(self.host):
-            raise ValueError(f"without TLS the cluster port must be on loopback, not on {self.host}")
+            raise ValueError(
+                f"without TLS, the cluster port must be on a loopback address, not on {self.host}"
+            )
         if is_wildcard(self.host) and self.advertise is None:
             raise ValueError(
-                f"others cannot dial {self.host}: say with `advertise` what name or address they can"
+                f"other nodes cannot connect to {self.host}; set `advertise` to a name or address that they "
+                "can reach"
             )
         if self.site.is_witness and (self.role != "voter" or not self.site.region):
-            raise ValueError("a witness has the role of a voter, and a region")
+            raise ValueError("a witness must have the voter role and a region")
 
     def advertised_queues(self) -> list[str] | None:
         """Return the queues to report to the leader. None means all queues, and a witness has none."""

@@ -140,7 +140,8 @@ class NodeWorker:
             return
         if problem := self._vault.problem():
             log.warning(
-                "this node cannot open what is sealed", extra={"event": "node.key_missing", "reason": problem}
+                "this node cannot decrypt encrypted data",
+                extra={"event": "node.key_missing", "reason": problem},
             )
         # finishes long before the runners are ready
         probing = asyncio.create_task(self.pool.sandboxes.probe(), name="walls")

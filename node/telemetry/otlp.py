@@ -97,7 +97,7 @@ class OtlpExporter:
             await asyncio.sleep(0)
         body = b"".join(parts)  # Concatenating protobuf messages merges them.
         backoff = Backoff(_PAUSE_S, math.inf)
-        result = SpanExportResult("it does not answer", len(spans))
+        result = SpanExportResult("it did not respond", len(spans))
         deadline = asyncio.get_running_loop().time() + self._timeout_s
         try:
             async with asyncio.timeout_at(deadline):
@@ -122,7 +122,7 @@ class OtlpExporter:
             ) as response:
                 if response.status < 300:
                     return _parse_partial_success(await response.content.read(_RESPONSE_BYTES_MAX)), True
-                problem = f"it answers with status {response.status}"
+                problem = f"it returned status {response.status}"
                 if response.status not in _RETRYABLE_STATUSES:
                     return SpanExportResult(problem, count), True
                 wait_s = min(retry_after_s(response.headers, lambda: datetime.now(UTC)), RETRY_AFTER_S_MAX)

@@ -160,17 +160,19 @@ class Tracer:
             result = await self._exporter.export(spans)
             if result.wait_s:
                 self._paused_until = clocks.elapsed() + result.wait_s
-                self._warn("tracing.wait", "the collector asks to be left alone; traces wait", result)
+                self._warn(
+                    "tracing.wait", "the trace collector asked for a backoff; traces are delayed", result
+                )
                 return
             # Remove them only now, so that they are resent if a shutdown interrupts the export.
             for _ in spans:
                 queue.popleft()
             self.dropped_total += result.refused
             if result.refused >= len(spans):
-                text = "the collector takes no traces; they are dropped, and nothing else is affected"
+                text = "the trace collector is not accepting traces; they are dropped, and nothing else is affected"
                 self._warn("tracing.not_exported", text, result)
             elif result.refused or result.problem:
-                self._warn("tracing.partly_refused", "the collector does not take every trace", result)
+                self._warn("tracing.partly_refused", "the trace collector rejected some traces", result)
 
     def _warn(self, event: str, text: str, result: SpanExportResult) -> None:
         now = clocks.elapsed()
@@ -190,4 +192,4 @@ class Tracer:
             await self._exporter.close()
         if self._queue:
             fields = {"event": "tracing.not_sent", "spans": len(self._queue)}
-            log.warning("the last traces are dropped", extra=fields)
+            log.warning("the remaining traces were dropped at shutdown", extra=fields)

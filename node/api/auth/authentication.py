@@ -44,7 +44,7 @@ class Unauthenticated(ThaiyyalError):
 class TokenSuspended(Unauthenticated):
     """The token is from before a restore or recovery, and no admin has confirmed it yet."""
 
-    what_to_do = "Ask an admin to confirm the token with `thaiyyal-node access reactivate ID`."
+    what_to_do = "Ask an admin to reactivate the token with `thaiyyal-node access reactivate ID`."
 
 
 class CredentialTooLong(ThaiyyalError):
@@ -73,7 +73,7 @@ class NoRoleAssigned(Forbidden):
     """Raised if the issuer has authenticated a user, but none of the user's claims maps to a role."""
 
     what_to_do = (
-        "Whoever runs the nodes lets a group of yours in: `start --oidc-grant GROUP=guest`, or another role."
+        "Ask an operator to grant a role to one of your groups, as in `start --oidc-grant GROUP=guest`."
     )
 
     def __init__(self, message: str, identity: AuthenticatedIdentity) -> None:
@@ -167,7 +167,7 @@ class Authenticator:
                 return self._certificate(certificate)
         if self.is_open:
             return _ANONYMOUS_ADMIN
-        raise Unauthenticated("the request shows no token")
+        raise Unauthenticated("the request has no token")
 
     async def _by_header(self, header: str) -> AuthenticatedIdentity:
         scheme, _, credential = header.partition(" ")
@@ -177,12 +177,12 @@ class Authenticator:
                 f"the token is too long (limit: credential_chars_max={CREDENTIAL_CHARS_MAX})"
             )
         if scheme.lower() != "bearer" or not credential:
-            raise Unauthenticated("the Authorization header is not `Bearer TOKEN`")
+            raise Unauthenticated("the Authorization header must have the form `Bearer TOKEN`")
         if credential.startswith(LOCAL_PREFIX):
             if self._local is not None and self._local.matches(credential):
                 return self._local_identity(self._local)
             raise Unauthenticated(
-                "the local credential is not that of this node as it runs now: a node makes a new one at each start"
+                "the local credential is not valid for this node; a node creates a new one each time it starts"
             )
         if credential.startswith(api_tokens.PREFIX):
             return await self._by_token(credential)
@@ -193,7 +193,7 @@ class Authenticator:
             if self._sessions is not None and await self._sessions.is_revoked(credential):
                 raise Unauthenticated("the token was revoked when its user logged out")
             return identity
-        raise Unauthenticated("the token is none that this node knows")
+        raise Unauthenticated("the token is not recognized by this node")
 
     def _local_identity(self, local: LocalCredential) -> AuthenticatedIdentity:
         return AuthenticatedIdentity(local.subject, "local", {ALL_TENANTS: "admin"}, login_at=self._clock())
@@ -286,9 +286,9 @@ def caller_of(identity: AuthenticatedIdentity, credentials: RequestCredentials) 
         tenant = DEFAULT_TENANT
         if tenant not in roles and ALL_TENANTS not in roles:
             listed = ", ".join(sorted(named)[:10])
-            raise Forbidden(f"say for which tenant this is, with the header X-Thaiyyal-Tenant: {listed}")
+            raise Forbidden(f"specify a tenant with the X-Thaiyyal-Tenant header: {listed}")
     elif not TENANT_NAME.fullmatch(tenant):
-        raise Forbidden("the header X-Thaiyyal-Tenant has no name of a tenant")
+        raise Forbidden("the X-Thaiyyal-Tenant header is not a valid tenant name")
     role, for_all = role_in(roles, tenant)
     if not role:
         raise Forbidden(f"the caller has no role in tenant {tenant}")
@@ -312,7 +312,7 @@ def printable(text: str, chars_max: int = 200) -> str:
 
 
 WHAT_TO_DO: Final = (
-    "Commands of the user that runs the node need no token; for curl: `thaiyyal-node access header | curl -H @- URL`. "
-    "Others ask an admin for a token (`thaiyyal-node access tokens create NAME --role viewer`), and set THAIYYAL_API_TOKEN, "
-    "or send `Authorization: Bearer TOKEN`."
+    "The user who runs the node needs no token for commands; for curl, use `thaiyyal-node access header | "
+    "curl -H @- URL`. Other users need a token from an admin (`thaiyyal-node access tokens create NAME "
+    "--role viewer`). Set it as THAIYYAL_API_TOKEN, or send `Authorization: Bearer TOKEN`."
 )

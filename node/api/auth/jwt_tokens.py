@@ -121,11 +121,11 @@ class JwtVerifier:
         try:
             header = jwt.get_unverified_header(token)
         except jwt.PyJWTError:
-            raise Unauthenticated("the token is no JWT") from None
+            raise Unauthenticated("the token is not a JWT") from None
         algorithm, id = header.get("alg"), header.get("kid")
         if algorithm not in ALGORITHMS:
             raise Unauthenticated(
-                "the token is signed in a way that proves nothing; ask the issuer for RS256 or ES256"
+                "the token's signature algorithm is not accepted; configure the issuer to use RS256 or ES256"
             )
         key = await self._key(id if isinstance(id, str) else None, algorithm)
         try:
@@ -145,10 +145,10 @@ class JwtVerifier:
         except jwt.InvalidAudienceError:
             raise Unauthenticated("the token is for another audience") from None
         except jwt.InvalidIssuerError:
-            raise Unauthenticated("the token is of another issuer") from None
+            raise Unauthenticated("the token is from another issuer") from None
         except (jwt.PyJWTError, ValueError, TypeError):
             raise Unauthenticated(
-                "the token is not signed by the issuer, or lacks what it must say"
+                "the token is not signed by the issuer, or lacks a required claim"
             ) from None
         _check_time(claims, self._unix_clock())
         return claims
@@ -167,7 +167,7 @@ class JwtVerifier:
                 f"the token cannot be checked, because the keys of {self._issuer} are unavailable: {self._problem}",
                 retry_after_s=max(1.0, pause_s),
             )
-        raise Unauthenticated(f"the token names a key that the issuer does not publish for {algorithm}")
+        raise Unauthenticated(f"the token refers to a key that the issuer does not publish for {algorithm}")
 
     def _is_usable(self, key: _Key | None) -> bool:
         return key is not None and self._clock() - self._fetched_at <= KEYS_STALE_S_MAX
@@ -191,7 +191,7 @@ class JwtVerifier:
             except ISSUER_ERRORS as error:
                 self._problem = public_reason(error)
                 log.warning(
-                    "the keys of the OIDC issuer cannot be had",
+                    "cannot fetch the keys of the OIDC issuer",
                     extra={"event": "api.oidc_keys", "reason": describe_issuer_error(error)},
                 )
             else:
@@ -228,7 +228,7 @@ class JwtVerifier:
             subject, "jwt", roles, groups=_groups(claim_values), login_at=login_at, issued_at=issued_at
         )
         if not roles:
-            text = f"{subject} is known, and nothing in its claim {self._claim!r} gives it a role here"
+            text = f"{subject} is authenticated, but no value of its claim {self._claim!r} grants a role"
             raise NoRoleAssigned(text, identity)
         return identity
 
@@ -267,7 +267,7 @@ def _check_time(claims: Mapping[str, Any], now: float) -> None:
     ahead_s = max(_time_claim(claims, name, default=now) for name in ("nbf", "iat")) - now
     if ahead_s > LEEWAY_S:
         raise Unauthenticated(
-            f"the token is valid from {ahead_s:.0f} s in the future: is the clock of this node or the issuer's right?"
+            f"the token is not valid for another {ahead_s:.0f} s; check the clocks of this node and the issuer"
         )
 
 
@@ -277,14 +277,14 @@ def _time_claim(claims: Mapping[str, Any], name: str, *, default: float) -> floa
     except (ValueError, TypeError, OverflowError):
         timestamp = math.nan
     if not math.isfinite(timestamp):
-        raise Unauthenticated(f"the token's {name} is no time")
+        raise Unauthenticated(f"the token's {name} claim is not a timestamp")
     return timestamp
 
 
 def describe_issuer_error(error: BaseException) -> str:
     """Describe an error briefly for the log."""
     if isinstance(error, TimeoutError):
-        return "no answer in time"
+        return "the request timed out"
     return printable(str(error) or type(error).__name__, 1000)
 
 
@@ -293,7 +293,7 @@ def public_reason(error: BaseException) -> str:
     return (
         describe_issuer_error(error)
         if isinstance(error, BadIssuerResponse)
-        else "the node's log has the reason"
+        else "see the node's log for the reason"
     )
 
 
@@ -342,7 +342,7 @@ def document_of(url: str, status: int, content: bytes) -> bytes:
     """Return the body of a successful response. Raises `BadIssuerResponse` for any other status."""
     if status != 200:
         is_outage = status == 429 or status >= 500
-        advice = "" if is_outage else "; check `--oidc-issuer`, and that nodes may fetch this URL"
+        advice = "" if is_outage else "; check `--oidc-issuer`, and that the nodes can fetch this URL"
         raise BadIssuerResponse(f"{url} returned status {status}{advice}")
     return content
 
@@ -351,7 +351,7 @@ def checked_url(url: str) -> str:
     """Return the URL if it is safe to send tokens to, or raise `ValueError`."""
     parts = urlsplit(url)
     if parts.scheme != "https" and not (parts.scheme == "http" and is_loopback(parts.hostname or "")):
-        raise ValueError(f"{url} is not https://")
+        raise ValueError(f"{url} is not an https:// URL")
     return url
 
 

@@ -67,7 +67,7 @@ class LocalCredential:
             _remove_stale_files(directory)
             return
         log.warning(
-            "no directory for the credential of this user's own commands: they need a token",
+            "no directory is available for the local credential, so this user's commands need a token",
             extra={
                 "event": "api.local_credential_unwritten",
                 "recover": "thaiyyal-node access tokens recover",

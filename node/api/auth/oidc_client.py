@@ -102,19 +102,19 @@ class IssuerTransport(Protocol):
 class DeviceCode(Struct, frozen=True):
     """The code that the user enters in a browser, and the device code that the CLI polls with."""
 
-    device_code: Annotated[str, Doc("For `POST /v1/login/device:finish`; nobody else may see it.")]
-    user_code: Annotated[str, Doc("What somebody enters at `address`.")]
+    device_code: Annotated[str, Doc("The code to send to `POST /v1/login/device:finish`. Keep it secret.")]
+    user_code: Annotated[str, Doc("The code that the user enters at `address`.")]
     address: str
-    address_with_code: Annotated[str | None, Doc("The same, with the code filled in.")]
+    address_with_code: Annotated[str | None, Doc("The verification URL with the user code filled in.")]
     expires_in_s: Seconds
-    interval_s: Annotated[Seconds, Doc("Between two questions whether it was entered.")]
+    interval_s: Annotated[Seconds, Doc("The time to wait between polling requests.")]
 
 
 @schema_name("LoginWaits")
 class DeviceLoginPending(Struct, frozen=True):
     """A device login whose code has not been entered yet. `slow_down` adds 5 s to the polling interval."""
 
-    slow_down: Annotated[bool, Doc("Ask 5 s later than before from now on.")]
+    slow_down: Annotated[bool, Doc("If true, increase the polling interval by 5 seconds.")]
 
 
 class OidcLogin(Struct, frozen=True):
@@ -181,9 +181,9 @@ class OidcClient:
         if "device_authorization_endpoint" not in discovery:
             raise ApiError(
                 "not_implemented",
-                f"{self.address} has no device flow, by which commands log in",
-                what_to_do="Log in by the console; for commands an admin makes you a token "
-                "(`thaiyyal-node access tokens create NAME`): set THAIYYAL_API_TOKEN.",
+                f"{self.address} does not support the device flow, which the command line uses to log in",
+                what_to_do="Log in with the console. For the command line, ask an admin for a token (`thaiyyal-node "
+                "access tokens create NAME`) and set THAIYYAL_API_TOKEN.",
             )
         # RFC 8628 does not include PKCE, so the challenge is sent only if the issuer refuses a request without it.
         form, verifier = self._authorization_parameters(discovery, fresh), secrets.token_urlsafe(32)
@@ -229,8 +229,8 @@ class OidcClient:
             raise ApiError(
                 "login_refused",
                 f"the login is not fresh: {self.address} reused your browser session instead of authenticating you",
-                what_to_do="Run `thaiyyal-node access login --fresh` again, and open its URL in a private browser window, or "
-                "log out at the issuer first.",
+                what_to_do="Run `thaiyyal-node access login --fresh` again, and open its URL in a private browser "
+                "window, or log out at the issuer first.",
             )
         return login
 
@@ -263,7 +263,7 @@ class OidcClient:
     async def finish_browser(self, page: str, *, code: str, state: str, verifier: str) -> OidcLogin:
         """Finish the browser login that started on `page`. Raises `ApiError` if `state` does not fit the verifier."""
         if not hmac.compare_digest(state.encode(), _derive(verifier, "state").encode()):
-            error = invalid_value("state", "is not that of the login which this tab has begun")
+            error = invalid_value("state", "does not match the login that was started in this tab")
             error.what_to_do = "Log in again."
             raise error
         form = {
@@ -362,7 +362,7 @@ class OidcClient:
             return OidcLogin(token, left_s, refresh_token if fits else None, identity)
         if isinstance(problem, Forbidden):
             raise problem
-        raise self._unusable_tokens_error(str(problem or "none is a JWT that fits into a header"))
+        raise self._unusable_tokens_error(str(problem or "no token is a JWT that fits into a header"))
 
     async def _check_nonce(self, token: object, nonce: str) -> None:
         try:
@@ -370,13 +370,14 @@ class OidcClient:
         except Unauthenticated as error:
             raise self._unusable_tokens_error(str(error)) from None
         if not hmac.compare_digest(str(claims.get("nonce")).encode(), nonce.encode()):
-            raise self._unusable_tokens_error("the nonce is that of another login")
+            raise self._unusable_tokens_error("the nonce belongs to another login")
 
     def _unusable_tokens_error(self, reason: str) -> ApiError:
         return ApiError(
             "login_refused",
-            f"{self.address} has sent tokens that let nobody in here: {reason}",
-            what_to_do="An operator compares `--oidc-audience` and `--oidc-client-id` with what is in them.",
+            f"{self.address} sent tokens that this node cannot accept: {reason}",
+            what_to_do="Ask an operator to compare `--oidc-audience` and `--oidc-client-id` with the claims of the "
+            "tokens.",
         )
 
     def _refusal(self, error: OAuthError, flow: str) -> ApiError | Unavailable:
@@ -460,7 +461,9 @@ class OidcClient:
         self, url: str, form: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None
     ) -> tuple[int, bytes]:
         if self._calls_in_flight >= CALLS_MAX:
-            raise Overloaded(f"{CALLS_MAX} logins wait for the issuer (limit: calls_max)", limit="calls_max")
+            raise Overloaded(
+                f"{CALLS_MAX} logins are already waiting for the issuer (limit: calls_max)", limit="calls_max"
+            )
         self._calls_in_flight += 1
         try:
             return await self._call(url, form, headers)
@@ -470,7 +473,7 @@ class OidcClient:
     def _report_unavailable(self, error: BaseException) -> Unavailable:
         self._discovered_at = float("-inf")  # repeat the discovery, in case the endpoints have moved
         log.warning(
-            "the OIDC issuer cannot be asked",
+            "the request to the OIDC issuer failed",
             extra={"event": "api.oidc_issuer", "reason": describe_issuer_error(error)},
         )
         return Unavailable(

@@ -77,7 +77,7 @@ def client_refusal(
 ) -> ApiError:
     """Log a refusal that is caused by the configuration, and return its API error."""
     log.warning(
-        "the OIDC issuer refuses the client", extra={"event": "api.oidc_refused", "reason": error.text}
+        "the OIDC issuer rejected the client", extra={"event": "api.oidc_refused", "reason": error.text}
     )
     return ApiError(
         "login_refused",

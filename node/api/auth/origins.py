@@ -31,11 +31,12 @@ def normalize_origin(url: str) -> str:
         or any(char.isspace() or not char.isprintable() for char in url)
     ):
         raise ValueError(
-            f"{url[:200]!r} is no http:// or https:// address, such as https://flows.example.org"
+            f"{url[:200]!r} is not an http:// or https:// URL, such as https://flows.example.org"
         )
     if "@" in parts.netloc or parts.path not in ("", "/") or parts.query or parts.fragment:
         raise ValueError(
-            f"{url[:200]!r} is more than a scheme, a host and a port: the console has to be at the root of its address"
+            f"{url[:200]!r} must have only a scheme, a host and a port, because the console is served at the "
+            "root path"
         )
     name = f"[{host}]" if ":" in host else host
     return f"{parts.scheme}://{name}" + ("" if port in (None, _DEFAULT_PORTS[parts.scheme]) else f":{port}")
@@ -60,23 +61,24 @@ class OriginPolicy:
         except ValueError:  # such as `null`
             raise ApiError(
                 "cross_origin",
-                f"the request comes from a page of {page[:200]}; only this node's own pages may do that",
+                f"the request comes from a page at {page[:200]}; cross-origin requests are not allowed",
             ) from None
         if self._is_own(origin, host):
             return
         raise ApiError(
             "cross_origin",
-            f"the request comes from a page of {origin[:200]}, and this node was called {host[:200] or 'nothing'}; "
-            "only its own pages may do that",
-            what_to_do=f"If {origin[:200]} is this node behind a proxy, start every node with `--public-url "
-            f"{origin[:200]}`, or let the proxy pass the Host header on. Else call the API from a program.",
+            f"the request's origin is {origin[:200]}, but its host is {host[:200] or 'missing'}; cross-origin "
+            "requests are not allowed",
+            what_to_do=f"If {origin[:200]} is a proxy for this node, start every node with `--public-url "
+            f"{origin[:200]}`, or make the proxy forward the Host header. Otherwise, call the API from a "
+            "program instead of a browser.",
         )
 
     def check_site(self, headers: Mapping[str, str]) -> None:
         """Apply `check_origin`, and also reject cross-site GETs from images and links, which have no `Origin`."""
         self.check_origin(headers)
         if "Origin" not in headers and headers.get("Sec-Fetch-Site") in ("cross-site", "same-site"):
-            text = "the request comes from a page of another site; only this node's own pages may do that"
+            text = "the request comes from a page of another site; cross-origin requests are not allowed"
             raise ApiError("cross_origin", text)
 
     def redirect_origin(self, headers: Mapping[str, str]) -> str:
@@ -91,10 +93,10 @@ class OriginPolicy:
                 return origin
         raise ApiError(
             "cross_origin",
-            f"the request comes from {page[:200] or 'no page'}, and this node was called {host[:200] or 'nothing'}; "
-            "only the console of this node can do that",
-            what_to_do="If that is this node behind a proxy, start every node with `--public-url` and its address. "
-            "Programs and commands log in by `thaiyyal-node access login`.",
+            f"the request's origin is {page[:200] or 'missing'}, and its host is {host[:200] or 'missing'}; "
+            "only this node's console can make this request",
+            what_to_do="If that origin is a proxy for this node, start every node with `--public-url` set to the "
+            "proxy's URL. Programs and the command line log in with `thaiyyal-node access login`.",
         )
 
     def _is_own(self, origin: str, host: str) -> bool:
@@ -111,10 +113,11 @@ class OriginPolicy:
             return  # no public site has a name without a dot
         raise ApiError(
             "cross_origin",
-            f"the API is open on this machine, and answers to localhost and addresses, not to {host[:200]}",
-            what_to_do="If a proxy leads from that name to this node, start it with "
-            f"`--public-url http://{host_header[:200]}`, and without `--api-open`: "
-            "everybody who reaches the proxy may do everything here.",
+            "the API has authentication turned off, so it accepts only localhost or an IP address as the "
+            f"host, not {host[:200]}",
+            what_to_do="If a proxy forwards that host name to this node, start the node with `--public-url "
+            f"http://{host_header[:200]}`. Also remove `--api-open`, because it gives full access to "
+            "anyone who can reach the proxy.",
         )
 
 

@@ -34,7 +34,7 @@ class CallerRateLimiter:
             self._buckets.popitem(last=False)
         if not allowed:
             raise Overloaded(
-                f"{who} asks more than {per_s_max:g} times a second (limit: {limit})",
+                f"rate limit exceeded for {who}: more than {per_s_max:g} per second (limit: {limit})",
                 limit=limit,
                 retry_after_s=(1.0 - left) / per_s_max,
             )

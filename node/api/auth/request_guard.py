@@ -41,8 +41,8 @@ class DocumentsOnly(Forbidden):
     """Raised if a token that is limited to trusted GraphQL documents is used for anything else."""
 
     what_to_do = (
-        "Send a `documentId` to /v1/graphql. An admin trusts another document by `thaiyyal-node access documents set "
-        "FILE`."
+        "Send a `documentId` to /v1/graphql. An admin can add a trusted document with `thaiyyal-node access "
+        "documents set FILE`."
     )
 
 
@@ -121,9 +121,7 @@ class RequestGuard:
         set_caller(caller)
         if identity.documents_only:
             if not route.is_envelope:
-                raise DocumentsOnly(
-                    f"{caller.subject} may run trusted documents of GraphQL, and ask nothing else"
-                )
+                raise DocumentsOnly(f"{caller.subject} may only run trusted GraphQL documents")
             caller = replace(caller, documents_only=True)
         return await self.authorize(caller, route, parameters), credentials
 

@@ -46,28 +46,32 @@ class AccessSettings:
         """Raise `ValueError` if the settings conflict with each other or with the address that the API binds."""
         loopback = is_loopback(host)
         if self.open and not loopback:
-            raise ValueError(f"without a login the API must be on loopback, not on {host}")
+            raise ValueError(
+                f"an API without authentication must listen on a loopback address, not on {host}"
+            )
         if self.open and (self.client_ca or self.oidc_issuer):
-            raise ValueError("an open API asks nobody who he is: leave out the client CA and the OIDC issuer")
+            raise ValueError("an open API has no authentication; remove the client CA and the OIDC issuer")
         if (self.tls_cert is None) != (self.tls_key is None):
-            raise ValueError("a TLS certificate needs its key, and a key its certificate: give both")
+            raise ValueError("a TLS certificate and its key must be given together")
         if self.insecure and (self.tls or self.tls_cert):
-            raise ValueError("choose one: plain HTTP, or TLS")
+            raise ValueError("choose either plain HTTP or TLS, not both")
         if self.client_ca is not None and not self.uses_tls(host):
             raise ValueError("client certificates need TLS on the API")
         if self.oidc_issuer is None:
             if self.oidc_audience or self.oidc_grants or self.oidc_client_id or self.oidc_client_secret_file:
-                raise ValueError("an OIDC audience, grants and a client need the issuer")
+                raise ValueError("an OIDC audience, grant or client requires an OIDC issuer")
             return
         if self.oidc_client_secret_file and not self.oidc_client_id:
-            raise ValueError("a client secret for OIDC needs the client's id")
+            raise ValueError("an OIDC client secret requires a client id")
         if not self.oidc_audiences:
             raise ValueError(
-                "an OIDC issuer needs the audience, or the id of a client: tokens for other services must not be taken"
+                "an OIDC issuer requires an audience or a client id, so that tokens for other services are "
+                "rejected"
             )
         if not self.oidc_grants:
             raise ValueError(
-                "an OIDC issuer needs grants, such as platform-team=admin: without one nobody gets in"
+                "an OIDC issuer requires at least one grant, such as platform-team=admin; otherwise nobody "
+                "can log in"
             )
         for grant in self.oidc_grants:
             parse_grant(grant)
@@ -91,6 +95,6 @@ def parse_grant(text: str) -> tuple[str, str, str]:
     role, _, tenant = grant.partition("@")
     if not value or role not in ROLES:
         raise ValueError(
-            f"{text!r} is not VALUE=ROLE or VALUE=ROLE@TENANT, with a role of {', '.join(ROLES)}"
+            f"{text!r} must be VALUE=ROLE or VALUE=ROLE@TENANT, where ROLE is one of {', '.join(ROLES)}"
         )
     return value, role, tenant or ALL_TENANTS

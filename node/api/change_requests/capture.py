@@ -63,7 +63,7 @@ async def capture_call(request: ApiRequest, route: RouteSpec, bodies: BodyReceiv
     """Capture a call for later execution. Raises `TooLarge`, `ApiError`, and the errors of reading a body."""
     body = request.taken if request.taken is not None else await bodies.read(request)
     if len(body) > CAPTURED_BYTES_MAX:
-        text = f"the body has {len(body)} bytes; a call that waits for others may have {CAPTURED_BYTES_MAX}"
+        text = f"the body is {len(body)} bytes, but a change request is limited to {CAPTURED_BYTES_MAX}"
         raise TooLarge(f"{text} (limit: kept_bytes_max)")
     headers: Mapping[str, str] = request.headers
     captured = CapturedCall(
@@ -77,7 +77,7 @@ async def capture_call(request: ApiRequest, route: RouteSpec, bodies: BodyReceiv
     try:
         "".join([captured.target, captured.content_type, *(value for _, value in captured.headers)]).encode()
     except UnicodeEncodeError:
-        raise ApiError("invalid_value", "the address or a header of this call is no UTF-8 text") from None
+        raise ApiError("invalid_value", "the URL or a header of this request is not valid UTF-8") from None
     return captured
 
 

@@ -21,23 +21,38 @@ _SCHEMAS: Final[dict[str, Json]] = {
             "type": TEXT,
             "title": TEXT,
             "status": {"type": "integer"},
-            "code": {"enum": list(CATALOGUE), "description": "Stable; match on it and not on the texts."},
+            "code": {
+                "enum": list(CATALOGUE),
+                "description": "A stable error code. Match on this field, because the texts may change.",
+            },
             "detail": TEXT,
-            "what_to_do": {"type": "string", "description": "Empty when the detail says it."},
+            "what_to_do": {
+                "type": "string",
+                "description": "Advice on how to fix the error. Empty if `detail` already gives it.",
+            },
             "problems": {"type": "array", "items": ref("ProblemItem")},
-            "limit": {"type": "string", "description": "Of an overload: the bound that is full."},
+            "limit": {
+                "type": "string",
+                "description": "For an overload, the name of the limit that was reached.",
+            },
             "retry_after_s": {"type": "number"},
             "leader_id": TEXT,
             "elsewhere": {
                 **object_of({"region": TEXT, "addresses": {"type": "array", "items": TEXT}}),
-                "description": "Of a region that is cut off: one that takes changes, and the URLs of its nodes.",
+                "description": "If this region is cut off, a region that accepts writes, with its node URLs.",
             },
-            "last_event": {"type": "integer", "description": "The last event that can be shown; 0: none."},
+            "last_event": {
+                "type": "integer",
+                "description": "The last event that can be shown, or 0 if there is none.",
+            },
             "exact_until": {
                 "type": ["integer", "null"],
-                "description": "The first event that is computed otherwise than the history has it.",
+                "description": "The first event at which the replay differs from the history.",
             },
-            "position": {"type": ["integer", "null"], "description": "In a wrong expression, from 0."},
+            "position": {
+                "type": ["integer", "null"],
+                "description": "The zero-based position of the error in an expression.",
+            },
             "request_id": TEXT,
         },
         optional=(
@@ -54,13 +69,19 @@ _SCHEMAS: Final[dict[str, Json]] = {
     ),
     "ProblemItem": object_of(
         {
-            "path": {"type": "string", "description": "Place of the problem."},
+            "path": {"type": "string", "description": "The location of the problem."},
             "message": TEXT,
             "code": TEXT,
-            "line": {"type": ["integer", "null"], "description": "In a text of YAML; from 1, as `column`."},
+            "line": {
+                "type": ["integer", "null"],
+                "description": "The line in a YAML document. `line` and `column` start at 1.",
+            },
             "column": {"type": ["integer", "null"]},
-            "position": {"type": "integer", "description": "In the text at `path`: code points, from 0."},
-            "advice": {"type": "string", "description": "What to do."},
+            "position": {
+                "type": "integer",
+                "description": "The zero-based offset, in code points, in the string at `path`.",
+            },
+            "advice": {"type": "string", "description": "Advice on how to fix the problem."},
         },
         optional=("line", "column", "position", "advice"),
     ),
@@ -123,7 +144,8 @@ def build_openapi_document(
                 "token": {
                     "type": "http",
                     "scheme": "bearer",
-                    "description": "`thaiyyal-node access tokens create NAME`, or `access header` on the node's machine.",
+                    "description": "Create a token with `thaiyyal-node access tokens create NAME`, or run "
+                    "`thaiyyal-node access header` on the node's machine.",
                 }
             },
         },
@@ -172,7 +194,7 @@ def _operation(route: Route, types: SchemaBuilder) -> Json:
 
 
 _CHANGE_REQUEST_RESPONSE: Final = {
-    "description": "A rule asks that others agree first: `Location` says where it waits",
+    "description": "An access rule requires approval first. `Location` is the URL of the change request.",
     "content": {
         "application/json": {
             "schema": object_of(
@@ -181,7 +203,10 @@ _CHANGE_REQUEST_RESPONSE: Final = {
                     "request": TEXT,
                     "thing": TEXT,
                     "until": TIME,
-                    "send_again": {"type": "boolean", "description": "Once they have agreed."},
+                    "send_again": {
+                        "type": "boolean",
+                        "description": "Whether the request must be sent again after it is approved.",
+                    },
                 }
             )
         }
@@ -190,8 +215,8 @@ _CHANGE_REQUEST_RESPONSE: Final = {
 
 
 def _response(status: int, declared: Any, content: str, types: SchemaBuilder) -> Json:
-    words = {200: "OK", 201: "Created", 202: "Accepted; not ended yet", 204: "Nothing"}
-    entry: Json = {"description": words.get(status, "Not possible; the body says why")}
+    words = {200: "OK", 201: "Created", 202: "Accepted, but not finished yet", 204: "No content"}
+    entry: Json = {"description": words.get(status, "The request failed; the body gives the reason")}
     if declared is not None:
         schema = ref(declared) if isinstance(declared, str) else types.response(declared)
         kinds = content.split(", ") if status < 400 else ["application/json"]

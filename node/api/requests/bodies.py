@@ -33,14 +33,14 @@ AnyValue = Annotated[Raw, Meta(description="Any JSON value.")]
 WorkflowObject = Annotated[
     Raw,
     Meta(
-        description="A payload: {nodes: […], edges: […]}, as the editor exports it.",
+        description="A workflow definition as the editor exports it: {nodes: […], edges: […]}.",
         extra_json_schema={"type": "object"},
     ),
 ]
 InputsObject = Annotated[
     Raw,
     Meta(
-        description="Entries become constants of the execution: `context.<name>` in expressions.",
+        description="The execution's inputs. Expressions read them as `context.<name>`.",
         extra_json_schema={"type": "object"},
     ),
 ]
@@ -85,7 +85,7 @@ class BodyReader(Generic[Body]):
                 "not_json", f"the body is not UTF-8: {error.reason} at byte {error.start}"
             ) from None
         except RecursionError:
-            raise ApiError("too_deep", "the body is nested too deeply to be read") from None
+            raise ApiError("too_deep", "the body is nested too deeply") from None
 
 
 reader_of: Final = cache(BodyReader)
@@ -216,11 +216,11 @@ def _field_path(where: str) -> str:
 def _unknown_field(name: str, location: str, kind: type[Struct]) -> ApiError:
     known = _struct_at(location, kind).__struct_fields__
     similar = difflib.get_close_matches(name, known, n=1, cutoff=0.6)
-    advice = f"did you mean `{similar[0]}`?" if similar else f"known are {', '.join(known)}"
+    advice = f"did you mean `{similar[0]}`?" if similar else f"the known fields are {', '.join(known)}"
     if "nodes" not in known and name.lower() in ("nodes", "edges") and "workflow" in known:
-        advice = 'a payload goes into the field `workflow`: {"workflow": {"nodes": …}}'
+        advice = 'put the workflow definition in the `workflow` field: {"workflow": {"nodes": …}}'
     path = f"{location}.{name}" if location else name
-    return _one_problem("unknown_field", path, f"is not a field here; {advice}", "unknown_field")
+    return _one_problem("unknown_field", path, f"is not a known field; {advice}", "unknown_field")
 
 
 def _struct_at(location: str, kind: type[Struct]) -> type[Struct]:
@@ -240,7 +240,7 @@ def _one_problem(code: str, path: str, message: str, problem_code: str) -> ApiEr
 
 def _describe_decode_error(error: msgspec.DecodeError, body: bytes) -> str:
     if not body.strip():
-        return "the body is empty; a JSON object is expected"
+        return "the body is empty; expected a JSON object"
     text = str(error)
     if found := _POSITION.search(text):
         offset = min(int(found[1]), len(body))

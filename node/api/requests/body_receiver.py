@@ -75,7 +75,7 @@ class BodyReceiver:
         except web.RequestPayloadError as error:
             raise ApiError(
                 "malformed_http",
-                f"the body's transfer is broken: {describe_http_error(error.__cause__ or error)}",
+                f"the body could not be received: {describe_http_error(error.__cause__ or error)}",
             ) from None
         finally:
             self._bodies_bytes -= reserved
@@ -85,7 +85,7 @@ class BodyReceiver:
         limit = self._settings.bodies_bytes_total_max
         if self._bodies_bytes + size > limit:
             raise Overloaded(
-                f"the bodies being received fill {limit} bytes (limit: bodies_bytes_total_max)",
+                f"the request bodies being received already use {limit} bytes (limit: bodies_bytes_total_max)",
                 limit="bodies_bytes_total_max",
             )
         self._bodies_bytes += size
@@ -117,6 +117,6 @@ def refuse_encoding(request: ApiRequest) -> None:
     if encoding.lower() != "identity":
         raise ApiError(
             "unsupported_media_type",
-            f"the body is compressed ({encoding[:50]}); send it as it is",
+            f"the body is compressed ({encoding[:50]}); send it uncompressed",
             headers={"Accept-Encoding": "identity"},
         )

@@ -11,8 +11,8 @@ Consistency = Annotated[
     Literal["strong", "linearizable", "stale"],
     IfInvalid("must be strong (or linearizable) or stale, got {got}"),
     Doc(
-        "strong (or linearizable): ask the leader. stale: answer from the replica of the node that is asked, at once; "
-        "X-Applied-Index and X-Age-Seconds say how old."
+        "`strong` (or `linearizable`) reads from the leader. `stale` reads immediately from this node's "
+        "replica; the X-Applied-Index and X-Age-Seconds headers show how old the data is."
     ),
 ]
 
@@ -21,7 +21,9 @@ STRONG_ONLY: Final = QueryParameter(
     Annotated[
         Literal["strong", "linearizable"],
         IfInvalid("must be strong (or linearizable) here, got {got}"),
-        Doc("Ask the leader. Without it, in a cluster of several regions, a replica of this region answers."),
+        Doc(
+            "Read from the leader. By default, a multi-region cluster reads from a replica in the local region."
+        ),
     ],
     is_required=False,
 )

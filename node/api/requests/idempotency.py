@@ -34,10 +34,12 @@ def key_as_sent(call: Call, in_body: str | None) -> str | None:
     if not (_HEADER_KEY.fullmatch(in_header) or key != in_header) or len(key) > idempotency_key_chars_max:
         raise invalid_value(
             "Idempotency-Key",
-            f"must be 1 to {idempotency_key_chars_max} visible ASCII characters, or a string of them in quotes",
+            f"must be 1 to {idempotency_key_chars_max} visible ASCII characters, optionally in double quotes",
         )
     if in_body is not None and plain_key(in_body) != key:
-        raise invalid_value("idempotency_key", "differs from the header Idempotency-Key; send one of them")
+        raise invalid_value(
+            "idempotency_key", "differs from the Idempotency-Key header; send only one of them"
+        )
     return in_header
 
 

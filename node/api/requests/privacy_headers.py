@@ -20,14 +20,14 @@ PRIVACY_HEADERS: Final[tuple[Json, ...]] = (
         "in": "header",
         "required": False,
         "schema": {"type": "string", "pattern": "^[ -~]*$"},
-        "description": f"Why marked values are looked at: up to {TEXT_CHARS_MAX} characters, as percent-encoded UTF-8.",
+        "description": f"Why personal data is read: up to {TEXT_CHARS_MAX} characters of percent-encoded UTF-8.",
     },
     {
         "name": MASKS_HEADER,
         "in": "header",
         "required": False,
         "schema": {"enum": ["all"]},
-        "description": "Masks in the place of all marked values; nothing is recorded.",
+        "description": "Mask all personal data in the response. The read is then not recorded.",
     },
 )
 """The OpenAPI descriptions of both headers."""

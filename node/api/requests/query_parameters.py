@@ -38,8 +38,8 @@ class IfInvalid:
     message: str
 
 
-Limit = Annotated[int, Meta(ge=1, le=500), Doc("Items of a page.")]
-Cursor = Annotated[str | None, Doc("From the page before.")]
+Limit = Annotated[int, Meta(ge=1, le=500), Doc("The maximum number of items per page.")]
+Cursor = Annotated[str | None, Doc("The cursor returned with the previous page.")]
 
 
 class QueryParameter:

@@ -43,6 +43,6 @@ async def receive_to_file(call: Call, path: Path, bytes_max: int, too_large: Exc
     except web.RequestPayloadError as error:
         raise ApiError(
             "malformed_http",
-            f"the body's transfer is broken: {describe_http_error(error.__cause__ or error)}",
+            f"the body could not be received: {describe_http_error(error.__cause__ or error)}",
         ) from None
     return size

@@ -30,7 +30,8 @@ VersionOrLabel = VersionNumber | LabelName
 VERSION_QUERY: Final = query(
     "version",
     {"anyOf": [{"type": "integer", "minimum": 1}, {"type": "string", "pattern": f"^{LABEL_PATTERN}$"}]},
-    "A version or a label. When absent: where `live` points, without that the newest.",
+    "A version number or a label. Defaults to the version labeled `live`, or to the newest if there is no "
+    "such label.",
 )
 
 
@@ -39,7 +40,7 @@ def workflow_id_of(call: Call) -> str:
     id = call.parameters["id"]
     if "@" in id:
         raise NotFound(
-            f"no workflow has the id {id[:100]!r}: this is about a whole workflow, name it without @"
+            f"no workflow has the id {id[:100]!r}: this request applies to all versions, so give the id without @"
         )
     if not 0 < len(id) <= 200:
         raise NotFound(f"no workflow has the id {id[:100]!r}")

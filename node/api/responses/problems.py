@@ -38,228 +38,240 @@ class ProblemKind(NamedTuple):
     what_to_do: str
 
 
-_CHECK_NAME = "Check the id or the name, and the tenant"
-_SAME_KEY = "Repeat the request under the same idempotency key; if it did take effect you get that execution."
+_CHECK_NAME = "Check the id or name, and the tenant"
+_SAME_KEY = "Retry with the same idempotency key. If the first request took effect, you get its execution."
 
 CATALOGUE: Final[Mapping[str, ProblemKind]] = {
-    "malformed_http": ProblemKind(400, "Not an HTTP request", "Check what the client sends."),
-    "not_json": ProblemKind(400, "The body is not JSON", "Send one JSON object; the detail names the place."),
+    "malformed_http": ProblemKind(400, "Malformed HTTP request", "Check that the client sends valid HTTP."),
+    "not_json": ProblemKind(
+        400, "The body is not JSON", "Send one JSON object. The error shows where parsing failed."
+    ),
     "too_deep": ProblemKind(400, "The body is nested too deeply", "Flatten the data."),
-    "wrong_type": ProblemKind(400, "A value has the wrong type", "Correct the value that the problem names."),
+    "wrong_type": ProblemKind(400, "A value has the wrong type", "Correct the value named in the error."),
     "unknown_field": ProblemKind(
-        400, "Unknown field", "Correct the name or remove it; unknown fields are refused so that typos show."
+        400, "Unknown field", "Correct or remove the field. Unknown fields are rejected to catch typos."
     ),
-    "missing_field": ProblemKind(400, "A field is missing", "Add the field that the problem names."),
-    "invalid_value": ProblemKind(400, "A value is not allowed", "Correct the value that the problem names."),
-    "invalid_query": ProblemKind(
-        400, "The query string is wrong", "Correct the parameter that the problem names."
-    ),
+    "missing_field": ProblemKind(400, "A field is missing", "Add the field named in the error."),
+    "invalid_value": ProblemKind(400, "Invalid value", "Correct the value named in the error."),
+    "invalid_query": ProblemKind(400, "Invalid query string", "Correct the parameter named in the error."),
     "query_invalid": ProblemKind(
-        422, "The SQL cannot be run", "Correct it; `thaiyyal-node analytics tables` shows tables and columns."
+        422,
+        "Invalid SQL query",
+        "Correct the query. `thaiyyal-node analytics tables` lists the tables and columns.",
     ),
     "not_recorded": ProblemKind(
         409,
-        "This moment is not recorded",
-        "Ask for an event up to `last_event`, if that is not 0; `thaiyyal-node executions history` shows all events.",
+        "The event is not recorded",
+        "Request an event up to `last_event`, unless that is 0. `thaiyyal-node executions history` shows all "
+        "events.",
     ),
     "not_an_approver": ProblemKind(
         403,
-        "Not yours to decide",
-        "Ask one of those that the detail names; `thaiyyal-node access whoami` (`GET /v1/whoami`) says who you are.",
+        "You are not an approver",
+        "Ask one of the approvers named in the error. `thaiyyal-node access whoami` (`GET /v1/whoami`) shows "
+        "your identity.",
     ),
     "reason_needed": ProblemKind(
-        403, "This needs a reason", "Say why, with --why TEXT (header X-Thaiyyal-Reason); it is recorded."
+        403,
+        "A reason is required",
+        "Give a reason with --why TEXT (header X-Thaiyyal-Reason). The reason is recorded.",
     ),
-    "unauthenticated": ProblemKind(401, "Nobody is logged in", WHAT_TO_DO),
+    "unauthenticated": ProblemKind(401, "Authentication required", WHAT_TO_DO),
     "login_too_old": ProblemKind(
         401,
-        "This needs a fresh login",
-        "Log in again, with `thaiyyal-node access login --fresh`, and repeat it.",
+        "A fresh login is required",
+        "Log in again with `thaiyyal-node access login --fresh`, then retry.",
     ),
     "signature_invalid": ProblemKind(
-        401, "The signature does not fit", "Compare the secret here with the sender's."
+        401, "Invalid signature", "Check that the webhook and the sender use the same secret."
     ),
     "forbidden": ProblemKind(
         403,
         "Not permitted",
-        "`thaiyyal-node access whoami` (`GET /v1/whoami`) says what you may do. Where a role is missing, "
-        "`thaiyyal-node access request ROLE --why REASON` asks an admin for it; against a rule only its change helps.",
+        "`thaiyyal-node access whoami` (`GET /v1/whoami`) shows your permissions. If you lack a role, "
+        "request it with `thaiyyal-node access request ROLE --why REASON`. If an access rule denies the "
+        "request, an admin must change the rule.",
     ),
     "unsigned": ProblemKind(
         403,
-        "A rule asks for a signature",
-        "Have it signed by those whom the rule names; the editor's drawing can be exported as a file for that.",
+        "An access rule requires a signature",
+        "Have the workflow signed by the signers that the rule names. You can export it from the editor as a "
+        "file to sign.",
     ),
     "signature_unusable": ProblemKind(
         422,
-        "This is no signature that counts",
+        "Invalid workflow signature",
         "Sign it: `ssh-keygen -Y sign -n thaiyyal-workflow -f KEY FILE`.",
     ),
     "signature_namespace": ProblemKind(
         422,
-        "The signature is for something else",
+        "The signature is for another purpose",
         "Sign it again: `ssh-keygen -Y sign -n thaiyyal-workflow -f KEY FILE`.",
     ),
     "signer_unknown": ProblemKind(
         422,
-        "The key is nobody's here",
-        "Check the tenant; an admin says whose key it is by `thaiyyal-node access keys create NAME KEY.pub`.",
+        "Unknown signing key",
+        "Check the tenant. An admin can register the key with `thaiyyal-node access keys create NAME KEY.pub`.",
     ),
     "signature_mismatch": ProblemKind(
-        422, "The file is not what was signed", "Send the file as it was signed, or have it signed again."
+        422,
+        "The file does not match its signature",
+        "Send the file exactly as it was signed, or have it signed again.",
     ),
     "rule_failed": ProblemKind(
         403,
-        "A rule cannot be evaluated",
-        "An admin mends the rule that the detail names: `thaiyyal-node access rules show`.",
+        "An access rule cannot be evaluated",
+        "Ask an admin to fix the rule named in the error. `thaiyyal-node access rules show` prints the rules.",
     ),
     "cross_origin": ProblemKind(
-        403, "Refused for another origin", "Call the API from the same origin, or from a program."
+        403,
+        "Cross-origin request rejected",
+        "Call the API from the same origin, or from a program instead of a browser.",
     ),
     "agreement_needed": ProblemKind(
         403,
-        "Others have to agree",
-        "This cannot wait for that: ask for a role (`thaiyyal-node access request`), or those who write the rules.",
+        "Approval required",
+        "This request cannot wait for approval. Request a role (`thaiyyal-node access request`), or contact "
+        "the owners of the access rules.",
     ),
     "nobody_could_agree": ProblemKind(
         403,
-        "Others have to agree, and nobody could",
-        "Let people log in by an issuer, or by client certificates.",
+        "Approval required, but nobody can approve",
+        "Set up login with an OIDC issuer or with client certificates.",
     ),
     "locked_out": ProblemKind(
-        422, "These rules would lock you out", "Leave a way to `access:manage`, and put them again."
+        422,
+        "These rules would lock you out",
+        "Make sure that the rules still allow `access:manage`, then save them again.",
     ),
     "login_refused": ProblemKind(
-        403, "The issuer lets nobody in by this", "Log in again, or ask for an API token."
+        403, "The OIDC issuer rejected the login", "Log in again, or ask for an API token."
     ),
     "not_found": ProblemKind(
         404,
         "Not found",
-        f"{_CHECK_NAME}; `thaiyyal-node executions list`, `workflows list` and `kv list` show what "
-        "there is (`GET /v1/executions`, `/v1/workflows`, `/v1/kv`).",
+        f"{_CHECK_NAME}. To see what exists, run `thaiyyal-node executions list`, `workflows list` or `kv "
+        "list` (`GET /v1/executions`, `/v1/workflows`, `/v1/kv`).",
     ),
     "document_unknown": ProblemKind(
-        404, "No such trusted document", "An admin trusts it by `thaiyyal-node access documents set FILE`."
+        404, "No such trusted document", "An admin can add it with `thaiyyal-node access documents set FILE`."
     ),
     "no_such_route": ProblemKind(404, "No such route", "`GET /v1/openapi.json` lists the routes."),
-    "method_not_allowed": ProblemKind(405, "Method not allowed", "Use a method that the Allow header names."),
+    "method_not_allowed": ProblemKind(405, "Method not allowed", "Use a method listed in the Allow header."),
     "request_timeout": ProblemKind(
-        408, "The request came too slowly", "Send the body faster, or in a smaller request."
+        408, "The request timed out", "Send the body faster, or send a smaller request."
     ),
-    "conflict": ProblemKind(409, "Does not fit the present state", ""),  # the detail describes the conflict
+    "conflict": ProblemKind(409, "Conflict with the current state", ""),  # the detail describes the conflict
     "callers_break": ProblemKind(
         409,
-        "Those who start this workflow would break",
-        "Mend them first, or go on with `--force` (`force`; for a registration, without `check_callers`).",
+        "The change would break callers of this workflow",
+        "Fix the callers first, or continue with `--force` (`force`; for a registration, omit `check_callers`).",
     ),
     "data_shared": ProblemKind(
         409,
         "Other people's data would be erased too",
-        '`thaiyyal-node privacy erase --dry-run` lists where; with `--shared` (`"shared": true`) it goes along.',
+        "`thaiyyal-node privacy erase --dry-run` lists the shared data. To erase it too, add `--shared` "
+        '(`"shared": true`).',
     ),
     "not_waiting": ProblemKind(
         409,
-        "No step takes that now",
-        "`thaiyyal-node why ID` (`GET /v1/executions/{id}/why`) says what waits.",
+        "No step is waiting for this",
+        "`thaiyyal-node why ID` (`GET /v1/executions/{id}/why`) shows what the execution is waiting for.",
     ),
     "path_required": ProblemKind(
         409,
-        "The decision must name its round",
+        "The decision must specify its loop iteration",
         "Read the request with `thaiyyal-node approvals show ID/STEP@PATH`. Then send the decision with `--path` "
         "(`step` and `path` in the API).",
     ),
     "would_write": ProblemKind(
         409,
-        "This would change something outside",
-        "Nothing has run. Name the steps in `send` to let them write, or pin their results.",
+        "The run would write to an external system",
+        "Nothing has run. List the steps in `send` to allow their writes, or pin their results.",
     ),
-    "gone": ProblemKind(410, "Nobody waits for this", "Nothing is to be done here any more."),
-    "login_expired": ProblemKind(410, "The login is over", "Log in again."),
-    "length_required": ProblemKind(411, "Length required", "Send Content-Length or chunks."),
-    "too_large": ProblemKind(413, "Too large", "Make it smaller, or raise the limit that the detail names."),
+    "gone": ProblemKind(410, "No longer waiting", "No further action is needed."),
+    "login_expired": ProblemKind(410, "The login has expired", "Log in again."),
+    "length_required": ProblemKind(
+        411, "Length required", "Send a Content-Length header, or use chunked transfer encoding."
+    ),
+    "too_large": ProblemKind(413, "Too large", "Reduce the size, or raise the limit named in the error."),
     "address_too_long": ProblemKind(
-        414, "The address is too long", "Send a shorter path or query; long values go into a body."
+        414, "The URL is too long", "Shorten the path or query string, and send long values in the body."
     ),
     "unsupported_media_type": ProblemKind(
-        415, "Unsupported media type", "Send `Content-Type: application/json`, not compressed."
+        415, "Unsupported media type", "Send an uncompressed body with `Content-Type: application/json`."
     ),
     "class_unknown": ProblemKind(
-        422, "The tenant has no such class of data", "Make it by `thaiyyal-node privacy classes set`."
+        422, "Unknown data class", "Create it with `thaiyyal-node privacy classes set`."
     ),
     "subject_invalid": ProblemKind(
-        422, "A subject names nobody, or too many", "It is a text or a number, or a list of up to 16."
+        422, "Invalid data subject", "A subject must be a string, a number, or a list of up to 16 of them."
     ),
     "master_key_needed": ProblemKind(
         409, "What is sealed needs a master key", "Start every node with `--master-key-file`."
     ),
     "marks_needed": ProblemKind(
-        409, "The marks of the workflow have just changed", "Send the request again."
+        409, "The workflow's data classification has just changed", "Send the request again."
     ),
     "payload_unknown": ProblemKind(
-        422, "A payload is not stored", "Upload it by `PUT /v1/payloads`, then name it within its time."
+        422, "Payload not found", "Upload it with `PUT /v1/payloads`, and use it before it expires."
     ),
     "signal_unknown": ProblemKind(
-        422, "No step waits for this signal", "Correct the name; the detail has those that there are."
+        422, "Unknown signal", "Correct the name. The error lists the valid signal names."
     ),
     "catalogue_refused": ProblemKind(
-        422, "The catalogue is not taken", "Mend the catalogue, or the way to it, and ask again."
+        422, "The catalogue was rejected", "Fix the catalogue or the access to it, then try again."
     ),
-    "package_invalid": ProblemKind(
-        422, "This package cannot be added", "Correct its wheels, and add it again."
-    ),
+    "package_invalid": ProblemKind(422, "This package cannot be added", "Fix its wheels, and add it again."),
     "decision_invalid": ProblemKind(
         422,
-        "This decides nothing",
-        "Correct the payload; the step waits on.",
+        "Invalid decision",
+        "Correct the payload. The step is still waiting.",
     ),
-    "document_invalid": ProblemKind(
-        422, "This is no valid document of GraphQL", "Correct what the problems name."
-    ),
-    "request_invalid": ProblemKind(
-        422, "The request cannot be carried out", "Correct what the problems name."
-    ),
+    "document_invalid": ProblemKind(422, "Invalid GraphQL document", "Fix the listed problems."),
+    "request_invalid": ProblemKind(422, "Invalid request", "Fix the listed problems."),
     "workflow_invalid": ProblemKind(
         422,
         "The workflow is not valid",
-        "Correct what the problems name; `POST /v1/workflows:validate` lists all.",
+        "Fix the listed problems. `POST /v1/workflows:validate` returns all of them.",
     ),
     "workflow_graph_invalid": ProblemKind(
-        422, "The graph is not valid", "Correct the nodes and edges that the problems name."
+        422, "The graph is not valid", "Fix the steps and edges in the listed problems."
     ),
     "inputs_invalid": ProblemKind(
         422,
-        "The inputs do not fit the workflow",
-        "Send the inputs that the workflow declares; the problems name them.",
+        "Invalid workflow inputs",
+        "Send the inputs that the workflow declares. The listed problems name them.",
     ),
-    "sample_invalid": ProblemKind(
-        422, "The sample does not fit", "Correct it at the places that `problems` names."
-    ),
+    "sample_invalid": ProblemKind(422, "Invalid sample data", "Fix the listed problems."),
     "values_missing": ProblemKind(
         422,
-        "The step needs values that are not known",
-        "Pin them, name an execution that has them, or try all up to the step.",
+        "The step needs values that are not available",
+        "Pin the values, choose an execution that has them, or run all steps up to this one.",
     ),
     "workflow_too_large": ProblemKind(
-        413, "The workflow is too large", "Split it, or raise the limit that the detail names."
+        413, "The workflow is too large", "Split the workflow, or raise the limit named in the error."
     ),
-    "overloaded": ProblemKind(429, "Too much at once", "Come back after the seconds in Retry-After."),
+    "overloaded": ProblemKind(
+        429, "Too many requests", "Retry after the number of seconds in the Retry-After header."
+    ),
     "headers_too_large": ProblemKind(
         431,
         "The headers are too large",
-        "Send fewer or shorter ones; an issuer can leave groups out of its tokens.",
+        "Send fewer or shorter headers. An OIDC issuer can be configured to omit groups from its tokens.",
     ),
     "internal": ProblemKind(
-        500, "A fault of the node", "Repeat it; if it stays, report the request id and the node's log."
+        500,
+        "Internal error",
+        "Try again. If the error persists, report it with the request id and the node's log.",
     ),
-    "not_implemented": ProblemKind(501, "Not offered by this node", "The detail says what takes its place."),
-    "workflow_failed": ProblemKind(
-        502, "The workflow failed", "Look at the execution that the detail names."
-    ),
+    "not_implemented": ProblemKind(501, "Not supported by this node", "The error describes the alternative."),
+    "workflow_failed": ProblemKind(502, "The workflow failed", "Inspect the execution named in the error."),
     "not_leader": ProblemKind(
-        503, "This node does not lead", "Repeat it, or send it to the node in the detail."
+        503, "This node is not the leader", "Retry the request, or send it to the node named in the error."
     ),
     "unavailable": ProblemKind(
-        503, "Not possible now", "Mend what the detail names, if it names something; then repeat it."
+        503, "Service unavailable", "Fix the cause if the error names one, then try again."
     ),
     "key_missing": ProblemKind(
         503,
@@ -267,16 +279,16 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
         "Start it with the key that the others have (`--master-key-file`); until then ask one of them. `thaiyyal-node "
         "encryption status` names the keys.",
     ),
-    "outcome_unknown": ProblemKind(503, "It may or may not have taken effect", _SAME_KEY),
+    "outcome_unknown": ProblemKind(503, "The request may or may not have taken effect", _SAME_KEY),
     "too_slow": ProblemKind(
         504,
-        "The query's time is over",
-        "Ask for less at once; `thaiyyal-node status` says if nodes are down.",
+        "The query timed out",
+        "Request less data at a time. `thaiyyal-node status` shows whether any nodes are down.",
     ),
     "storage_full": ProblemKind(
         507,
         "The disk is full",
-        "Free space in the data directory; the node goes on by itself. Nothing is lost.",
+        "Free up space in the data directory. The node resumes automatically, and no data is lost.",
     ),
 }
 
@@ -340,7 +352,7 @@ def _document(error: ThaiyyalError) -> tuple[dict[str, Any], Mapping[str, str]]:
     if code == "not_found" and "`thaiyyal-node " in error.message:
         kind = kind._replace(what_to_do=f"{_CHECK_NAME}.")
     if isinstance(error, Overloaded) and error.limit == "budget":
-        kind = kind._replace(what_to_do="Have the budget raised, or come back in its next day or month.")
+        kind = kind._replace(what_to_do="Raise the budget, or wait until its next day or month starts.")
     document: dict[str, Any] = {
         "type": f"urn:thaiyyal-node:problem:{code}",
         "title": kind.title,
@@ -359,7 +371,7 @@ def _document(error: ThaiyyalError) -> tuple[dict[str, Any], Mapping[str, str]]:
         document["elsewhere"] = vars(error)["elsewhere"]
     document |= error_location(error)
     if "last_event" in document and code == "not_found":
-        document["what_to_do"] = "Ask for an event from 1 to `last_event`."
+        document["what_to_do"] = "Request an event from 1 to `last_event`."
     if problems:
         document["problems"] = [
             {"path": _utf8_safe(p.path), "message": _utf8_safe(p.message), "code": p.code or code}

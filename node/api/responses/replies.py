@@ -74,7 +74,7 @@ class Reply:
         """Write the head and the body. This waits only if the reader is slow."""
         transport = request.transport
         if transport is None or transport.is_closing():
-            raise ConnectionResetError("the client has gone")
+            raise ConnectionResetError("the client disconnected")
         body = self.body
         self.keep_alive = self.keep_alive and request.keep_alive
         if self.keep_alive:
@@ -125,7 +125,7 @@ def header_lines(headers: Mapping[str, str]) -> bytes:
     """Encode headers as lines. Raises `ValueError` if one contains a line break."""
     text = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
     if text.count("\n") != len(headers) or text.count("\r") != len(headers):
-        raise ValueError("a header has a line break in it")
+        raise ValueError("a header contains a line break")
     return text.encode("latin-1", "replace")
 
 
@@ -165,7 +165,7 @@ class StreamReply:
         """Write the stream until it ends. Raises `ConnectionError` if the client disconnects."""
         transport = request.transport
         if transport is None or transport.is_closing():
-            raise ConnectionResetError("the client has gone")
+            raise ConnectionResetError("the client disconnected")
         chunked = request.version.minor > 0
         self.keep_alive = self.keep_alive and chunked and request.keep_alive
         transport.write(
@@ -184,7 +184,7 @@ class StreamReply:
         try:
             async for part in parts:
                 if transport.is_closing():
-                    raise ConnectionResetError("the client has gone")
+                    raise ConnectionResetError("the client disconnected")
                 transport.write(b"%x\r\n%b\r\n" % (len(part), part) if chunked else part)
                 if transport.get_write_buffer_size() > unsent_bytes_max:
                     await self._wait_drained(request)
@@ -199,7 +199,7 @@ class StreamReply:
             async with asyncio.timeout(self._stall_timeout_s):
                 await request.writer.drain()
         except TimeoutError:
-            raise ConnectionResetError("the client takes nothing from the stream") from None
+            raise ConnectionResetError("the client stopped reading the stream") from None
 
     async def write_eof(self) -> None:
         """Nothing is left to write."""
@@ -214,7 +214,7 @@ async def _while_true(
         async for part in parts:
             if loop.time() - checked_at >= every_s:
                 if not await condition():
-                    raise ConnectionResetError("the client is not let in any more")
+                    raise ConnectionResetError("the client is no longer authorized")
                 checked_at = loop.time()
             yield part
     finally:
@@ -254,7 +254,7 @@ class DisconnectedReply:
 
     async def prepare(self, request: web.BaseRequest) -> None:
         """Raise the error that makes aiohttp close the connection silently."""
-        raise ConnectionResetError("the client has gone")
+        raise ConnectionResetError("the client disconnected")
 
     async def write_eof(self) -> None:
         """Nothing is left to write."""

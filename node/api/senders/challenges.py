@@ -51,7 +51,8 @@ def challenge_reply(
     if method == "GET" and "hub.challenge" in fields:
         if secrets and not matches_secret(secrets, str(fields.get("hub.verify_token", ""))):
             raise SignatureInvalid(
-                "hub.verify_token is none of the hook's secrets; enter it there, beside the other"
+                "hub.verify_token does not match any of the webhook's secrets; add it as another secret of "
+                "the webhook"
             )
         return _echo(fields["hub.challenge"])
     if method != "POST":

@@ -25,10 +25,10 @@ attribute_chars_max: Final = 2048
 attributes_max: Final = 64
 
 _REQUIRED: Final = {
-    "specversion": "the text 1.0",
-    "id": "what tells this event from others of its source, so that it counts once",
-    "source": "where it has happened, as in /shop",
-    "type": "what has happened, as in shop.order.paid",
+    "specversion": "the string 1.0",
+    "id": "an id that is unique within the event's source, which is used to detect duplicates",
+    "source": "the origin of the event, such as /shop",
+    "type": "the kind of event, such as shop.order.paid",
 }
 _OPTIONAL: Final = ("subject", "time", "dataschema", "datacontenttype")
 _NAME: Final = re.compile("[a-z0-9]+")
@@ -80,7 +80,9 @@ def read_events(headers: Mapping[str, str], body: bytes, *, batch_max: int = 100
     if not kind.startswith("application/cloudevents") and any(name.startswith("ce-") for name in headers):
         return [_read_binary_mode(headers, body, content_type)]
     if kind.startswith("application/cloudevents") and "+" in kind and not kind.endswith("+json"):
-        raise EventInvalid("content-type", f"{kind[:100]} is not read; send application/cloudevents+json")
+        raise EventInvalid(
+            "content-type", f"{kind[:100]} is not supported; send application/cloudevents+json"
+        )
     try:
         sent = parse_body(body, f"application/json;{content_type.partition(';')[2]}")
     except ValueError as error:
@@ -88,7 +90,9 @@ def read_events(headers: Mapping[str, str], body: bytes, *, batch_max: int = 100
     if not isinstance(sent, list):
         return [_read_structured_mode(sent, "")]
     if len(sent) > batch_max:
-        raise EventInvalid("", f"{len(sent)} events at once, and it may be {batch_max} (limit: batch_max)")
+        raise EventInvalid(
+            "", f"the batch has {len(sent)} events, but at most {batch_max} are allowed (limit: batch_max)"
+        )
     return [_read_structured_mode(event, f"[{index}].") for index, event in enumerate(sent)]
 
 
@@ -100,7 +104,7 @@ def _read_binary_mode(headers: Mapping[str, str], body: bytes, content_type: str
             attributes[name[3:]] = _header_text(name, value)
     if "datacontenttype" in attributes:
         raise EventInvalid(
-            "ce-datacontenttype", "is no header of events: content-type is the type of the data"
+            "ce-datacontenttype", "is not a valid event header; use content-type for the type of the data"
         )
     attributes["datacontenttype"] = content_type
     return _build_event(attributes, _parse_data(body, content_type, "the body"), "ce-")
@@ -112,7 +116,7 @@ def _header_text(name: str, value: str) -> str:
     try:
         return unquote(value, errors="strict")
     except UnicodeDecodeError:
-        raise EventInvalid(name, "has percent codes that are no UTF-8") from None
+        raise EventInvalid(name, "has percent-encoded bytes that are not valid UTF-8") from None
 
 
 _QUOTED: Final = re.compile(r'"((?:[^"\\]|\\.)*)"?')
@@ -123,17 +127,17 @@ _BACKSLASHED: Final = re.compile(r"\\(.)")
 def _read_structured_mode(sent: Value, prefix: str) -> CloudEvent:
     """Read an event from a JSON object, which may be part of a batch."""
     if not isinstance(sent, dict):
-        raise EventInvalid(prefix.rstrip("."), f"an event is an object, and this is {kind_name(sent)}")
+        raise EventInvalid(prefix.rstrip("."), f"an event must be an object, not {kind_name(sent)}")
     attributes = dict(sent)
     data, encoded = attributes.pop("data", None), attributes.pop("data_base64", None)
     if encoded is None:
         return _build_event(attributes, data, prefix)
     if data is not None:
-        raise EventInvalid(f"{prefix}data_base64", "stands beside `data`; an event has one of them")
+        raise EventInvalid(f"{prefix}data_base64", "cannot be combined with `data`; send only one of them")
     try:
         content = a2b_base64(encoded, strict_mode=True)
     except (ValueError, TypeError):
-        raise EventInvalid(f"{prefix}data_base64", "is no Base64") from None
+        raise EventInvalid(f"{prefix}data_base64", "is not valid Base64") from None
     kind = attributes.get("datacontenttype")
     if not kind or not isinstance(kind, str):
         return _build_event(attributes, Bytes(content), prefix)
@@ -150,7 +154,9 @@ def _parse_data(content: bytes, content_type: str, location: str) -> Value:
         return parse_body(content, content_type or "application/json")
     except ValueError as error:
         if content_type and begins_as_json(content):
-            raise EventInvalid("", f"{location} is not JSON, as its type says: {error}") from None
+            raise EventInvalid(
+                "", f"{location} is not valid JSON, although its content type is JSON: {error}"
+            ) from None
         return parse_body_leniently(content, content_type or "application/json")
 
 
@@ -163,12 +169,16 @@ def _build_event(attributes: dict[str, Value], data: Value, prefix: str) -> Clou
     }
     for name, description in _REQUIRED.items():
         if name not in texts:
-            where = "a header" if prefix == "ce-" else "a field of the event"
-            raise EventInvalid(f"{prefix}{name}", f"is missing; send, as {where}, {description}")
+            where = "a header" if prefix == "ce-" else "an event field"
+            raise EventInvalid(
+                f"{prefix}{name}", f"is missing; send it as {where} that contains {description}"
+            )
     if texts["specversion"] != "1.0":
         raise EventInvalid(f"{prefix}specversion", f"must be 1.0, not {texts['specversion'][:20]}")
     if "time" in texts and not is_date_time(texts["time"]):
-        raise EventInvalid(f"{prefix}time", "must be a time with its zone, as in 2027-03-04T05:06:07Z")
+        raise EventInvalid(
+            f"{prefix}time", "must be a timestamp with a time zone, such as 2027-03-04T05:06:07Z"
+        )
     del texts["specversion"]
     known = {name: texts.pop(name) for name in (*_REQUIRED, *_OPTIONAL) if name in texts}
     return CloudEvent(**known, extensions=texts, data=data)
@@ -178,14 +188,16 @@ def _attribute_text(name: str, value: Value, prefix: str) -> str:
     """Return an attribute as a string, which is empty if it is unset. Raises `EventInvalid`."""
     path = f"{prefix}{name[:100]}"
     if not _NAME.fullmatch(name) or name == "data":
-        raise EventInvalid(path, "is no attribute's name, which has small letters and digits, as orderid")
+        raise EventInvalid(
+            path, "is not a valid attribute name; use lowercase letters and digits, such as orderid"
+        )
     if value is None:
         return ""
     is_core = name in _REQUIRED or name in _OPTIONAL
     is_whole = type(value) is int or (type(value) is float and value.is_integer())
     if not (type(value) is str or (not is_core and (is_whole or type(value) is bool))):
-        allowed = "a text" if is_core else "a text, a whole number or a boolean"
-        hint = "" if is_core else "; other values belong into `data`"
+        allowed = "a string" if is_core else "a string, an integer or a boolean"
+        hint = "" if is_core else "; put other values in `data`"
         raise EventInvalid(path, f"must be {allowed}, not {kind_name(value)}{hint}")
     text = scalar_text(value) or ""
     if len(text) > attribute_chars_max:
@@ -193,5 +205,5 @@ def _attribute_text(name: str, value: Value, prefix: str) -> str:
             path, f"has more than {attribute_chars_max} characters (limit: attribute_chars_max)"
         )
     if _CONTROL.search(text):
-        raise EventInvalid(path, "has a control character")
+        raise EventInvalid(path, "contains a control character")
     return text

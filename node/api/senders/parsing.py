@@ -124,7 +124,7 @@ def _split(data: bytes, separator: bytes, pieces_max: int) -> list[bytes]:
     pieces = data.split(separator, pieces_max)
     if len(pieces) > pieces_max:
         raise TooManyFormFields(
-            f"a form may have up to {form_fields_max} fields (limit: form_fields_max); JSON may have more"
+            f"a form may have up to {form_fields_max} fields (limit: form_fields_max); send JSON if you need more"
         )
     return pieces
 

@@ -69,7 +69,7 @@ def check_scheme(scheme: Any, secrets: Sequence[str]) -> None:
             f'contains an HMAC of the body ({", ".join(_HASHES)}): {{"header": "X-Signature", "hmac": "sha256"}}'
         )
     if not secrets:
-        raise ValueError("a signed hook needs a secret")
+        raise ValueError("a signed webhook needs a secret")
     for secret in secrets:
         _key(scheme, secret)
 
@@ -103,15 +103,15 @@ def verify_signature(
     digests = [_digest(_key(scheme, secret), prefix, body, signed.hash_name) for secret in secrets]
     if not _any_equal(digests, signed.signatures):
         raise SignatureInvalid(
-            "the signature does not fit: the sender has another secret, or something on the way, such as a proxy, has "
-            "changed the body"
+            "the signature does not match: the sender uses a different secret, or the body was changed in "
+            "transit, for example by a proxy"
         )
     if signed.at is not None and abs(now - signed.at) > tolerance_s:
         age = format_duration(round(abs(now - signed.at)) * 10**9)
         when = f"{age} ago" if now > signed.at else f"{age} in the future"
         allowed = format_duration(round(tolerance_s * 10**9))
         raise SignatureInvalid(
-            f"the request was signed {when}, and {allowed} are allowed: it was held up, somebody sends it again, or a "
+            f"the request was signed {when}, but the tolerance is {allowed}: it was delayed or replayed, or a "
             "clock is wrong"
         )
 
@@ -139,10 +139,10 @@ def _key(scheme: SignatureScheme, secret: str) -> bytes:
             key = a2b_base64(key.removeprefix(b"whsec_"), strict_mode=True)
         except ValueError:
             raise SignatureInvalid(
-                "a secret of the hook is not whsec_ and Base64, as Standard Webhooks has it"
+                "a secret of the webhook is not in the Standard Webhooks format (whsec_ followed by Base64)"
             ) from None
     if not key:
-        raise SignatureInvalid("a secret of the hook is empty")
+        raise SignatureInvalid("a secret of the webhook is empty")
     return key
 
 
@@ -235,7 +235,7 @@ def _check_header(name: str, secrets: Sequence[str], headers: Mapping[str, str],
                     f"the header {name} contains an HMAC of the body, not the secret itself; "
                     f'add "hmac": "{hash_name}" to `signed`'
                 )
-    raise SignatureInvalid(f"the header {name} has another secret than the hook")
+    raise SignatureInvalid(f"the header {name} does not match the webhook's secret")
 
 
 def _header(headers: Mapping[str, str], name: str, *, beside: str = "") -> str:
@@ -243,8 +243,8 @@ def _header(headers: Mapping[str, str], name: str, *, beside: str = "") -> str:
     value = headers.get(name)
     if value is None:
         others = [f"{other} ({scheme})" for other, scheme in _SIGNED_BY.items() if other in headers]
-        hint = f"it has {', '.join(others)}" if others else "give the secret to the sender as well"
-        missing = f"{name}, which belongs to {beside}" if beside else f"{name}; {hint}"
+        hint = f"it has {', '.join(others)}" if others else "configure the secret at the sender too"
+        missing = f"{name}, which is required with {beside}" if beside else f"{name}; {hint}"
         raise SignatureInvalid(f"the request has no header {missing}")
     if len(value) > signature_chars_max:
         raise SignatureInvalid(
@@ -262,11 +262,11 @@ def _decoded(name: str, decode: Callable[[str], bytes], signatures: Iterable[str
         except ValueError:
             continue  # a sender may add a signature in a newer format
     if not found:
-        raise SignatureInvalid(f"the header {name} has no signature that can be read, or is there twice")
+        raise SignatureInvalid(f"the header {name} has no valid signature, or was sent twice")
     return found
 
 
 def _seconds(name: str, text: str) -> int:
     if not re.fullmatch("[0-9]{1,12}", text):
-        raise SignatureInvalid(f"{name} is no Unix time, or is there twice")
+        raise SignatureInvalid(f"{name} is not a Unix timestamp, or was sent twice")
     return int(text)

@@ -33,8 +33,8 @@ class AnalyticsQueryService(BackgroundService):
 def tenant_scope_of(call: Call, *, all_tenants: bool = False) -> TenantScope:
     """Return the tenant scope of a query. Raises `Forbidden` if the caller may not use `all_tenants`."""
     if all_tenants and not call.caller.everywhere:
-        text = f"{call.caller.subject} has a role in tenant {call.caller.tenant} alone"
-        raise Forbidden(f"{text}; the rows of all tenants need one that holds for all")
+        text = f"{call.caller.subject} has a role only in tenant {call.caller.tenant}"
+        raise Forbidden(f"{text}; reading the rows of all tenants requires a role for all tenants")
     return TenantScope(None if all_tenants else call.caller.tenant)
 
 

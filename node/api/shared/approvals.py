@@ -18,7 +18,9 @@ from node.coordinator.leader.operations.approvals import ApprovalRequestView
 if TYPE_CHECKING:
     from node.api.server import Call
 
-PATH_QUERY: Final = query("path", TEXT, "In loops: the number of the item in each, as in `0,2`.")
+PATH_QUERY: Final = query(
+    "path", TEXT, "For a step inside loops, the item index in each loop, such as `0,2`."
+)
 _PATH: Final = re.compile(r"[0-9]{1,15}(?:,[0-9]{1,15}){0,99}")
 
 
@@ -31,7 +33,7 @@ async def approval_query_of(call: Call) -> GetApproval:
     """Build the leader query for the approval that the request names by `id`, `step` and `PATH_QUERY`."""
     given = call.query().get("path", "")
     if given and _PATH.fullmatch(given) is None:
-        raise invalid_query("path", "path is the numbers of items, as in 0,2")
+        raise invalid_query("path", "must be a list of item indexes, such as 0,2")
     with acting_as(msgspec.structs.replace(call.caller, asks=Permission.READ.value)):
         id = await execution_id_of(call)  # resolve a partial id among the executions that the caller may read
     path = tuple(map(int, given.split(","))) if given else ()

@@ -65,8 +65,8 @@ async def _find(call_leader: LeaderCaller, part: str, *, stale: bool) -> str:
     if len(found) == 1 and cursor is None:
         return found[0]
     if not found:
-        raise NotFound(f"no execution has an id that begins or ends with {part!r}")
+        raise NotFound(f"no execution has an id that starts or ends with {part!r}")
     listed = ", ".join(found[:listed_matches_max]) + (
         " …" if len(found) > listed_matches_max or cursor is not None else ""
     )
-    raise NotFound(f"{part!r} may mean several executions: {listed}; give more of the id")
+    raise NotFound(f"{part!r} matches several executions: {listed}; give more characters of the id")

@@ -60,10 +60,10 @@ async def check_notify_workflow(
     try:
         await leader.workflows.check_inputs(tenant, workflow_id, pin, codec.encode(sample_inputs))
     except NotFound as error:
-        raise NotFound(f"{error.message} (notify names a workflow of tenant {tenant})") from error
+        raise NotFound(f"{error.message} (notify must name a workflow of tenant {tenant})") from error
     except RequestInvalid as error:
         text = (
-            f"notify: {workflow_id} would not start: {error.message}. "
-            f"{sender} gives {', '.join(sorted(sample_inputs))}"
+            f"notify: {workflow_id} would fail to start: {error.message}. {sender} provides "
+            f"{', '.join(sorted(sample_inputs))}"
         )
         raise RequestInvalid(f"{text}; its other inputs need defaults") from error

@@ -38,7 +38,7 @@ class TransferSlots:
         if self._in_use >= self._slots_max:
             limit = f"{self._kind}_max"
             raise Overloaded(
-                f"{self._slots_max} {self._kind} of payloads are under way on this node (limit: {limit})",
+                f"{self._slots_max} payload {self._kind} are already running on this node (limit: {limit})",
                 limit=limit,
                 retry_after_s=5.0,
             )

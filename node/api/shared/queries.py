@@ -178,7 +178,7 @@ class SendSignal(Mutation[ExecutionView], frozen=True, tag=2):
             if not in_doubt or leader.state.level >= IDEMPOTENCY_KEYS_LEVEL:  # the history has the key
                 raise
             raise OutcomeUnknown(
-                f"{error.message}; it may have taken this signal before: its history tells"
+                f"{error.message}; it may have already received this signal, so check its history"
             ) from None
 
 

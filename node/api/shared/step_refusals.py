@@ -23,7 +23,9 @@ class StepRefusal(Struct, frozen=True):
     text: str
     action: Annotated[str, Schema(enum=list(STEP_RESOURCE_TYPES))]
     thing: str
-    rules: Annotated[list[str], Doc("None: nothing permits it.")]
+    rules: Annotated[
+        list[str], Doc("The rules that deny the action. Empty if it was denied because no rule permits it.")
+    ]
     to_change: str
 
 

@@ -14,5 +14,5 @@ def parse_time_parameter(name: str, text: str) -> float:
         return parse_time(text, now=time.time())
     except (ValueError, OverflowError):
         raise invalid_query(
-            name, f"must be a day or a time, as 2026-11-01T08:00Z, got {text[:50]!r}"
+            name, f"must be a date or a timestamp, such as 2026-11-01T08:00Z, got {text[:50]!r}"
         ) from None

@@ -99,7 +99,7 @@ class AutopilotSettings:
             raise ValueError(f"voters must be 1, 3, 5 or 7, not {self.voters}")
         if self.even_after_s <= self.stable_s:
             raise ValueError(
-                "even_after_s must exceed stable_s, or a node that stumbles once undoes a promotion"
+                "even_after_s must exceed stable_s; otherwise one brief failure of a node undoes a promotion"
             )
 
     @property
@@ -437,7 +437,7 @@ def decide(
 ) -> AutopilotDecision:
     """Return the next action, if any, with a description. `memory` must come from `observe` for the same `now`."""
     if not any(seat.id == now.leader_id and seat.member for seat in now.seats):
-        return AutopilotDecision(None, "waits until the leader is recorded as a member")
+        return AutopilotDecision(None, "waiting until the leader is recorded as a member")
     for action in _proposed_actions(now, memory, at, settings):
         if at >= memory.failures.get(action, (0, float("-inf")))[1]:
             return AutopilotDecision(action, describe_action(action, now, settings))
@@ -584,16 +584,16 @@ def describe_action(action: Action, now: ClusterObservation, settings: Autopilot
     voters = sum(seat.vote == "voter" for seat in now.seats)
     match action:
         case Promote(node_id):
-            return f"makes {node_id} a voter ({voters} vote, {settings.voters} wanted)"
+            return f"promoting {node_id} to voter ({voters} of {settings.voters} voters)"
         case Remove(node_id):
             vote = next(seat.vote for seat in now.seats if seat.id == node_id)
-            return f"takes the {vote} {node_id} out of the log's members"
+            return f"removing the {vote} {node_id} from the Raft group"
         case Learn(node_id):
-            return f"makes {node_id} a learner ({voters} vote, {settings.voters} wanted)"
+            return f"adding {node_id} as a learner ({voters} of {settings.voters} voters)"
         case Readdress(node_id, address):
-            return f"records that {node_id} is at {address} now"
+            return f"updating the address of {node_id} to {address}"
         case HandOver(node_id):
-            return f"hands leadership to {node_id}, because this node drains"
+            return f"transferring leadership to {node_id}, because this node is draining"
 
 
 def _describe_waits(
@@ -612,8 +612,8 @@ def _describe_waits(
         [s for s in now.seats if is_eligible_voter(s) and (s.alive or s.id == now.leader_id)]
     )
     if short > 0:
-        more = "one more node has" if short == 1 else f"{short} more nodes have"
-        texts.append(f"{more} to join for {settings.voters} live voters: thaiyyal-node start --join …")
+        more = "one more node must" if short == 1 else f"{short} more nodes must"
+        texts.append(f"{more} join to reach {settings.voters} live voters: thaiyyal-node start --join …")
     return "; ".join(text for text in texts if text)
 
 
@@ -631,32 +631,38 @@ def _describe_voter(
 ) -> str:
     silent = failing_for(seat, memory, at)
     if not seat.member:
-        return f"{seat.id} was removed and still votes: its removal waits until the others are a majority"
+        return f"{seat.id} was removed, but remains a voter until the others form a majority"
     if seat.draining:
-        return f"{seat.id} drains and keeps its vote until another node can take it over"
+        return f"{seat.id} is draining, and remains a voter until another node can replace it"
     if memory.health[seat.id].working:
         return ""
     if seat.is_excused:
-        return f"the voter {seat.id} is silent in a drill of its region"
+        return f"the voter {seat.id} is isolated by a drill of its region"
     if silent < settings.replace_after_s:
         left = settings.replace_after_s - silent
-        since = f"is away for {silent:.0f} s" if silent >= 1 else "has just gone"
-        return f"the voter {seat.id} {since}: start it again, or another node takes its place in {left:.0f} s"
-    return f"the voter {seat.id} is lost; it is replaced as soon as another node is ready to vote"
+        since = f"has been down for {silent:.0f} s" if silent >= 1 else "has just gone down"
+        return f"the voter {seat.id} {since}: restart it, or another node will replace it in {left:.0f} s"
+    return f"the voter {seat.id} is lost; it will be replaced as soon as another node is ready to vote"
 
 
 def _describe_learner(
     seat: VoterCandidate, memory: AutopilotMemory, at: float, settings: AutopilotSettings
 ) -> str:
     if not seat.alive:
-        return f"the learner {seat.id} is away"
+        return f"the learner {seat.id} is down"
     if not memory.health[seat.id].working:
-        return f"the learner {seat.id} catches up"
+        return f"the learner {seat.id} is catching up"
     if not seat.history_complete:
-        return f"the learner {seat.id} copies the history"
+        return f"the learner {seat.id} is copying the history"
     if seat.has_keys and (seat.draining or memory.voters >= settings.voters):
-        return f"the learner {seat.id} has keys of marked data, and follows the log to erase them with the others"
+        return (
+            f"the learner {seat.id} holds keys for personal data, and follows the log so that it erases them "
+            "when the other nodes do"
+        )
     left = stable_in(seat, memory, at, settings)
     if left:
-        return f"the learner {seat.id} may vote in {left:.0f} s if it stays well"
-    return f"the learner {seat.id} is ready and waits for another: an even number of voters survives no more losses"
+        return f"the learner {seat.id} can be promoted in {left:.0f} s if it stays healthy"
+    return (
+        f"the learner {seat.id} is ready, and is waiting for a second one, because an even number of voters "
+        "adds no fault tolerance"
+    )

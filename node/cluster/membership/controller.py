@@ -132,7 +132,7 @@ class MembershipController:
                     await self._log.transfer_leadership(successors[0])
             except (TimeoutError, log_errors.RaftError) as error:
                 log.info(
-                    "leadership was not taken over",
+                    "the leadership transfer failed",
                     extra={
                         "event": "cluster.step_down_failed",
                         "member": successors[0],
@@ -205,7 +205,8 @@ class MembershipController:
                 successor = min(successors, key=tried.__getitem__)
                 tried[successor] += 1
                 self.last_decision = AutopilotDecision(
-                    HandOver(successor), f"hands leadership to {successor}: this is a witness"
+                    HandOver(successor),
+                    f"transferring leadership to {successor}, because this node is a witness",
                 )
                 if await self._act(HandOver(successor)):
                     break
@@ -234,11 +235,11 @@ class MembershipController:
         except (TimeoutError, log_errors.RaftError) as error:
             self._memory = record_failure(self._memory, action, self._clock())
             log.info(
-                "a change of the log's members did not come about",
+                "the Raft membership change failed",
                 extra={"event": "cluster.autopilot_refused", "reason": str(error), **log_fields},
             )
             return False
-        log.info("the log's members changed", extra={"event": "cluster.autopilot_acted", **log_fields})
+        log.info("the Raft membership changed", extra={"event": "cluster.autopilot_acted", **log_fields})
         return True
 
     async def _raise_level(self) -> None:
@@ -248,12 +249,12 @@ class MembershipController:
             if await self._coordinator.cluster.raise_level():
                 level = self._coordinator.state.level
                 log.info(
-                    "the feature level is raised",
+                    "the cluster feature level was raised",
                     extra={"event": "cluster.level_raised", "feature_level": level},
                 )
         except ThaiyyalError as error:  # a member has just joined, or this node no longer leads
             log.info(
-                "the feature level is not raised now",
+                "the cluster feature level cannot be raised now",
                 extra={"event": "cluster.level_kept", "reason": error.message},
             )
 
@@ -279,9 +280,13 @@ class MembershipController:
                 await self._log.transfer_leadership(self._successors[0])
         except (TimeoutError, log_errors.RaftError) as error:
             log.warning(
-                "leadership did not move from a full disk", extra={**log_fields, "reason": str(error)}
+                "this node's disk is full, and the leadership transfer failed",
+                extra={**log_fields, "reason": str(error)},
             )
             return
         finally:
             self._stepped_down_at = self._clock()
-        log.warning("this node's disk is full; leadership went to a voter with room", extra=log_fields)
+        log.warning(
+            "this node's disk is full; leadership was transferred to a voter with free disk space",
+            extra=log_fields,
+        )

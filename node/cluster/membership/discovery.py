@@ -145,8 +145,8 @@ class PeerDiscovery:
             return ""
         places = ", ".join(status.seeds[:_SEEDS_SHOWN]) + (" …" if len(status.seeds) > _SEEDS_SHOWN else "")
         return (
-            f"no other node answers at {places}: start those that are missing, or, if they listen elsewhere now, start "
-            f"this one with --join HOST:PORT of one of them; last word: {status.join_error}"
+            f"no other node responds at {places}. Start the missing nodes, or, if their addresses have "
+            f"changed, start this node with --join HOST:PORT of one of them; last error: {status.join_error}"
         )
 
     @property
@@ -259,7 +259,7 @@ class PeerDiscovery:
             os.replace(temporary, self._addresses_file)
         except OSError as error:
             log.warning(
-                "the addresses of the other nodes cannot be written",
+                "cannot save the addresses of the other nodes",
                 extra={"event": "cluster.addresses_unwritten", "error": str(error)},
             )
 

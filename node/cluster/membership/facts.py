@@ -77,7 +77,7 @@ class NodeFactsRegistry:
         try:
             facts = _decode(payload)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-            raise RequestInvalid(f"{sender} told facts that cannot be read: {error}") from error
+            raise RequestInvalid(f"{sender} sent a malformed status report: {error}") from error
         now = self._clock()
         if len(self._known) >= FACTS_MAX and sender not in self._known:
             self._known = {
@@ -99,6 +99,7 @@ async def report_facts(
                 await calls.call(leader, METHOD, encode(facts()), timeout_s=interval_s)
             except ThaiyyalError as error:
                 log.debug(
-                    "the leader was not told", extra={"event": "cluster.facts_untold", "reason": str(error)}
+                    "cannot send this node's status report to the leader",
+                    extra={"event": "cluster.facts_untold", "reason": str(error)},
                 )
         await until_beat(interval_s)

@@ -86,7 +86,9 @@ class ClusterObserver:
 
     def _read(self) -> tuple[MembershipStore, RaftStatus]:
         if self._coordinator is None or self._log is None:
-            raise Unavailable(f"{self._node_id} has no log (yet), so it knows the cluster by its leader only")
+            raise Unavailable(
+                f"{self._node_id} has no Raft log (yet), so it can get the cluster status only from the leader"
+            )
         return self._coordinator, self._log.status()
 
     # ---- for the autopilot ------------------------------------------------------------------------------------
@@ -163,15 +165,15 @@ class ClusterObserver:
         missing = ", ".join(sorted(node_id for node_id in status.voters if node_id not in seen))
         text = f"no leader for {leaderless_s:.0f} s: {self._node_id} sees {len(seen)} of {len(status.voters)} voters"
         if not status.voters:
-            text = "this node waits to be added to the log's members; no leader answers"
+            text = "this node is waiting to be added to the Raft group; no leader responds"
         elif len(seen) < needed:
-            text += f", itself included, and {needed} are needed. {self._recovery_advice(missing)}"
+            text += f", including itself, but {needed} are needed. {self._recovery_advice(missing)}"
         elif leaderless_s < ELECTION_S:
-            text += ": an election is under way"
+            text += ": an election is in progress"
         else:
             text += (
-                f", and {needed} are enough; still none was elected. Do they reach each other (cluster ports, TCP and "
-                "UDP)? Their logs say why votes are refused"
+                f", and {needed} are enough, but no leader was elected. Check that they can reach each "
+                "other's cluster ports (TCP and UDP). Their logs show why votes are rejected"
             )
         return self._view(
             voters_live=len(seen),
@@ -184,8 +186,8 @@ class ClusterObserver:
         """Explain how to regain a quorum."""
         return self._policy.recovery_advice(
             self._node_id,
-            f"Start those again that it does not see ({missing}); if they are lost for ever, see "
-            "`thaiyyal-node cluster recover`; if they have other addresses now, start one with --join HOST:PORT of another",
+            f"Restart the unreachable voters ({missing}). If they are permanently lost, see `thaiyyal-node "
+            "cluster recover`. If their addresses have changed, start one with --join HOST:PORT of another",
         )
 
     def _view(
@@ -377,17 +379,17 @@ class ClusterObserver:
 
 _DETAILS: Final[dict[MemberStatus, str]] = {
     "up": "",
-    "deaf": "it lives, but its task link does not answer: it gets no work",
-    "down": "it is away: it has not reported to the leader",
+    "deaf": "it is up, but its task connection does not respond, so it gets no work",
+    "down": "it is down: it has not reported to the leader",
     "joining": "it was admitted and has not reported yet",
     "unknown": "",
 }
 _DETAILS_WITHOUT_LEADER: Final[dict[MemberStatus, str]] = {
     "up": "",
-    "deaf": "seen by gossip (UDP), and no link (TCP) to it is up",
-    "down": "not seen from here: gossip has given it up",
+    "deaf": "reachable by gossip (UDP), but it has no open peer connection (TCP)",
+    "down": "unreachable from this node: gossip has declared it dead",
     "joining": "",
-    "unknown": "nothing was heard of it since this node started",
+    "unknown": "no contact since this node started",
 }
 
 

@@ -126,7 +126,7 @@ class QuorumClock:
         if not self._has_warned:
             self._has_warned = True
             log.warning(
-                "too few voters tell their clocks; dates go by the earliest that is known",
+                "too few voters have reported their clocks; using the earliest known time for dates",
                 extra={"event": "cluster.clocks_unknown", "known": sorted(known), "voters": sorted(voters)},
             )
         return True

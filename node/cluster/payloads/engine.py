@@ -331,7 +331,7 @@ class PayloadEngine(ClusterEngine):
                 fields = fields_of(inputs)
                 inputs = encryptor.encrypt(inputs) if fields is None else encryptor.encrypt_fields(fields)
         except ReferenceInvalid as error:
-            return RequestInvalid(f"the inputs are no value: {error}", status=400)
+            return RequestInvalid(f"the inputs are not a valid value: {error}", status=400)
         if inputs is not None and len(inputs) > VALUE_INLINE_MAX:
             return None
         return msgspec.structs.replace(request, inputs=inputs, digest=digest, keys=keys)
@@ -421,7 +421,7 @@ class PayloadEngine(ClusterEngine):
         except NotFound as error:
             raise RequestInvalid(error.message, code="payload_unknown") from None
         except ReferenceInvalid as error:
-            raise RequestInvalid(f"the value cannot be read: {error}", status=400) from None
+            raise RequestInvalid(f"the value cannot be decoded: {error}", status=400) from None
 
     async def _offload_fields(self, inputs: bytes, tenant: str) -> bytes:
         """Replace the largest fields with payload references until the rest fits inline."""
@@ -444,7 +444,8 @@ class PayloadEngine(ClusterEngine):
         value = await offload_if_large(len(value), partial(for_store, value))
         if REFERENCE_MARKER in value:
             raise TooLarge(
-                f"a value that names payloads may have up to {VALUE_INLINE_MAX} bytes besides, not {len(value)}"
+                f"a value that refers to payloads may have up to {VALUE_INLINE_MAX} bytes of inline data, not "
+                f"{len(value)}"
             )
         return (await self._payloads.keep(value, tenant=tenant)).encoded()
 
@@ -674,14 +675,14 @@ def _fallback_response(response: Any, error: ThaiyyalError) -> Any:
     that implies that nothing was done.
     """
     if not isinstance(response, ExecutionView):
-        return OutcomeUnknown(f"this is done, and its answer cannot be read now: {error.message}")
+        return OutcomeUnknown(f"the request succeeded, but its response cannot be read now: {error.message}")
     values = [*response.node_results.values(), response.final_output or _NIL]
     if response.error is not None:
         values.append(response.error.message.encode())
     if not any(ENCRYPTED_MARKER in value or ENCRYPTED_TEXT_MARKER_BYTES in value for value in values):
         return response
     return OutcomeUnknown(
-        f"this is done, and the results of execution {response.id} cannot be read now: {error.message}"
+        f"the request succeeded, but the results of execution {response.id} cannot be read now: {error.message}"
     )
 
 

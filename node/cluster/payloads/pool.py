@@ -327,7 +327,7 @@ class PayloadPool:
                     await self._service.look(reference.hash, tenant)
                     return ""
                 if await self._service.keep(FileSource(path), tenant=tenant) != reference:
-                    return "a runner left another value than it told"
+                    return "a runner wrote a different value than it reported"
                 return ""
             except Unavailable as error:
                 log.warning(

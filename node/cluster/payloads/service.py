@@ -246,7 +246,9 @@ class PayloadService:
             source = BytesSource(source)
         manifest = (await self._in_thread(source.manifest))._replace(tenant=tenant)
         if manifest.size > PAYLOAD_BYTES_MAX + 1024:
-            raise TooLarge(f"a value has up to {PAYLOAD_BYTES_MAX} bytes, this one {manifest.size}")
+            raise TooLarge(
+                f"a value is limited to {PAYLOAD_BYTES_MAX} bytes, but this one has {manifest.size}"
+            )
         reference = manifest.reference
         while True:
             storing = self._storing.get(reference.hash)
@@ -348,7 +350,7 @@ class PayloadService:
             if isinstance(failure, StorageFull):
                 raise failure
         reasons = "; ".join(sorted({failure.message for failure in failures})) or "there are no voters"
-        raise Unavailable(f"{len(holders)} of {len(voters)} voters took the value: {reasons}")
+        raise Unavailable(f"only {len(holders)} of {len(voters)} voters stored the value: {reasons}")
 
     def _wants_more(self, holders: set[str], coming: list[str], voters: list[str]) -> bool:
         topology = self._leader_client.vicinity
@@ -458,7 +460,7 @@ class PayloadService:
             location = await self.look(name, tenant)
             manifest_data, voters = location.manifest, location.voters
             if hashlib.sha256(manifest_data).digest() != name:
-                raise Unavailable(f"another manifest came for payload {name.hex()}")
+                raise Unavailable(f"received the wrong manifest for payload {name.hex()}")
             await self._in_thread(self.store.put, manifest_data)
         manifest = decode_manifest(manifest_data)
         if manifest.tenant != tenant:
@@ -530,8 +532,10 @@ class PayloadService:
             if hashlib.sha256(data).digest() == digest:
                 self._counts["fetched_bytes"] += len(data)
                 return data
-            failures.append(f"{voter} sent other bytes")
-        raise Unavailable(f"no voter gave a piece of a value: {'; '.join(failures) or 'there is no other'}")
+            failures.append(f"{voter} sent corrupt data")
+        raise Unavailable(
+            f"no voter returned a chunk of the value: {'; '.join(failures) or 'there is no other voter'}"
+        )
 
     async def _evict_for(self, size: int) -> None:
         """Evict the least recently used objects until `size` bytes fit in the cache of a node without a replica."""
@@ -563,15 +567,15 @@ class PayloadService:
         call = wire.decoded(wire.decode_stored, payload)
         voters = self._voters()
         if not self._coordinator.is_leading:
-            raise NotLeader("this node does not lead; nothing was accepted")
+            raise NotLeader("this node is not the leader; the request was not accepted")
         if len(voters & set(call.holders)) <= len(voters) // 2:
-            raise Unavailable("those who have the value are no majority of the voters any more")
+            raise Unavailable("the value is no longer stored on a majority of the voters")
         return wire.encode(await self._coordinator.payload_pins.mark_stored(call.hash, call.keep_s))
 
     async def _on_look(self, caller: str, payload: bytes) -> bytes:
         assert self._coordinator is not None
         if not self._coordinator.is_leading:
-            raise NotLeader("this node does not lead")
+            raise NotLeader("this node is not the leader")
         return await self.serve_lookup(payload)
 
     async def serve_lookup(self, payload: bytes) -> bytes:
@@ -608,16 +612,16 @@ class PayloadService:
                     await self._news.wait()
             except TimeoutError:
                 raise Unavailable(
-                    f"node {self._node_id} has not heard of payload {name.hex()} yet; nothing was stored"
+                    f"node {self._node_id} does not know payload {name.hex()} yet; nothing was stored"
                 ) from None
         if digest not in split_hashes(row.chunks):
-            raise Unavailable(f"a chunk that came is no part of payload {name.hex()}")
+            raise Unavailable(f"received a chunk that is not part of payload {name.hex()}")
         await self._in_thread(self.store.put, chunk)
 
     async def _on_get(self, caller: str, payload: bytes) -> bytes:
         data = await self.object_here(payload)
         if data is None:
-            raise NotFound(f"node {self._node_id} does not have this piece")
+            raise NotFound(f"node {self._node_id} does not have this chunk")
         return data
 
     # ---- in the background ------------------------------------------------------------------------------------
@@ -740,7 +744,7 @@ class PayloadService:
             self.store.delete(digest)
         if orphans:
             log.info(
-                "objects that no payload needs were removed",
+                "removed unreferenced objects from the payload store",
                 extra={"event": "payloads.swept", "objects": len(orphans)},
             )
         return len(orphans)
@@ -768,7 +772,7 @@ class PayloadService:
 
 
 def _not_stored(name: bytes) -> NotFound:
-    return NotFound(f"no payload {name.hex()[:64]} is stored (any more)")
+    return NotFound(f"payload {name.hex()[:64]} does not exist or has been deleted")
 
 
 def _sha256(data: bytes) -> bytes:

@@ -110,7 +110,9 @@ class ObjectStore:
         An existing object is written again, so that timing does not reveal what other tenants have stored.
         """
         if len(data) > OBJECT_BYTES_MAX:
-            raise ValueError(f"an object has up to {OBJECT_BYTES_MAX} bytes, not {len(data)}")
+            raise ValueError(
+                f"an object is limited to {OBJECT_BYTES_MAX} bytes, but this one has {len(data)}"
+            )
         digest = hashlib.sha256(data).digest()
         path = self._path(digest)
         self._check_space(len(data))
@@ -132,13 +134,13 @@ class ObjectStore:
     def _check_space(self, size: int) -> None:
         if self._bytes + size > self._bytes_max:
             raise StorageFull(
-                f"payloads take {self._bytes} bytes of {self._objects} (limit {self._bytes_max}); nothing was stored"
+                f"payloads use {self._bytes} bytes in {self._objects} (limit {self._bytes_max}); nothing was stored"
             )
         free = shutil.disk_usage(self._objects).free
         if free - size < self._reserve_bytes:
             raise StorageFull(
-                f"{self._objects} has {free} bytes free, of which {self._reserve_bytes} are kept for the log; "
-                "nothing was stored"
+                f"{self._objects} has {free} bytes free, of which {self._reserve_bytes} are reserved for the "
+                "log; nothing was stored"
             )
 
     def _share_all(self, directory: Path, readers: int) -> None:
@@ -185,11 +187,11 @@ class ObjectStore:
             return None
         if hashlib.sha256(data).digest() != digest:
             log.error(
-                "an object of the payload store is damaged; it is removed",
+                "removing a damaged object from the payload store",
                 extra={"event": "payloads.damaged", "hash": digest.hex()},
             )
             self.delete(digest)
-            raise ObjectDamaged(f"{path} does not hold what was written to it")
+            raise ObjectDamaged(f"{path} is corrupt: its content has changed since it was written")
         return data
 
     def delete(self, digest: bytes) -> None:

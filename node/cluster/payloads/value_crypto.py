@@ -85,7 +85,7 @@ class ValueCrypto:
         try:
             return to_legacy_encoding(value)
         except CodecError as error:
-            raise RequestInvalid(f"the value cannot be kept: {error}", status=400) from None
+            raise RequestInvalid(f"the value cannot be stored: {error}", status=400) from None
 
     async def encryptor_for_new(self, tenant: str | None = None) -> TenantEncryptor | None:
         """Return the encryptor for incoming values, or None if the tenant has none. Raises `KeyMissing` or
@@ -147,14 +147,14 @@ class ValueCrypto:
             self.call_leader, tenant, tenant_key, locks, is_own=is_own
         )
         if is_whole and (denied := [lock for lock in locks if not keys.can_decrypt(lock)]):
-            raise Forbidden(f"this needs a value of which you see only the mask, {masked(min(denied))}")
+            raise Forbidden(f"this request needs a value that is masked for you: {masked(min(denied))}")
         try:
             readable = await offload_if_large(
                 size, lambda: [keys.decrypt(each, masked) for each in decrypted]
             )
             return _map_encrypted_texts(found, lambda text: keys.decrypt_text(text, masked)), readable
         except DecryptionFailed as error:
-            raise Unavailable(f"a value cannot be opened: {error}") from None
+            raise Unavailable(f"a value cannot be decrypted: {error}") from None
 
     async def _decrypt_values(self, values: Sequence[bytes], size: int, tenant: str) -> list[bytes]:
         """Decrypt the parts of the values that use the tenant's data keys."""
@@ -172,7 +172,7 @@ class ValueCrypto:
         try:
             return await offload_if_large(size, lambda: _decrypt_all(values, encryptor))
         except DecryptionFailed as error:
-            raise Unavailable(f"a value cannot be opened: {error}") from None
+            raise Unavailable(f"a value cannot be decrypted: {error}") from None
 
     async def _decrypt_texts(self, found: T, tenant: str) -> tuple[T, set[KeyScope]]:
         """Decrypt the texts that use the tenant's data keys, and also return the locks of classified texts."""
@@ -227,7 +227,7 @@ def _decrypt_all(values: Sequence[bytes], encryptor: TenantEncryptor | None) -> 
 def _unknown(body: bytes) -> bytes:
     if key_scope_at(body, HEAD_BYTES) is not None:
         return wrap_encrypted_body(body)
-    raise DecryptionFailed("it is sealed under a key that the cluster does not have")
+    raise DecryptionFailed("it is encrypted with a key that the cluster does not have")
 
 
 def _map_encrypted_texts(found: Any, by: Callable[[str], str]) -> Any:

@@ -77,4 +77,4 @@ def decoded(decode: Callable[[bytes], T], payload: bytes) -> T:
     try:
         return decode(payload)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise Unavailable(f"a call about payloads could not be read: {error}") from None
+        raise Unavailable(f"received a malformed payload message: {error}") from None

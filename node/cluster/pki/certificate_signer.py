@@ -156,7 +156,7 @@ class CertificateSigner:
         request = _decode(payload, _SignRequest)
         member = await self._member(request.node_id)
         if not hmac.compare_digest(member.key, key_hash(request.csr)):
-            raise RequestInvalid(f"{request.node_id} was admitted with another key")
+            raise RequestInvalid(f"{request.node_id} was admitted with a different key")
         return await self._sign(request.csr, member)
 
     async def _on_renew(self, caller: str, payload: bytes) -> bytes:
@@ -193,16 +193,16 @@ class CertificateSigner:
             await self._barrier()
         if caller not in self._voters():
             raise RequestInvalid(
-                f"{caller} has no vote, or is a witness, so it is not given the key of the CA", status=403
+                f"{caller} cannot get the CA key, because it is not a voter or is a witness", status=403
             )
         for ca_cert, authority in self._authorities.items():
             if trust_fingerprint(ca_cert) == payload:
                 log.info(
-                    "a voter is given the key of the CA",
+                    "sending the CA key to a voter",
                     extra={"event": "security.ca_key_given", "to": caller},
                 )
                 return authority.key_pem()
-        raise Unavailable("the key of the CA is not here (yet)")
+        raise Unavailable("this node does not have the CA key yet")
 
     # ---- as a voter -------------------------------------------------------------------------------------------
 
@@ -225,7 +225,7 @@ class CertificateSigner:
                 await self._ensure_stored(ca_cert)
             except ThaiyyalError as error:
                 log.debug(
-                    "the key of the CA is not here yet",
+                    "this node does not have the CA key yet",
                     extra={"event": "security.ca_key_missing", "reason": error.message},
                 )
 
@@ -242,7 +242,7 @@ class CertificateSigner:
 
     async def _fetch_key(self, ca_cert: bytes) -> None:
         """Fetch a CA's key from any voter that has it, and store it. Raises `Unavailable`."""
-        failure: ThaiyyalError = Unavailable("no other voter could be asked for the key of the CA")
+        failure: ThaiyyalError = Unavailable("no other voter is available to provide the CA key")
         for voter in sorted(self._voters(), key=lambda voter: voter != self._watch.leader_id):
             if voter == self._identity_manager.identity.node_id:
                 continue
@@ -262,7 +262,7 @@ class CertificateSigner:
             await self._identity_manager.save_ca_key(authority.key_pem())
         except OSError as error:  # a full disk may be temporary
             raise Unavailable(
-                f"this node cannot keep the key of the CA, so it signs nothing: {error.strerror or error}"
+                f"this node cannot store the CA key, so it cannot sign certificates: {error.strerror or error}"
             ) from error
         self._stored.add(authority.ca_cert)
 
@@ -295,4 +295,4 @@ def _decode(payload: bytes, kind: type[_T]) -> _T:
     try:
         return msgspec.msgpack.decode(payload, type=kind)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise RequestInvalid(f"the question cannot be read: {error}") from None
+        raise RequestInvalid(f"the request is malformed: {error}") from None

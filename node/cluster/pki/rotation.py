@@ -108,15 +108,18 @@ def _has_authority(ring: RotationRing, wanted: bytes, report: TrustReport | None
 def explain(trust: Trust, members: Sequence[MemberTrustState]) -> str:
     """Describe in one line the running rotation and the members that block it, or return ""."""
     if not is_rotating(trust.authority):
-        return "gossip's keys are being replaced" if is_rotating(trust.gossip) else ""
+        return "the gossip keys are being rotated" if is_rotating(trust.gossip) else ""
     away = {member.id for member in members if not member.up}
     lacking = [f"{id} (away)" if id in away else id for id in without_authority(trust, members)]
-    what = "a certificate of the new CA" if trust.authority.before else "the new CA"
-    text = "the cluster's CA is being replaced, both are trusted"
+    what = "a certificate from the new CA" if trust.authority.before else "the new CA"
+    text = "the cluster's CA is being rotated, and both CAs are trusted"
     if not lacking:
         return text
     text += f"; {', '.join(lacking[:5])}{f' and {len(lacking) - 5} more' if len(lacking) > 5 else ''} "
     text += f"{'lacks' if len(lacking) == 1 else 'lack'} {what}"
     if any(id in away for id in without_authority(trust, members)):
-        text += ": start or remove who is away, or go on without with `thaiyyal-node cluster certificates rotate-ca --finish`"
+        text += (
+            ": start or remove the nodes that are down, or continue without them with `thaiyyal-node cluster "
+            "certificates rotate-ca --finish`"
+        )
     return text

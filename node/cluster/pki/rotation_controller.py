@@ -115,14 +115,14 @@ class RotationController:
 
     def _check_leading(self) -> None:
         if not self._leads():
-            raise NotLeader(f"{self._identity_manager.identity.node_id} does not lead")
+            raise NotLeader(f"{self._identity_manager.identity.node_id} is not the leader")
 
     def _trust_bundle(self, known_revision: int) -> TrustBundle:
         trust, identity = self._coordinator.trust(), self._identity_manager.identity
         known = self._gossip_keys()
         names = trust.gossip.accepted() or [trust_fingerprint(key) for key in identity.gossip_keys]
         if names[0] not in known:
-            raise Unavailable("the leader has to be told the gossip key in use itself")
+            raise Unavailable("the leader does not have the current gossip key yet")
         removed: list[str] = []
         if trust.revision != known_revision:
             # Built-in certificates of nodes that were removed earlier have expired. External lifetimes are unknown.
@@ -155,7 +155,7 @@ class RotationController:
                         pass
                 except ThaiyyalError as error:
                     log.info(
-                        "a step in the replacement of keys did not come about",
+                        "a key rotation step failed",
                         extra={"event": "security.rotation_waits", "reason": error.message},
                     )
                     await asyncio.sleep(CHECK_INTERVAL_S / 4)
@@ -190,7 +190,7 @@ class RotationController:
     async def _commit_step(self, step: Trust) -> None:
         await self._coordinator.set_trust(step)
         log.info(
-            "a step in the replacement of keys is taken",
+            "the key rotation advanced to its next step",
             extra={
                 "event": "security.rotation_step",
                 "revision": step.revision,
@@ -217,8 +217,8 @@ class RotationController:
         trust = self._coordinator.trust()
         if self._identity_manager.identity.is_external:
             raise Conflict(
-                "this cluster has certificates of your own PKI: put the new CA into the file of --tls-ca on every "
-                "node, beside the old one, then replace the certificates, then take the old CA out"
+                "this cluster uses certificates from your own PKI. To rotate the CA, add the new CA to the "
+                "--tls-ca file on every node, then replace the certificates, then remove the old CA"
             )
         ring = trust.authority
         if ring.next or ring.before:
@@ -226,7 +226,7 @@ class RotationController:
                 await self._commit_step(replace(trust, revision=trust.revision + 1, hurry=True))
         elif finish:
             raise Conflict(
-                "no CA is being replaced; `thaiyyal-node cluster certificates rotate-ca` begins it"
+                "no CA rotation is running; start one with `thaiyyal-node cluster certificates rotate-ca`"
             )
         else:
             ring = self._next_authority(ring)

@@ -113,7 +113,7 @@ class TrustFollower:
                 continue
             except (ThaiyyalError, OSError, ValueError) as error:
                 log.debug(
-                    "the leader does not say what is trusted",
+                    "cannot get the trust bundle from the leader",
                     extra={"event": "security.trust_unheard", "reason": str(error)},
                 )
             failures += 1
@@ -143,7 +143,7 @@ class TrustFollower:
         Raises `ValueError`, `OSError` or `ThaiyyalError`.
         """
         if not bundle.authorities or not bundle.gossip_keys:
-            raise ValueError("the leader trusts nothing")
+            raise ValueError("the leader's trust bundle is empty")
         await self._on_removed(bundle.removed)
         known = self._identity_manager.identity
         if known.is_external:
@@ -197,7 +197,7 @@ class TrustFollower:
             self._renew_not_before = datetime.fromtimestamp(now.timestamp() + pause_s, UTC)
             log.log(
                 logging.WARNING if is_overdue(certificate, now) else logging.INFO,
-                "the node's certificate could not be renewed; it is tried again",
+                "the node's certificate could not be renewed; retrying",
                 extra={
                     "event": "security.renewal_failed",
                     "expires_at": certificate.not_valid_after_utc.isoformat(),
@@ -209,7 +209,7 @@ class TrustFollower:
         if lacks_service_name(read_certificate(renewed)):
             self._renew_not_before = datetime.fromtimestamp(now.timestamp() + SERVICE_NAME_RETRY_S, UTC)
         log.info(
-            "the node's certificate is renewed",
+            "the node's certificate was renewed",
             extra={
                 "event": "security.certificate_renewed",
                 "expires_at": self._identity_manager.identity.expires_at().isoformat(),
@@ -230,8 +230,8 @@ class TrustFollower:
         begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
         if not begins <= now < ends:
             raise ValueError(
-                f"the leader signs for {begins:%Y-%m-%d} to {ends:%Y-%m-%d}, and here it is {now:%Y-%m-%d}: set the "
-                "clocks"
+                f"the leader issued a certificate that is valid from {begins:%Y-%m-%d} to {ends:%Y-%m-%d}, "
+                f"but this node's date is {now:%Y-%m-%d}; synchronize the clocks"
             )
         return key, signed
 
@@ -252,7 +252,7 @@ class TrustFollower:
                 )
             except (ThaiyyalError, aiohttp.ClientError, OSError, ValueError) as error:
                 log.debug(
-                    "a node that was asked for gossip's keys has not told them",
+                    "cannot get the gossip keys from another node",
                     extra={"event": "security.keys_untold", "address": address, "reason": str(error)},
                 )
             else:

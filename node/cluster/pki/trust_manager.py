@@ -172,9 +172,9 @@ class TrustManager:
     async def _serve_trust_data(self, request: web.Request) -> web.Response:
         """Send the trust data to a member that missed a key rotation and therefore finds no leader."""
         if self._mesh.caller_id(request) is None and self._mesh.tls:
-            raise web.HTTPForbidden(text="only members are told")
+            raise web.HTTPForbidden(text="only cluster members may request this")
         if not self._follower.has_synced:
-            raise web.HTTPServiceUnavailable(text="this node has not heard yet who is a member")
+            raise web.HTTPServiceUnavailable(text="this node does not know the cluster's members yet")
         identity = self._identity_manager.identity
         bundle = TrustBundle(
             revision=0,

@@ -59,4 +59,4 @@ def decode(payload: bytes, kind: type[_T]) -> _T:
     try:
         return msgspec.msgpack.decode(payload, type=kind)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise RequestInvalid(f"what another node says of trust cannot be read: {error}") from None
+        raise RequestInvalid(f"another node sent a malformed trust message: {error}") from None

@@ -164,16 +164,18 @@ class EngineServer:
                     await self._coordinator.wait_leading()
             except TimeoutError:
                 raise NotLeader(
-                    f"{self._node_id} was elected and still reads its log; nothing was accepted"
+                    f"{self._node_id} was just elected and is still reading its log; the request was not accepted"
                 ) from None
         if not self._coordinator.is_leading or watch.leader_id != self._node_id:
             raise NotLeader(
-                f"{self._node_id} does not lead (term {watch.term}, leader {watch.leader_id}); nothing was accepted",
+                f"{self._node_id} is not the leader (term {watch.term}, leader {watch.leader_id}); the "
+                "request was not accepted",
                 leader_id=watch.leader_id,
             )
         if term is not None and term != watch.term:
             raise NotLeader(
-                f"{self._node_id} leads term {watch.term}; this was meant for term {term}; nothing was accepted",
+                f"{self._node_id} is the leader of term {watch.term}, but the request was for term {term}; it "
+                "was not accepted",
                 leader_id=self._node_id,
             )
 
@@ -239,13 +241,13 @@ class EngineServer:
         if self._batch_term == self._watch.term:
             self._spawn_start(self._start_all(batch), batch, self._batch_term)
             return
-        gone = NotLeader(f"term {self._batch_term} has ended; nothing was accepted")
+        gone = NotLeader(f"term {self._batch_term} has ended; the request was not accepted")
         for request in batch:
             self._starts.forget(request.execution_id, _StartOutcome(error=gone))
 
     def _spawn_start(self, work: Coroutine[Any, Any, None], requests: list[StartRequest], term: int) -> None:
         def after() -> None:
-            lost = OutcomeUnknown("this node ceased to lead while it started the execution")
+            lost = OutcomeUnknown("this node lost leadership while it was starting the execution")
             for request in requests:
                 if self._starts.is_in_flight(request.execution_id):
                     self._starts.forget(request.execution_id, _StartOutcome(error=lost))
@@ -347,7 +349,7 @@ class EngineServer:
 
     def _abandon(self, operation: str) -> None:
         if self._commands.is_in_flight(operation):
-            text = "this node ceased to lead while it carried out the request"
+            text = "this node lost leadership while it was processing the request"
             self._commands.forget(operation, OutcomeUnknown(text))
 
     # ---- queries -------------------------------------------------------------------------------------------
@@ -395,7 +397,7 @@ class EngineServer:
         async def answer(method: str, payload: bytes) -> object:
             try:
                 if method not in self._readers:
-                    raise RequestInvalid(f"{method[:100]} is no question that this node knows")
+                    raise RequestInvalid(f"{method[:100]} is not a query that this node supports")
                 query = self._readers[method](payload)
                 self._check_sender_role(caller, query)
                 return await query.execute(self._coordinator)
@@ -426,7 +428,7 @@ class EngineServer:
     async def _indexed(self, caller: str, payload: bytes) -> bytes:
         call = wire.decode_indexed(payload)
         if call.method not in self._served:
-            raise Unavailable(f"node {self._node_id} does not know {call.method[:100]}; upgrade it")
+            raise Unavailable(f"node {self._node_id} does not support {call.method[:100]}; upgrade it")
         answer, error = b"", None
         try:
             answer = await self._served[call.method](caller, call.payload)

@@ -206,8 +206,8 @@ class _RetryState:
         """Return the error to report to the client after the last attempt."""
         if self.may_have_applied:
             return OutcomeUnknown(
-                f"the request may or may not have taken effect ({error.message}); "
-                "look, or repeat it under the same idempotency key"
+                f"the request may or may not have taken effect ({error.message}); check its outcome, or retry "
+                "it with the same idempotency key"
             )
         return Unavailable(error.message)
 
@@ -276,12 +276,12 @@ class ClusterEngine:
         except TimeoutError:
             if not moved.expired():
                 raise
-            raise OutcomeUnknown(f"{target.id} does not lead any more") from None
+            raise OutcomeUnknown(f"{target.id} is no longer the leader") from None
 
     def _check_capacity(self) -> None:
         if len(self._in_flight) >= self.settings.under_way_max:
             raise Overloaded(
-                f"{len(self._in_flight)} requests are under way on this node (limit: under_way_max)",
+                f"{len(self._in_flight)} requests are already in progress on this node (limit: under_way_max)",
                 limit="under_way_max",
             )
 
@@ -561,7 +561,7 @@ class ClusterEngine:
             target = await tries.target()
             request = wire.encode(wire.EventsCall(execution_id, after))
             chunks = self._calls.stream(target.id, wire.EVENTS, request)
-            error: ThaiyyalError = Unavailable("the stream of events ended before the execution")
+            error: ThaiyyalError = Unavailable("the event stream ended before the execution did")
             try:
                 while True:
                     chunk = await self._attempt(target, anext(chunks, None))
@@ -643,7 +643,7 @@ class ClusterEngine:
         return LeaderStats(leader_id=leader_id, term=term, stats=wire.decode_stats(answer))
 
 
-_NOT_SENT: Final = Unavailable("nobody was asked")
+_NOT_SENT: Final = Unavailable("the request was not sent")
 
 
 def _resource_id_of(request: Query[Any] | Mutation[Any]) -> str:

@@ -62,7 +62,7 @@ class LeaderClient:
         except TimeoutError:
             if not moved.expired():
                 raise
-            raise OutcomeUnknown(f"{leader} does not lead any more") from None
+            raise OutcomeUnknown(f"{leader} is no longer the leader") from None
 
     async def call_local_replica(self, method: str, payload: bytes) -> bytes | None:
         """Send a read to a replica in this node's region. Returns None if the leader must be called instead."""

@@ -41,7 +41,7 @@ async def report_progress(coordinator: Coordinator, caller: str, payload: bytes)
     """Handle `LEADER_PROGRESS`. Raises `NotLeader`."""
     call = wire.decoded(payload, LeaderProgressRequest)
     if not coordinator.is_leading:
-        raise NotLeader("this node does not lead")
+        raise NotLeader("this node is not the leader")
     scheduler, live = coordinator.leader.scheduler, coordinator.state.executions
     include_running = call.wants_running and scheduler.running <= running_reported_max
     ends = {id: coordinator.expected_end(live[id]) for id in call.expected[:etas_requested_max] if id in live}

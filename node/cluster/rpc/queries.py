@@ -180,13 +180,13 @@ def group_by_method(kinds: Iterable[RequestType]) -> dict[str, Any]:
         if not hasattr(kind, "method"):
             raise TypeError(f'{kind.__module__}.{kind.__name__} has no `method`, such as "engine.kv"')
         if rule_of(f"call.{kind.method}") is None:
-            text = "a method that node/identity/node_roles.py does not know; `engine.…` will do"
-            raise ValueError(f"{kind.__module__}.{kind.__name__} is asked by {kind.method}, {text}")
+            text = "a method that is not listed in node/identity/node_roles.py; use `engine.…`"
+            raise ValueError(f"{kind.__module__}.{kind.__name__} uses {kind.method}, {text}")
         tag = kind.__struct_config__.tag
         others = found.setdefault(kind.method, [])
         for other in others:
             if tag is None or other.__struct_config__.tag in (None, tag):
                 names = f"{other.__module__}.{other.__name__} and {kind.__module__}.{kind.__name__}"
-                raise ValueError(f"{names} are both asked by {kind.method} with tag {tag}")
+                raise ValueError(f"{names} both use {kind.method} with tag {tag}")
         others.append(kind)
     return {method: reduce(or_, several) for method, several in found.items()}

@@ -85,8 +85,8 @@ class ReplicaCalls:
         others = self._other_voters()
         if not others:
             await self._coordinator.history_transfer.give_up_missing()
-            raise Unavailable("no other voter is left that could have what is missing in the history here")
-        failure: ThaiyyalError = Unavailable("no other voter could be asked for its history")
+            raise Unavailable("no other voter remains that could have the history that this node lacks")
+        failure: ThaiyyalError = Unavailable("no other voter is available to provide its history")
         for voter in others:
             try:
                 return await join_chunks(self._calls.stream(voter, HISTORY_PAGE, request))
@@ -109,7 +109,8 @@ class ReplicaCalls:
                 return found
         if failure is not None:
             raise Unavailable(
-                f"this node's history is being copied, and another could not be asked: {failure.message}"
+                "this node is still copying its history, and the request to another voter failed: "
+                f"{failure.message}"
             )
         return None
 

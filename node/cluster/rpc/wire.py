@@ -224,5 +224,5 @@ def decoded(payload: bytes, kind: type[T]) -> T:
     try:
         found: T = msgspec.msgpack.decode(payload, type=any_kind)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise Unavailable(f"another node has sent what is no {kind.__name__}: {error}") from None
+        raise Unavailable(f"another node sent a malformed {kind.__name__}: {error}") from None
     return found

@@ -100,5 +100,5 @@ def decode_analytics_query(encoded: bytes | msgspec.Raw) -> AnalyticsQuery[Any]:
     try:
         query: AnalyticsQuery[Any] = _decoder().decode(encoded)
     except msgspec.MsgspecError as error:
-        raise Unavailable(f"this node does not know what it is asked ({error}); upgrade it") from error
+        raise Unavailable(f"this node does not support the query ({error}); upgrade it") from error
     return query

@@ -44,7 +44,7 @@ from node.features.analytics.store.catalog import DamagedFile
 from node.json_fields import Count, Doc, Envelope, Flattened, NullIfEmpty, Timestamp, from_fields
 
 TAG: Final = api_helpers.TAG
-TAG_ABOUT: Final = "Executions that have ended, as tables: SQL, where time goes, paths, goals, export."
+TAG_ABOUT: Final = "Query finished executions as tables: SQL, time breakdowns, paths, SLOs and exports."
 
 
 class SqlBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -71,7 +71,7 @@ class VoterStatus(Struct, frozen=True, kw_only=True):
 
     complete_until: Timestamp | None = None
     gaps: Sequence[DataGap] = ()
-    node: Annotated[str, Doc("The voter that has answered.")]
+    node: Annotated[str, Doc("The voter that ran the query.")]
     is_heard: bool = False
     problem: NullIfEmpty[str]
     since: Timestamp | None = None

@@ -31,12 +31,19 @@ class Period(Struct, frozen=True):
 
     last: Annotated[
         str | None,
-        Doc("Executions that ended within so long before `until`: `90m`, `7d`. Without a period 7d."),
+        Doc(
+            "Include executions that ended within this duration before `until`, such as `90m` or `7d`. "
+            "Defaults to 7d if no period is given."
+        ),
     ] = None
     since: Annotated[
-        str | None, Doc("Or from this time on: `2026-11-01`, `2026-11-01T08:00+01:00`; UTC unless it says.")
+        str | None,
+        Doc(
+            "The start of the period, instead of `last`, such as `2026-11-01` or `2026-11-01T08:00+01:00`. "
+            "The default time zone is UTC."
+        ),
     ] = None
-    until: Annotated[str | None, Doc("And before this one; now without.")] = None
+    until: Annotated[str | None, Doc("The end of the period (exclusive). Defaults to now.")] = None
 
     def bounds(self, *, workflow: str = "", last_s: float = DEFAULT_PERIOD_S) -> tuple[float, float]:
         """Return (since, until) in Unix seconds. Raises ApiError.
@@ -44,7 +51,7 @@ class Period(Struct, frozen=True):
         `until` defaults to infinity. For an imported log, the default period covers the whole log.
         """
         if self.last is not None and self.since is not None:
-            raise invalid_query("last", "and `since` both say where the period begins; give one of them")
+            raise invalid_query("last", "cannot be combined with `since`; give only one of them")
         until = parse_time_parameter("until", self.until) if self.until is not None else math.inf
         if self.since is not None:
             since = parse_time_parameter("since", self.since)
@@ -55,7 +62,7 @@ class Period(Struct, frozen=True):
         else:
             since = -math.inf
         if since >= until:
-            raise invalid_query("since", "is not before `until`")
+            raise invalid_query("since", "must be before `until`")
         return since, until
 
 
@@ -64,7 +71,7 @@ def parse_duration_parameter(name: str, text: str) -> float:
     try:
         seconds = parse_duration_or_days(text.strip()) / 1e9
     except DurationInvalid as error:
-        raise invalid_query(name, f"is no duration: {error}") from None
+        raise invalid_query(name, f"is not a valid duration: {error}") from None
     if seconds <= 0 or text.strip().isdigit():
-        raise invalid_query(name, f"must be a duration with its unit, as 90m or 7d, got {text[:50]!r}")
+        raise invalid_query(name, f"must be a duration with a unit, such as 90m or 7d, got {text[:50]!r}")
     return seconds

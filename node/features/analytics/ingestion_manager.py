@@ -116,7 +116,7 @@ class IngestionManager:
                 backoff.reset()
             except (ThaiyyalError, sqlite3.Error) as error:
                 about = {"event": "analytics.failed", "error": str(error)}
-                log.warning("the tables of analytics cannot be kept up; it will be tried again", extra=about)
+                log.warning("cannot update the analytics tables; retrying later", extra=about)
                 self._notify_waiters()
                 await asyncio.sleep(backoff.advance())
 
@@ -255,7 +255,7 @@ class IngestionManager:
                 return await asyncio.to_thread(read)
         except sqlite3.Error as error:
             await self.request_catalog_check(error)
-        raise Unavailable("the catalog of analytics is being made again; ask again in a moment")
+        raise Unavailable("the analytics catalog is being rebuilt; try again in a moment")
 
     async def request_catalog_check(self, error: Exception) -> None:
         """Restart the ingester if the error suggests a damaged catalog. A new ingester checks the catalog first."""
@@ -294,7 +294,7 @@ class IngestionManager:
                 await self.ingest_batch()
             await self.run_job(jobs.PurgeRetiredFiles())
         except sqlite3.Error as error:
-            raise Unavailable(f"history.db could not be written: {error}; look at the disk") from error
+            raise Unavailable(f"history.db could not be written: {error}; check the disk") from error
 
     async def close(self) -> None:
         """Stop the ingester."""

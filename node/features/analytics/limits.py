@@ -11,7 +11,7 @@ from node import analytics_query
 
 MIB: Final = 1024 * 1024
 NARROW_QUERY_HINT: Final = (
-    "narrow it to a workflow or to fewer days, or use approx_quantile and approx_count_distinct"
+    "narrow it to one workflow or fewer days, or use approx_quantile and approx_count_distinct"
 )
 
 query_s_max: Final = analytics_query.query_s_max
@@ -34,4 +34,4 @@ turn_s_max: Final = 10.0
 
 def describe_exceeded_limit(bytes_max: int, where: str, limit: str) -> str:
     """Return the error message for a query that exceeds a memory or disk limit."""
-    return f"the query takes more than {bytes_max // MIB} MiB {where} (limit: {limit}); {NARROW_QUERY_HINT}"
+    return f"the query needs more than {bytes_max // MIB} MiB {where} (limit: {limit}); {NARROW_QUERY_HINT}"

@@ -161,7 +161,7 @@ class PartReplicator:
         except (ThaiyyalError, sqlite3.Error, msgspec.MsgspecError, zlib.error) as error:
             level = logging.WARNING if self._missing else logging.DEBUG
             about = {"event": "analytics.not_copied", "peer": other, "error": str(error)}
-            log.log(level, "parts of analytics were not copied; it will be tried again", extra=about)
+            log.log(level, "cannot copy analytics parts from another voter; retrying later", extra=about)
 
     def _coverage(self, catalog: PartCatalog) -> TableCoverage:
         coordinator = self._coordinator
@@ -298,11 +298,11 @@ async def _fetch(
                 silence.reschedule(asyncio.get_running_loop().time() + _CALL_TIMEOUT_S)
                 async for chunk in chunks:
                     if (bytes_max := bytes_max - len(chunk)) < 0:
-                        raise Unavailable(f"node {other} sends more of {path.name} than it has said")
+                        raise Unavailable(f"node {other} sent more bytes of {path.name} than it announced")
                     await asyncio.to_thread(file.write, chunk)
                     silence.reschedule(asyncio.get_running_loop().time() + _CALL_TIMEOUT_S)
     except TimeoutError:
-        raise Unavailable(f"node {other} has sent nothing of {path.name} for {_CALL_TIMEOUT_S:g} s") from None
+        raise Unavailable(f"node {other} has sent no data for {path.name} in {_CALL_TIMEOUT_S:g} s") from None
     except OSError as error:
         raise StorageFull(f"{path.name} cannot be written: {error.strerror}") from error
     finally:

@@ -68,7 +68,7 @@ class TablesNotCurrent(Unavailable):
     """This voter has not run a query, because its tables lack executions that another voter may have."""
 
     def __init__(self, freshness: Freshness) -> None:
-        super().__init__(f"the analytics tables of node {freshness.node} are not current")
+        super().__init__(f"the analytics tables of node {freshness.node} are not up to date")
         self.freshness = freshness
 
 
@@ -183,7 +183,7 @@ class AnalyticsQueryExecutor:
         """
         caller, ingestion = current_caller(), self._ingestion
         if caller is not None and not caller.everywhere and scope.tenant != caller.tenant:
-            raise Forbidden(f"{caller.subject} has a role in tenant {caller.tenant} alone")
+            raise Forbidden(f"{caller.subject} has a role only in tenant {caller.tenant}")
         async with work_folder(ingestion.folder) as work:
             async with self._readers.acquire(scope.tenant, is_own=is_own) as reader:
                 both = self._catch_up(), reader.prepare()  # Both finish before the reader is released.

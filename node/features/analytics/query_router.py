@@ -109,7 +109,7 @@ class AnalyticsQueryRouter:
         The caller must read the stream to its end or close it.
         """
         failure: ThaiyyalError = Unavailable(
-            "no voter is known here, which has the tables; try again in a moment"
+            "this node knows no voter that has the analytics tables; try again in a moment"
         )
         voters = [at] if at else await self._voters_by_preference()
         loop, lagging = asyncio.get_running_loop(), list[Freshness]()
@@ -139,7 +139,7 @@ class AnalyticsQueryRouter:
                     raise
                 is_older = isinstance(error, RequestInvalid)
                 failure = Unavailable(
-                    f"voter {voter} has no analytics: upgrade it" if is_older else error.message
+                    f"voter {voter} does not support analytics; upgrade it" if is_older else error.message
                 )
         raise failure
 
@@ -196,7 +196,7 @@ class AnalyticsQueryRouter:
                 yield chunk
                 wait_s = _IDLE_TIMEOUT_S
         except TimeoutError:
-            raise Unavailable(f"node {voter} has not answered within {wait_s:g} s") from None
+            raise Unavailable(f"node {voter} did not respond within {wait_s:g} s") from None
         finally:
             await chunks.aclose()  # type: ignore[attr-defined]
 
@@ -247,4 +247,6 @@ async def _read_response(chunks: AsyncIterator[bytes], query: AnalyticsQuery[A])
             msgspec.msgpack.decode(value, type=result_type_of(type(query))), head.freshness
         )
     except (StopAsyncIteration, msgspec.MsgspecError) as error:
-        raise Unavailable("a voter has sent what is no answer; are all nodes of one version?") from error
+        raise Unavailable(
+            "a voter sent a malformed response; check that all nodes run the same version"
+        ) from error

@@ -41,44 +41,67 @@ class ExecutionRow(Struct, gc=False):
 
     id: Annotated[Text, "Its id."]
     number: Annotated[
-        BigInt, "Its place in the order of acceptance in the cluster; a retry gives it a new one."
+        BigInt,
+        "The execution's sequence number in the cluster, in order of acceptance. A retry gives it a new "
+        "number.",
     ]
-    tenant: Annotated[Text, "Whose it is."]
-    workflow: Annotated[Text, "The workflow's id; empty for one that was sent along without an id."]
-    version: Annotated[BigIntOrNull, "Of a registered workflow: the version with which it ended."]
-    kind: Annotated[Text, "`run`; `trial`, of the editor; or `imported`, a case of a foreign log."]
+    tenant: Annotated[Text, "The tenant that owns the execution."]
+    workflow: Annotated[Text, "The workflow id. Empty for an inline workflow without an id."]
+    version: Annotated[
+        BigIntOrNull, "The version on which the execution ended, if the workflow is registered."
+    ]
+    kind: Annotated[
+        Text, "`run`, `trial` (a test run from the editor) or `imported` (a case of an imported log)."
+    ]
     status: Annotated[Text, "`completed`, `failed`, `cancelled` or `terminated`."]
-    accepted_at: Annotated[Time, "When the cluster accepted it."]
-    ended_at: Annotated[Time, "When it ended; after a retry, the last time."]
-    duration_s: Annotated[Seconds, "Its duration: from `accepted_at` to `ended_at`, as in the API."]
-    queued_s: Annotated[Seconds, "Waiting for a worker, with the way there and back."] = 0.0
-    limited_s: Annotated[Seconds, "Waiting for a limit: a slot, a rate, a breaker, its turn."] = 0.0
-    waited_s: Annotated[Seconds, "Waiting for something outside: a timer, a signal, a child, a pause."] = 0.0
+    accepted_at: Annotated[Time, "When the cluster accepted the execution."]
+    ended_at: Annotated[Time, "When the execution ended. After a retry, the last time that it ended."]
+    duration_s: Annotated[Seconds, "The time from `accepted_at` to `ended_at`, as in the API."]
+    queued_s: Annotated[Seconds, "Time spent waiting for a worker, including the network round trip."] = 0.0
+    limited_s: Annotated[
+        Seconds, "Time spent waiting for a concurrency limit, rate limit or circuit breaker, or for its turn."
+    ] = 0.0
+    waited_s: Annotated[
+        Seconds, "Time spent waiting for a timer, signal or child execution, or while paused."
+    ] = 0.0
     ran_s: Annotated[Seconds, "Running."] = 0.0
-    retried_s: Annotated[Seconds, "Trying again: attempts that failed, and the time until the next."] = 0.0
-    attempts: Annotated[BigInt, "Its rows in `steps`."] = 0
-    retries: Annotated[BigInt, "How often it had failed, and was brought back."] = 0
-    path: Annotated[Texts, "Its steps in the order in which they began; those of a loop once."] = []
+    retried_s: Annotated[Seconds, "Time spent on failed attempts and on the delays before their retries."] = (
+        0.0
+    )
+    attempts: Annotated[BigInt, "The number of the execution's rows in `steps`."] = 0
+    retries: Annotated[BigInt, "The number of times that the execution failed and was retried."] = 0
+    path: Annotated[
+        Texts, "The steps in the order in which they started. A step in a loop is listed once."
+    ] = []
     path_counts: Annotated[
-        BigInts, "For each of them, how often it began; further attempts do not count."
+        BigInts, "The number of times that each step of `path` started, not counting retries."
     ] = ()
-    error_code: Annotated[TextOrNull, "Why it did not complete. Messages stay in the history."] = None
-    error_step: Annotated[TextOrNull, "The step that is to blame."] = None
-    parent: Annotated[TextOrNull, "The execution that started it."] = None
-    origin: Annotated[TextOrNull, "The execution that it was forked from."] = None
-    started_by: Annotated[TextOrNull, "The schedule, hook or trigger that started it."] = None
-    label: Annotated[TextOrNull, "The label by which it was started."] = None
-    priority: Annotated[BigInt, "As it was started."] = 0
-    tags: Annotated[NamedTexts, "By name: `tags['shop']`."] = {}
-    facts: Annotated[NamedTexts, "The workflow's facts, as texts: `facts['country']`."] = {}
-    figures: Annotated[NamedNumbers, "Those of them that are numbers: `figures['amount']`."] = {}
-    wall_us: Annotated[BigInt, "Used by all its attempts: time in a runner, in microseconds."] = 0
+    error_code: Annotated[
+        TextOrNull,
+        "The error code, if the execution did not complete. Error messages are only in the history.",
+    ] = None
+    error_step: Annotated[TextOrNull, "The step that caused the failure."] = None
+    parent: Annotated[TextOrNull, "The execution that started this one."] = None
+    origin: Annotated[TextOrNull, "The execution that this one was forked from."] = None
+    started_by: Annotated[
+        TextOrNull, "The schedule, webhook or message trigger that started the execution."
+    ] = None
+    label: Annotated[TextOrNull, "The version label that the execution was started with."] = None
+    priority: Annotated[BigInt, "The priority that the execution was started with."] = 0
+    tags: Annotated[NamedTexts, "The tags by name, such as `tags['shop']`."] = {}
+    facts: Annotated[NamedTexts, "The workflow's facts as strings, such as `facts['country']`."] = {}
+    figures: Annotated[NamedNumbers, "The numeric facts, such as `figures['amount']`."] = {}
+    wall_us: Annotated[BigInt, "The time that all attempts spent in a runner, in microseconds."] = 0
     cpu_us: Annotated[BigInt, "Processor time."] = 0
-    memory_peak_bytes: Annotated[BigInt, "The highest; 0 where none was long enough to be measured."] = 0
-    bytes_in: Annotated[BigInt, "Of the values that they were given."] = 0
-    bytes_out: Annotated[BigInt, "Of their results."] = 0
-    calls: Annotated[BigInt, "Requests of `http` steps."] = 0
-    migrated_from: Annotated[BigIntOrNull, "The version on which it started, if it was migrated."] = None
+    memory_peak_bytes: Annotated[
+        BigInt, "The peak memory of any attempt. 0 if all were too short to be measured."
+    ] = 0
+    bytes_in: Annotated[BigInt, "The total size of the attempts' inputs."] = 0
+    bytes_out: Annotated[BigInt, "The total size of the attempts' results."] = 0
+    calls: Annotated[BigInt, "The number of requests sent by `http` steps."] = 0
+    migrated_from: Annotated[
+        BigIntOrNull, "The version on which the execution started, if it was migrated."
+    ] = None
     withheld: Annotated[
         Texts, "The facts, and `steps.input_hash`, that are NULL because of encrypted data."
     ] = []
@@ -90,57 +113,82 @@ class StepRow(Struct, gc=False):
     """
 
     execution_id: Annotated[Text, "`executions.id`."]
-    tenant: Annotated[Text, "As its execution."]
-    workflow: Annotated[Text, "As its execution."]
-    version: Annotated[BigIntOrNull, "The version on which it ended; a later migration does not change it."]
-    kind: Annotated[Text, "As its execution."]
+    tenant: Annotated[Text, "The execution's tenant."]
+    workflow: Annotated[Text, "The execution's workflow id."]
+    version: Annotated[
+        BigIntOrNull, "The version on which the attempt ended. A later migration does not change it."
+    ]
+    kind: Annotated[Text, "The execution's kind."]
     execution_ended_at: Annotated[Time, "`executions.ended_at`."]
-    seq: Annotated[BigInt, "Its place in the execution, from 1, in the order in which attempts became ready."]
+    seq: Annotated[
+        BigInt, "The attempt's number in the execution, from 1, in the order in which attempts became ready."
+    ]
     step: Annotated[Text, "The step's id."]
-    type: Annotated[TextOrNull, "The step's type; NULL where the execution has migrated away from the step."]
-    loop_path: Annotated[BigInts, "Its item in each loop around it, from 0; empty outside of loops."]
+    type: Annotated[
+        TextOrNull, "The step's type. NULL if the execution migrated to a version without this step."
+    ]
+    loop_path: Annotated[BigInts, "The zero-based item index in each enclosing loop. Empty outside loops."]
     attempt: Annotated[BigInt, "From 1."]
     status: Annotated[
-        Text, "`completed`; `retried`, it failed and another followed; `failed`; `dead_letter`; `stopped`."
+        Text,
+        "`completed`, `retried` (it failed and another attempt followed), `failed`, `dead_letter` or "
+        "`stopped`.",
     ]
-    ready_at: Annotated[Time, "When it was the turn of its task."]
-    ended_at: Annotated[Time, "When it ended."]
-    ran_s: Annotated[Seconds, "Running. Of a loop: beside its items, as far as these have rows."]
-    queued_s: Annotated[Seconds, "Waiting for a worker, with the way there and back."] = 0.0
-    limited_s: Annotated[Seconds, "Waiting for a slot, a rate or a breaker."] = 0.0
-    waited_s: Annotated[Seconds, "Waiting for a timer, a signal, a child, the end of a pause."] = 0.0
-    retried_s: Annotated[
-        Seconds, "After it had failed: until the next attempt, or the decision on its dead letter."
+    ready_at: Annotated[Time, "When the attempt's task became ready to run."]
+    ended_at: Annotated[Time, "When the attempt ended."]
+    ran_s: Annotated[
+        Seconds, "Time spent running. For a loop, this excludes the items that have their own rows."
+    ]
+    queued_s: Annotated[Seconds, "Time spent waiting for a worker, including the network round trip."] = 0.0
+    limited_s: Annotated[
+        Seconds, "Time spent waiting for a concurrency limit, rate limit or circuit breaker."
     ] = 0.0
-    critical: Annotated[Boolean, "It is on the critical path: the execution has waited for it."] = False
-    node: Annotated[TextOrNull, "The node that ran it."] = None
+    waited_s: Annotated[
+        Seconds, "Time spent waiting for a timer, signal or child execution, or while paused."
+    ] = 0.0
+    retried_s: Annotated[
+        Seconds, "Time from the failure until the next attempt, or until its dead letter was handled."
+    ] = 0.0
+    critical: Annotated[
+        Boolean, "Whether the attempt is on the critical path, so that the execution waited for it."
+    ] = False
+    node: Annotated[TextOrNull, "The node that ran the attempt."] = None
     queue: Annotated[TextOrNull, "Its queue."] = None
-    items: Annotated[BigIntOrNull, "Of a loop: how many it had."] = None
-    error_code: Annotated[TextOrNull, "Why it failed."] = None
-    wall_us: Annotated[BigInt, "Used: time in a runner, in microseconds."] = 0
+    items: Annotated[BigIntOrNull, "For a loop, the number of items."] = None
+    error_code: Annotated[TextOrNull, "The error code, if the attempt failed."] = None
+    wall_us: Annotated[BigInt, "The time spent in a runner, in microseconds."] = 0
     cpu_us: Annotated[BigInt, "Processor time."] = 0
-    memory_peak_bytes: Annotated[BigInt, "Of its runner; 0: too short to be measured."] = 0
-    bytes_in: Annotated[BigInt, "Of the values that it was given."] = 0
-    bytes_out: Annotated[BigInt, "Of its results."] = 0
-    calls: Annotated[BigInt, "Requests of `http` steps."] = 0
-    node_class: Annotated[TextOrNull, "The label `class` of that node; empty where it has none."] = None
+    memory_peak_bytes: Annotated[
+        BigInt, "The peak memory of the runner. 0 if the attempt was too short to be measured."
+    ] = 0
+    bytes_in: Annotated[BigInt, "The size of the attempt's inputs."] = 0
+    bytes_out: Annotated[BigInt, "The size of the attempt's results."] = 0
+    calls: Annotated[BigInt, "The number of requests sent by `http` steps."] = 0
+    node_class: Annotated[TextOrNull, "The `class` label of the node. Empty if it has none."] = None
     occupied: Annotated[
-        NamedNumbers, "Times seconds: `slots`; with `resources`, `cpu`, `memory` in GiB, and what is counted."
+        NamedNumbers,
+        "Resources multiplied by seconds: `slots`, and for a step with `resources` also `cpu`, `memory` "
+        "in GiB and custom resources.",
     ] = {}
     reserved: Annotated[
-        NamedNumbers, "Of a step with `resources`: `cpu`, `memory` in GiB, and what is counted."
+        NamedNumbers, "For a step with `resources`, the reserved `cpu`, `memory` in GiB and custom resources."
     ] = {}
-    meters: Annotated[NamedNumbers, "What it told `ctx.meter`."] = {}
-    lost: Annotated[Boolean, "It ended without a result, as its runner or its node was lost."] = False
+    meters: Annotated[NamedNumbers, "The amounts that the step reported with `ctx.meter`."] = {}
+    lost: Annotated[
+        Boolean, "Whether the attempt ended without a result because its runner or node was lost."
+    ] = False
     occupied_by_class: Annotated[
         NumbersByName,
-        "`occupied` by `class`, where it was on nodes of several, as the items of a loop; else empty.",
+        "`occupied` by node `class`, if the step ran on nodes of several classes, as a loop can. Otherwise empty.",
     ] = {}
     in_summed_loop: Annotated[
-        Boolean, "Of a loop that the history sums up, in which attempts that go well leave no row."
+        Boolean,
+        "Whether the row belongs to a loop that the history summarizes. Successful attempts in such a "
+        "loop have no rows.",
     ] = False
     input_hash: Annotated[
-        TextOrNull, "Of a step that reads: the same where it asked the same. NULL where values are sealed."
+        TextOrNull,
+        "For a step that reads, a hash that is equal for equal requests. NULL if the values are encrypted.",
     ] = None
 
 
@@ -148,23 +196,26 @@ class WaitRow(Struct, gc=False):
     """One row for each time that an execution or a step waited for something other than a worker."""
 
     execution_id: Annotated[Text, "`executions.id`."]
-    tenant: Annotated[Text, "As its execution."]
-    workflow: Annotated[Text, "As its execution."]
-    version: Annotated[BigIntOrNull, "The version on which it ended; a later migration does not change it."]
-    kind: Annotated[Text, "As its execution."]
+    tenant: Annotated[Text, "The execution's tenant."]
+    workflow: Annotated[Text, "The execution's workflow id."]
+    version: Annotated[
+        BigIntOrNull, "The version on which the wait ended. A later migration does not change it."
+    ]
+    kind: Annotated[Text, "The execution's kind."]
     execution_ended_at: Annotated[Time, "`executions.ended_at`."]
-    seq: Annotated[BigIntOrNull, "`steps.seq` of the attempt; NULL where the whole execution waited."]
-    step: Annotated[TextOrNull, "That attempt's step."]
+    seq: Annotated[BigIntOrNull, "The attempt's `steps.seq`. NULL if the whole execution waited."]
+    step: Annotated[TextOrNull, "The step of that attempt."]
     waited_for: Annotated[
         Text,
-        "Limits: `slot`, `rate`, `breaker`, and `gate`, before the first step. Outside: `timer`, `signal`, `child`, "
-        "`pause`, `breakpoint`. Trying again: `backoff`, `dead_letter`, and `retry`, of an execution that had failed.",
+        "The cause of the wait. Limits: `slot`, `rate`, `breaker`, `gate` (before the first step). External "
+        "events: `timer`, `signal`, `child`, `pause`, `breakpoint`. Retries: `backoff`, `dead_letter`, "
+        "`retry` (of a failed execution).",
     ]
-    name: Annotated[TextOrNull, "Of the signal; the id of the child."]
-    began_at: Annotated[Time, "When it began."]
-    ended_at: Annotated[Time, "When it was over."]
-    duration_s: Annotated[Seconds, "From the one to the other."]
-    critical: Annotated[Boolean, "It is on the critical path."]
+    name: Annotated[TextOrNull, "The name of the signal, or the id of the child execution."]
+    began_at: Annotated[Time, "When the wait started."]
+    ended_at: Annotated[Time, "When the wait ended."]
+    duration_s: Annotated[Seconds, "The time from `began_at` to `ended_at`."]
+    critical: Annotated[Boolean, "Whether the wait is on the critical path."]
 
 
 class ColumnSchema(NamedTuple):

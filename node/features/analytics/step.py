@@ -80,7 +80,7 @@ class AnalyticsStepHandler:
         try:
             request = msgspec.json.decode(thing, type=_StepRequest)
         except (msgspec.MsgspecError, UnicodeError) as error:
-            raise QueryInvalid(f"the query cannot be read: {error}") from None
+            raise QueryInvalid(f"the query is malformed: {error}") from None
         with acting_as(None):
             saved = await self._request_admission(_AdmissionRequest(visit.name(step), request.query))
             select = Select((saved or request.sql).removeprefix("\ufeff"), params=request.params)
@@ -108,7 +108,7 @@ class AnalyticsStepHandler:
         if coordinator.is_leading:
             await coordinator.commands.read_barrier()
         if not coordinator.is_leading:
-            raise NotLeader(f"{self._node.node_id} does not lead")
+            raise NotLeader(f"{self._node.node_id} is not the leader")
         tenant, texts = request.who.tenant, coordinator.state.rights.texts
         if any(_may_hide_workflows(texts[owner].text) for owner in (ALL, tenant) if owner in texts):
             self._check_permit(request.who)
@@ -128,10 +128,10 @@ class AnalyticsStepHandler:
         principal = f"Workflow::{json.dumps(who.workflow or 'ID')}"
         permit = f'permit (principal in {principal}, action == Action::"identity", resource == Audience::"{AUDIENCE}");'
         raise StepRefused(
-            f"step {who} may not read the tables: {denial_reason(verdict)}, "
-            "and rules of the tenant may hide workflows from "
-            f"those who read its results. {'An' if who.workflow else 'Register the workflow; an'} admin lets it see "
-            f"all of them by the rule: {permit}"
+            f"step {who} may not read the analytics tables: {denial_reason(verdict)}, and the tenant's access "
+            "rules may hide workflows from users who read its results. "
+            f"{'An' if who.workflow else 'Register the workflow; an'} admin can give it access to all "
+            f"workflows with this rule: {permit}"
         )
 
 

@@ -26,7 +26,7 @@ from node.features.regions.rows import drill_s_max, drill_s_min
 from node.language.policies.regions import checked_region
 
 TAG: Final = "regions"
-TAG_ABOUT: Final = "Where the nodes stand, drains and drills"
+TAG_ABOUT: Final = "Inspect and drain regions, and run failover drills."
 
 
 class RegionDrainBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -114,7 +114,7 @@ def _region(call: Call) -> str:
         name = checked_region(call.parameters["name"])
     except ValueError as error:
         raise ApiError("invalid_value", str(error), problems=[Problem("name", str(error))]) from None
-    call.check_level(REGIONS_LEVEL, "drains and drills of regions")
+    call.check_level(REGIONS_LEVEL, "region drains and drills")
     return name
 
 
@@ -124,5 +124,5 @@ def _with_region_advice() -> Iterator[None]:
     try:
         yield
     except NotFound as error:
-        advice = "`thaiyyal-node cluster regions list` shows the regions and the drill that runs (`GET /v1/regions`)."
+        advice = "`thaiyyal-node cluster regions list` shows the regions and the running drill (`GET /v1/regions`)."
         raise ApiError("not_found", error.message, what_to_do=advice) from error

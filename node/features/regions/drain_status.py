@@ -22,11 +22,21 @@ class RegionDrainView(Struct, frozen=True, array_like=True):
     draining: bool
     since: Timestamp | None = None
     by: str = ""
-    drained: Annotated[bool, Doc("It does not lead, and no task is left there.")] = False
+    drained: Annotated[
+        bool, Doc("Whether the drain is complete: the region has neither the leader nor any tasks.")
+    ] = False
     leads: bool = False
-    tasks_left: Annotated[Count | None, Doc("null, as below: nobody counts.")] = None
-    steps_waiting: Annotated[Count | None, Doc("That may run nowhere else.")] = None
-    detail: Annotated[str, Doc("The same in words.")] = ""
+    tasks_left: Annotated[
+        Count | None,
+        Doc(
+            "The number of tasks still running in the region. This count and the next are null if they are "
+            "unavailable."
+        ),
+    ] = None
+    steps_waiting: Annotated[
+        Count | None, Doc("The number of waiting steps that can run only in this region.")
+    ] = None
+    detail: Annotated[str, Doc("A human-readable summary.")] = ""
 
 
 def drain_view(node: Coordinator, region: str) -> RegionDrainView:
@@ -35,9 +45,7 @@ def drain_view(node: Coordinator, region: str) -> RegionDrainView:
     if row is None:
         return RegionDrainView(region, False)
     if not node.is_leading:
-        return RegionDrainView(
-            region, True, row.since, row.by, detail="nobody who leads has told how far it is"
-        )
+        return RegionDrainView(region, True, row.since, row.by, detail="no leader has reported the progress")
     leader = node.leader
     region_nodes = {member.id for member in members_in(node.cluster.members(), region)}
     leads = region_placer(leader.placement).latencies.region == region
@@ -46,13 +54,15 @@ def drain_view(node: Coordinator, region: str) -> RegionDrainView:
     is_counted = leader.recovery.takeover is None or not leader.recovery.takeover.awaited & region_nodes
     waiting = region_placer(leader.placement).waiting_for(region)
     details = [
-        "the leader is still there" if leads else "the leader is elsewhere",
+        "the leader is still in this region" if leads else "the leader is in another region",
         f"{_count(left, 'task')} left"
         if is_counted
-        else "its nodes have yet to tell the new leader their tasks",
+        else "its nodes have not reported their tasks to the new leader yet",
     ]
     if waiting:
-        details.append(f"{_count(waiting, 'step')} that can run nowhere else will wait until it is undrained")
+        details.append(
+            f"{_count(waiting, 'step')} that can run only in this region will wait until it is undrained"
+        )
     is_done = is_counted and not leads and not left
     return RegionDrainView(region, True, row.since, row.by, is_done, leads, left, waiting, "; ".join(details))
 

@@ -74,9 +74,9 @@ class RegionWaits(WaitExplainer):
             return reason
         code, text, change, detail = reason
         if reason is position.lack and code != "quota":
-            text = f"no node of region {region} is free for it: {text}"
+            text = f"no node in region {region} has capacity for it: {text}"
         elif position.lack is None and position.slots_fitting:
-            text = f"no node of region {region} is free: {text}"
+            text = f"no node in region {region} is free: {text}"
             if change:
                 change = (
                     f"{change.replace('workers', f'workers with --region {region}')}; {PREFER_REGION_HINT}"

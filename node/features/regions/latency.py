@@ -186,7 +186,7 @@ class LatencyTracker:
                 return _decode_row(await self._calls.call(nearest, METHOD, b"", timeout_s=FETCH_TIMEOUT_S))
         except (ThaiyyalError, msgspec.MsgspecError, UnicodeDecodeError) as error:
             log.debug(
-                "a region has not told its round trips",
+                "a region has not reported its round-trip times",
                 extra={"event": "cluster.distances_untold", "region": region, "reason": str(error)},
             )
         return self._rows.get(region, {})

@@ -33,7 +33,7 @@ def check_member_site(members: Mapping[str, ClusterMember], member: ClusterMembe
     if site.region not in regions and len(regions) >= regions_max:
         raise Refusal(
             SITE_REFUSED,
-            f"node {member.id} names the region {site.region}, and the cluster has {len(regions)} already (limit: "
-            f"regions_max={regions_max}): {', '.join(sorted(regions))}. Give it one of these with --region, or remove "
-            "all members of one first",
+            f"node {member.id} is in the new region {site.region}, but the cluster already has {len(regions)} "
+            f"regions (limit: regions_max={regions_max}): {', '.join(sorted(regions))}. Use one of these with "
+            "--region, or first remove all members of one region",
         )

@@ -72,11 +72,13 @@ class StartDrillMutation(Mutation[DrillView], frozen=True, tag=462):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> DrillView:
         leader.commands.check_level(REGIONS_LEVEL)
         if not drill_s_min <= self.for_s <= drill_s_max:
-            text = f"a drill lasts {drill_s_min:g} s to {drill_s_max / 60:g} min, not {self.for_s:g} s"
+            text = (
+                f"a drill must last from {drill_s_min:g} s to {drill_s_max / 60:g} min, not {self.for_s:g} s"
+            )
             raise RequestInvalid(text, problems=[Problem("for_s", text)])
         controller = drill_controller_of(leader)
         if controller is None:
-            raise Unavailable("the node that leads is starting or stopping; ask again")
+            raise Unavailable("the leader is starting or stopping; try again")
         return drill_view(
             leader, await controller.start(self.region, self.for_s, resolve_actor()[0], self.operation)
         )

@@ -63,7 +63,7 @@ class DrainRegion(Command, frozen=True, tag=461):
         _check_other_regions(context.state, self.region, "drained")
         if len(regions.drained) >= regions_max:
             text = (
-                f"{', '.join(sorted(regions.drained))} are drained; undrain those that have no nodes any more"
+                f"{', '.join(sorted(regions.drained))} are drained; undrain those that no longer have nodes"
             )
             raise Refusal("overloaded", text, limit="regions_max")
         regions.put_drained(self.region, RegionDrain(context.now, self.by))
@@ -125,8 +125,8 @@ class StopDrill(Command, frozen=True, tag=463):
         drill = RegionTables(context.state).drill
         if drill is None or drill.region != self.region:
             check_region_exists(context.state, self.region)
-            other = "" if drill is None else f"; that of {drill.region} does"
-            raise Refusal("not_found", f"no drill of {self.region} runs{other}")
+            other = "" if drill is None else f"; the running drill is in {drill.region}"
+            raise Refusal("not_found", f"no drill of {self.region} is running{other}")
         return _end_isolation(context, drill, "stopped", f"{self.by} ended it")
 
     def audit_description(self) -> AuditDescription:
@@ -143,7 +143,7 @@ class SetDrillWritePause(InternalCommand, frozen=True, tag=468):
     def apply(self, context: ApplyContext) -> Drill:
         drill = _running(context.state, self.number, "preparing", "returning")
         if (drill.writes, self.writes) == ("free", "ended"):
-            raise Refusal("conflict", "writes were handed out meanwhile")
+            raise Refusal("conflict", "writes were dispatched in the meantime")
         paused_at = context.now if drill.writes == "free" else drill.held_at
         return RegionTables(context.state).put_drill(replace(drill, writes=self.writes, held_at=paused_at))
 
@@ -234,19 +234,17 @@ def check_region_exists(state: State, region: str) -> None:
         text = "this cluster has no regions: start its nodes with --region NAME (docs/operations/regions.md)"
         raise Refusal("conflict", text)
     if region not in names:
-        raise Refusal("not_found", f"there is no region {region[:80]!r}; there are: {', '.join(names)}")
+        raise Refusal("not_found", f"there is no region {region[:80]!r}; the regions are: {', '.join(names)}")
 
 
 def check_drill(state: State, region: str) -> None:
     """Raise `Refusal` if the replicated state does not allow a drill of the region."""
     check_region_exists(state, region)
     if (drill := RegionTables(state).drill) is not None:
-        raise Refusal("conflict", f"only one drill runs at a time: {_drill_running_message(drill)}")
+        raise Refusal("conflict", f"only one drill can run at a time: {_drill_running_message(drill)}")
     _check_other_regions(state, region, "drilled")
     if not any(member.up for member in members_in(state.membership.members.values(), region)):
-        raise Refusal(
-            "conflict", f"{region} cannot be drilled: none of its nodes is up, so it is lost already"
-        )
+        raise Refusal("conflict", f"{region} cannot be drilled: all its nodes are already down")
 
 
 def _check_other_regions(state: State, region: str, verb: str) -> None:
@@ -254,18 +252,21 @@ def _check_other_regions(state: State, region: str, verb: str) -> None:
     members = state.membership.members.values()
     others = [member for member in members if site_of(member.labels).region != region]
     if not others:
-        text = f"{region} cannot be {verb}: it is the only region. Let nodes of another one join first"
+        text = f"{region} cannot be {verb}: it is the only region. Add nodes in another region first"
         raise Refusal("conflict", text)
     others = [member for member in others if _is_active(state, member)]
     drained = sorted(RegionTables(state).drained.keys() - {region})
     remedy = f"undrain {' or '.join(drained)}, or " if drained else ""
     if not any(member.role == "voter" and not site_of(member.labels).is_witness for member in others):
-        text = f"{region} cannot be {verb}: it is the last region that can lead (a witness does not)"
-        raise Refusal("conflict", f"{text}. First {remedy}bring up a voter in another region")
+        text = (
+            f"{region} cannot be {verb}: it is the last region that can have the leader (a witness cannot be "
+            "the leader)"
+        )
+        raise Refusal("conflict", f"{text}. First {remedy}start a voter in another region")
     runs_here = any(member.slots for member in members_in(members, region))
     if runs_here and not any(member.slots and member.paused is None for member in others):
         text = f"{region} cannot be {verb}: it is the last region that runs tasks"
-        raise Refusal("conflict", f"{text}. First {remedy}bring up a node with slots in another region")
+        raise Refusal("conflict", f"{text}. First {remedy}start a node with slots in another region")
 
 
 def _is_active(state: State, member: ClusterMember) -> bool:
@@ -276,15 +277,15 @@ def _is_active(state: State, member: ClusterMember) -> bool:
 
 def _drill_running_message(drill: Drill) -> str:
     return (
-        f"the drill of {drill.region} runs. Wait for its end, or end it "
-        f"(thaiyyal-node cluster regions drill {drill.region} --end)"
+        f"the drill of {drill.region} is running. Wait for it to end, or end it now (thaiyyal-node cluster "
+        f"regions drill {drill.region} --end)"
     )
 
 
 def _running(state: State, number: int, *phases: str) -> Drill:
     drill = RegionTables(state).drill
     if drill is None or drill.number != number or drill.phase not in phases:
-        raise Refusal("conflict", f"drill {number} is not {' or '.join(phases)} any more")
+        raise Refusal("conflict", f"drill {number} is no longer {' or '.join(phases)}")
     return drill
 
 

@@ -84,7 +84,7 @@ from node.pages import Page
 from node.request_times import parse_absolute_time
 
 TAG: Final = "schedules"
-TAG_ABOUT: Final = "Workflows that start when they are due, and what became of each due time"
+TAG_ABOUT: Final = "Manage schedules and other triggers, and read the outcome of each scheduled time."
 
 _NAME: Final = re.compile(r"[A-Za-z0-9._~-]{1,100}", re.ASCII)
 
@@ -92,20 +92,30 @@ _NAME: Final = re.compile(r"[A-Za-z0-9._~-]{1,100}", re.ASCII)
 _Until = Annotated[
     str | None,
     Doc(
-        "Up to this time, or to the end of this day. On the clocks of the schedule, unless it has an offset."
+        "The end of the range: a time, or a day (inclusive). It is in the schedule's time zone unless it has "
+        "an offset."
     ),
 ]
 _From = Annotated[
     str | None,
     JsonName("from"),
-    Doc("From this day or time on, also in the past: those that the present rule has there."),
+    Doc(
+        "The start of the range: a day or a time. For a start in the past, the times are computed from the "
+        "current rule."
+    ),
 ]
-_IfRevision = Annotated[int | None, Meta(ge=0), Doc("Only in place of this revision; 0: only a new one.")]
+_IfRevision = Annotated[
+    int | None,
+    Meta(ge=0),
+    Doc("Save only if the current revision is this one. Use 0 to create without overwriting."),
+]
 _Positions = Annotated[
     PositionPolicy,
     Schema(enum=["keep", "forget"]),
-    IfInvalid("is keep or forget"),
-    Doc("Where fields of its trigger change: it reads the same messages as before, or begins anew."),
+    IfInvalid("must be keep or forget"),
+    Doc(
+        "If the trigger's fields change, `keep` continues from the stored positions, and `forget` starts over."
+    ),
 ]
 
 SchedulePage = Annotated[Page[ScheduleResponse], Envelope("SchedulePage", "items")]
@@ -322,7 +332,7 @@ async def preview(call: Call, body: PreviewBody) -> ScheduledTimes:
 async def get_log(call: Call, *, limit: Limit = 100, cursor: Cursor = None) -> ScheduleLog:
     """List the outcome of each scheduled time, newest first: started, skipped or missed, with the reason."""
     if cursor is not None and not re.fullmatch(r"[0-9]{1,18}", cursor, re.ASCII):
-        raise invalid_query("cursor", "is not from a page before")
+        raise invalid_query("cursor", "is not a cursor from a previous page")
     below = int(cursor) if cursor is not None else None
     view = await call.call_leader(GetSchedule(call.caller.tenant, call.parameters["name"]))
     zone = definition_of(view.definition).zone
@@ -433,7 +443,9 @@ async def start_backfill(call: Call, body: BackfillBody) -> Response[BackfillRes
             if known.id == id:
                 return Response(BackfillResponse.of(known), status=202)
     if not plan.backfill.planned:
-        raise ApiError("conflict", f"nothing is to be done: {plan.backfill.left_out} due times are left out")
+        raise ApiError(
+            "conflict", f"there is nothing to backfill: {plan.backfill.left_out} scheduled times are excluded"
+        )
     view = await call.call_leader(PutBackfill(tenant, name, id, plan.backfill))
     return Response(BackfillResponse.of(replace(view, zone=plan.zone)), status=202)
 
@@ -566,7 +578,7 @@ async def delete_calendar(call: Call) -> None:
 def _validated_name(call: Call) -> str:
     name = call.parameters["name"]
     if not _NAME.fullmatch(name):
-        raise invalid_value("name", "has 1 to 100 of the characters A-Z a-z 0-9 . _ ~ -")
+        raise invalid_value("name", "must have 1 to 100 of the characters A-Z a-z 0-9 . _ ~ -")
     return name
 
 
@@ -574,9 +586,9 @@ def _parse_local_time(text: str, zone: str, field: str) -> float:
     try:
         moment = parse_absolute_time(text, zone_of(zone))
     except ValueError as error:
-        raise invalid_value(field, f"is no day or time such as 2027-01-04: {error}") from None
+        raise invalid_value(field, f"must be a date or time, such as 2027-01-04: {error}") from None
     if not 1970 < moment.year < 9000:
-        raise invalid_value(field, "is too far away")
+        raise invalid_value(field, "is too far in the past or future")
     return moment.timestamp()
 
 

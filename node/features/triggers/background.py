@@ -197,7 +197,7 @@ class ScheduleService(BackgroundService):
                 continue
             except Exception:  # For example, a zone that only newer tzdata has. Other schedules continue.
                 log.exception(
-                    "a schedule cannot be followed by this node; another leader may",
+                    "this node cannot process a schedule; another leader may be able to",
                     extra={"event": "schedules.unreadable", "schedule": key[1]},
                 )
                 coordinator.leader.leadership.later(UNREADABLE_RETRY_S, partial(self.enqueue, [key]))

@@ -138,13 +138,13 @@ def build_definition(body: ScheduleBody) -> ScheduleDefinition:
             _check_event_or_webhook(body.when, given[0])
         for name in ("calendar", "start_within", "spread", "after"):
             if getattr(body, name):
-                raise ScheduleInvalid(name, f"goes with due times, not with `when.{given[0]}`")
+                raise ScheduleInvalid(name, f"applies only to time-based schedules, not to `when.{given[0]}`")
     if len(set(body.after)) < len(body.after):
-        raise ScheduleInvalid("after", "names a schedule twice")
+        raise ScheduleInvalid("after", "lists a schedule twice")
     if body.concurrency.key is not None:
         if body.after:  # A run holds its slot while it waits for dependencies, which might need that slot.
             raise ScheduleInvalid(
-                "concurrency.key", "does not go with `after`; put it into the `policy` of the workflow"
+                "concurrency.key", "cannot be combined with `after`; put it into the workflow's `policy`"
             )
         try:
             compile_expression(body.concurrency.key)
@@ -172,24 +172,26 @@ _FIELDS: Final[Mapping[str, frozenset[str]]] = {
 def _check_event_or_webhook(when: Mapping[str, Any], kind: str) -> None:
     for name in when:
         if name not in _FIELDS[kind]:
-            raise ScheduleInvalid(f"when.{name}", f"does not go with `{kind}`")
+            raise ScheduleInvalid(f"when.{name}", f"cannot be combined with `{kind}`")
     if kind == "hook":
         _check_webhook(when)
         return
     for name in ("event", "source"):
         text = when.get(name, "x")
         if type(text) is not str or not 0 < len(text) <= 500:
-            raise ScheduleInvalid(f"when.{name}", "must be a text of 1 to 500 characters")
+            raise ScheduleInvalid(f"when.{name}", "must be a string of 1 to 500 characters")
 
 
 def _check_webhook(when: Mapping[str, Any]) -> None:
     if when["hook"] is not True:
-        raise ScheduleInvalid("when.hook", "is true, or is left out")
+        raise ScheduleInvalid("when.hook", "must be true or omitted")
     if type(when.get("answer", False)) is not bool:
-        raise ScheduleInvalid("when.answer", "is true or false")
+        raise ScheduleInvalid("when.answer", "must be true or false")
     if "signed" not in when:
         if "secret" in when:
-            raise ScheduleInvalid("when.secret", "needs `signed`: by whom, such as github")
+            raise ScheduleInvalid(
+                "when.secret", "requires `signed`, which names the signature scheme, such as github"
+            )
         return
     try:
         check_scheme(when["signed"], ["whsec_c2VjcmV0"])
@@ -199,7 +201,8 @@ def _check_webhook(when: Mapping[str, Any]) -> None:
     are_names = all(type(name) is str and name.isascii() and name.isidentifier() for name in names)
     if not are_names or not 1 <= len(names) <= SECRETS_MAX:
         raise ScheduleInvalid(
-            "when.secret", f"is the name of a secret, or a list of up to {SECRETS_MAX} while they change"
+            "when.secret",
+            f"must be the name of a secret, or a list of up to {SECRETS_MAX} names during a rotation",
         )
 
 

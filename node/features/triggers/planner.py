@@ -25,7 +25,9 @@ LINES_MAX: Final = 1000
 """The most scheduled times that one Raft log entry decides. They take about 15 ms, or 50 ms with a calendar."""
 
 
-IN_DOUBT: Final = "the cluster has begun again from a copy, and it may have run before: look, then run it"
+IN_DOUBT: Final = (
+    "the cluster was restored from a copy, so it may have run already: check, then run it if needed"
+)
 ALREADY_DECIDED: Final = "the schedule had already advanced"
 LATE_S: Final = 60.0
 """The delay after which a late run checks its calendar again, because a closure may have started."""
@@ -175,7 +177,7 @@ def _skipped_or_missed(
     if now >= until:
         return _log_entry("missed", due, refused or "no node could start it in time")
     closed = timetable.closed_reason(now) if now - due.start > LATE_S else ""
-    return _log_entry("missed", due, f"it was late, and then {closed}") if closed else None
+    return _log_entry("missed", due, f"it was late, and by then {closed}") if closed else None
 
 
 def _log_entry(what: str, due: ScheduledTime, reason: str) -> ScheduleLogEntry:

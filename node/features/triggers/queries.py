@@ -413,7 +413,7 @@ class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):
                     continue
                 raise
             return schedule_view(leader, key, _UPCOMING_COUNT)
-        raise Conflict(f"{self.name!r} changes all the time; try again")
+        raise Conflict(f"{self.name!r} is being changed concurrently; try again")
 
 
 class RotateWebhookUrl(Mutation[ScheduleView], frozen=True, tag=133):
@@ -449,9 +449,7 @@ class DeleteSchedule(Mutation[None], frozen=True, tag=122):
             dependents = list(SCHEDULES.of(leader.state).dependents((self.tenant, self.name)))
             if visible_schedules(leader, self.tenant, dependents) == dependents:
                 raise
-            raise Conflict(
-                "its runs are waited for by other schedules: take it out of `after` there first"
-            ) from None
+            raise Conflict("other schedules depend on it: remove it from their `after` first") from None
 
 
 class PauseSchedule(Mutation[ScheduleView], frozen=True, tag=123):
@@ -476,7 +474,7 @@ class PauseSchedule(Mutation[ScheduleView], frozen=True, tag=123):
             except Conflict:
                 continue
             return schedule_view(leader, key, _UPCOMING_COUNT)
-        raise Conflict(f"{self.name!r} changes all the time; try again")
+        raise Conflict(f"{self.name!r} is being changed concurrently; try again")
 
 
 class PutCalendar(Mutation[CalendarView], frozen=True, tag=129):
@@ -516,7 +514,7 @@ class DeleteCalendar(Mutation[None], frozen=True, tag=130):
             users = schedules_by_calendar(leader, self.tenant).get(self.name, [])
             if visible_schedules(leader, self.tenant, users) == users:
                 raise
-            raise Conflict(f"schedules go by {self.name!r}: change them first") from None
+            raise Conflict(f"schedules use the calendar {self.name!r}: change them first") from None
 
 
 class ListCalendars(Query[Page[CalendarView]], frozen=True, tag=5):

@@ -38,11 +38,15 @@ from node.language import codec
 class ScheduledTimeResponse(Struct, frozen=True):
     """An upcoming scheduled time."""
 
-    time: Annotated[TimeText, Doc("On the clocks of the schedule's zone.")]
-    starts_at: Annotated[OmitIfNone[TimeText], Doc("When it may start, if that is another time.")]
-    closed: Annotated[OmitIfEmpty[str], Doc("Why it will be skipped.")]
-    moved: Annotated[OmitIfEmpty[str], Doc("Where a calendar has moved it, and why.")]
-    note: Annotated[OmitIfEmpty[str], Doc("What is odd about it.")]
+    time: Annotated[TimeText, Doc("The scheduled time, in the schedule's time zone.")]
+    starts_at: Annotated[
+        OmitIfNone[TimeText], Doc("The earliest start of the run, if it differs from `time`.")
+    ]
+    closed: Annotated[OmitIfEmpty[str], Doc("Why the run will be skipped.")]
+    moved: Annotated[OmitIfEmpty[str], Doc("The time to which a calendar moved the run, and the reason.")]
+    note: Annotated[
+        OmitIfEmpty[str], Doc("A note about anything unusual, such as a daylight saving time change.")
+    ]
 
     @classmethod
     def of(cls, view: ScheduledTimeView, zone: str) -> ScheduledTimeResponse:
@@ -54,7 +58,7 @@ class ScheduledTimeResponse(Struct, frozen=True):
 class ScheduledTimes(Struct, frozen=True):
     """The description of a rule, and its scheduled times."""
 
-    in_words: Annotated[str, Doc("When it is due.")]
+    in_words: Annotated[str, Doc("A human-readable description of when the schedule runs.")]
     items: list[ScheduledTimeResponse]
 
 
@@ -62,8 +66,8 @@ class LoggedRun(Struct, frozen=True):
     """The run that an entry of a schedule's log has started."""
 
     execution_id: str
-    since: Annotated[TimeText, Doc("The run covers the time from here to `time`.")]
-    status: Annotated[NullIfEmpty[str], Doc("How the run has ended.")]
+    since: Annotated[TimeText, Doc("The start of the period that the run covers, which ends at `time`.")]
+    status: Annotated[NullIfEmpty[str], Doc("The final status of the run.")]
     ended_at: NullIfEmpty[Timestamp]
 
 
@@ -72,14 +76,19 @@ class LogEntryResponse(Struct, frozen=True):
     """An entry of a schedule's log."""
 
     what: Literal["started", "skipped", "missed", "refused"]
-    time: Annotated[TimeText, Doc("The due time.")]
-    until: Annotated[OmitIfNone[TimeText], Doc("The last one of `count` that say the same.")]
+    time: Annotated[TimeText, Doc("The scheduled time.")]
+    until: Annotated[
+        OmitIfNone[TimeText],
+        Doc("The last scheduled time, if the entry stands for `count` times with the same outcome."),
+    ]
     count: OmitIfNone[Count]
     reason: OmitIfEmpty[str]
     run: Flattened[LoggedRun | None]
     batch: Annotated[OmitIfEmpty[str], JsonName("backfill")]
-    by: Annotated[OmitIfEmpty[str], Doc("Who asked for it, if it was not due.")]
-    delivery: Annotated[OmitIfEmpty[str], Doc("What a hook was sent; `run` takes it again.")]
+    by: Annotated[OmitIfEmpty[str], Doc("The user who started the run, if it was started manually.")]
+    delivery: Annotated[
+        OmitIfEmpty[str], Doc("The id of the webhook delivery. Pass it to `run` to replay the delivery.")
+    ]
 
     @classmethod
     def of(cls, entry: ScheduleLogEntry, zone: str) -> LogEntryResponse:
@@ -108,7 +117,7 @@ class ScheduleResponse(Struct, frozen=True):
 
     name: str
     definition: Annotated[Json, Ref("ScheduleBody")]
-    in_words: Annotated[str, Doc("When it is due.")]
+    in_words: Annotated[str, Doc("A human-readable description of when the schedule runs.")]
     revision: Annotated[int, Schema(minimum=1)]
     changed_at: Timestamp
     changed_by: str
@@ -116,9 +125,9 @@ class ScheduleResponse(Struct, frozen=True):
     paused: SchedulePause | None
     last_run: LogEntryResponse | None
     last_without_run: LogEntryResponse | None
-    failures: Annotated[Count, Doc("Runs that failed since one completed.")]
+    failures: Annotated[Count, Doc("The number of runs that have failed since the last completed one.")]
     running: list[str]
-    waiting: Annotated[Count, Doc("Runs that wait for their turn, or for others.")]
+    waiting: Annotated[Count, Doc("The number of runs that are queued or waiting for other schedules.")]
     backlog: Annotated[
         Count,
         Doc(
@@ -126,12 +135,13 @@ class ScheduleResponse(Struct, frozen=True):
             "`waiting` includes them."
         ),
     ]
-    at_risk: Annotated[str, Doc("Why a run may end too late.")]
+    at_risk: Annotated[str, Doc("Why a run may miss its deadline.")]
     trigger: OmitIfNone[TriggerView]
     address: Annotated[
         OmitIfNone[str],
         Doc(
-            "Of its hook: who knows it starts it. Below the cluster's own address, where that is not configured."
+            "The webhook URL. Anyone who knows it can start the workflow. If no public URL is configured, it "
+            "is a path relative to the cluster's URL."
         ),
     ]
 
@@ -161,17 +171,23 @@ class BackfillResponse(Struct, frozen=True):
     id: NullIfEmpty[str]
     first: Annotated[TimeText, JsonName("from")]
     last: Annotated[TimeText, JsonName("to")]
-    most: Annotated[int, JsonName("max"), Schema(minimum=1), Doc("Runs at once.")]
-    again: Annotated[bool, Doc("Also due times that have a completed run.")]
+    most: Annotated[int, JsonName("max"), Schema(minimum=1), Doc("The maximum number of concurrent runs.")]
+    again: Annotated[bool, Doc("Whether to also run scheduled times that already have a completed run.")]
     status: Literal["planned", "running", "paused", "done", "cancelled"]
     by: str
     created_at: NullIfEmpty[Timestamp]
-    planned: Annotated[Count, Doc("Due times to start.")]
-    left_out: Annotated[Count, Doc("Closed days, and due times that have a completed run.")]
+    planned: Annotated[Count, Doc("The number of scheduled times to run.")]
+    left_out: Annotated[
+        Count,
+        Doc(
+            "The number of scheduled times that are excluded because the calendar is closed or they already have "
+            "a completed run."
+        ),
+    ]
     started: Count
     completed: Count
     failed: Count
-    times: Annotated[OmitIfEmpty[list[TimeText]], Doc("Of a plan: the first 1,000.")]
+    times: Annotated[OmitIfEmpty[list[TimeText]], Doc("For a plan, the first 1,000 scheduled times.")]
 
     @classmethod
     def of(cls, view: BackfillView) -> BackfillResponse:
@@ -195,6 +211,6 @@ def describe_when(text: bytes) -> str:
         )
     when = definition.body.when
     if "hook" in when:
-        return "when its address is called"
-    source = f" of {when['source']}" if "source" in when else ""
+        return "when its webhook is called"
+    source = f" from {when['source']}" if "source" in when else ""
     return f"on each event {when['event']}{source}"

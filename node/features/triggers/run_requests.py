@@ -117,9 +117,12 @@ def render_inputs(inputs: bytes, schedule: dict[str, Any]) -> bytes | None:
             return inputs
         return codec.encode(template.fill(scope))
     except (ExpressionError, codec.CodecError) as error:
-        text = f"the inputs of the schedule cannot be filled in: {error}"
+        text = f"the inputs of the schedule cannot be evaluated: {error}"
         if "'event'" in text and "event" not in schedule:
-            text += "; only events and deliveries bring one, also again: `schedules run NAME --delivery ID`"
+            text += (
+                "; only a run started by an event or a delivery has one. To replay a delivery, use "
+                "`schedules run NAME --delivery ID`"
+            )
         raise RequestInvalid(text) from None
 
 
@@ -134,7 +137,7 @@ def evaluate_concurrency_key(text: str, inputs: bytes | None, schedule: dict[str
         raise RequestInvalid(f"concurrency.key: {error}") from None
     key = "" if value is None or isinstance(value, dict | list) else text_of(value)
     if not 0 < len(key) <= KEY_CHARS_MAX:
-        raise RequestInvalid(f"concurrency.key gives no text of 1 to {KEY_CHARS_MAX} characters")
+        raise RequestInvalid(f"concurrency.key must evaluate to a string of 1 to {KEY_CHARS_MAX} characters")
     return key
 
 
@@ -143,16 +146,18 @@ def check_input_templates(inputs: bytes) -> None:
     template = compile_template(codec.decode(inputs))
     for expression in template.expressions if template is not None else ():
         if expression.secrets:
-            raise ExpressionError("secrets are read by steps, not by the inputs of a schedule")
+            raise ExpressionError("secrets can be read only by steps, not by the inputs of a schedule")
         for call in expression.calls:
             if call.name in ("link", "now"):
                 raise ExpressionError(
-                    f"{call.name}() is for steps; schedule.time is the due time", None, expression.text
+                    f"{call.name}() is available only in steps; use schedule.time for the scheduled time",
+                    None,
+                    expression.text,
                 )
         unknown = sorted(expression.names - {"schedule"}) + sorted(expression.nodes)
         if unknown:
             raise ExpressionError(
-                f"there is no {unknown[0]!r} here, only schedule.time, .since, .name and .event",
+                f"{unknown[0]!r} is not available here; use schedule.time, .since, .name or .event",
                 None,
                 expression.text,
             )

@@ -103,9 +103,9 @@ class PutScheduleCommand(Command, frozen=True, tag=121):
         existing, progress, limits = schedules.get(key), progress_rows.get(key), t.state.limits.schedules
         revision = existing.revision if existing is not None else 0
         if self.if_revision is not None and self.if_revision != revision:
-            raise Refusal("conflict", f"{self.name!r} has revision {revision}: read it, and decide again")
+            raise Refusal("conflict", f"{self.name!r} has revision {revision} now: reload it, and try again")
         if self.before != (progress.mark if progress is not None else None):
-            raise Refusal("conflict", "it has changed meanwhile; try again")
+            raise Refusal("conflict", "the schedule was changed in the meantime; try again")
         if existing is None and len(schedules) >= limits.schedules_max:
             text = f"the cluster has {len(schedules)} schedules"
             raise Refusal("overloaded", text, limit="schedules.schedules_max")
@@ -143,7 +143,9 @@ class PutScheduleCommand(Command, frozen=True, tag=121):
                 raise Refusal("not_found", f"after: there is no schedule {other!r}")
         cycle = schedules.find_cycle((self.tenant, self.name), given.after)
         if cycle:
-            raise Refusal("conflict", f"after: they would wait for each other: {' after '.join(cycle)}")
+            raise Refusal(
+                "conflict", f"after: the schedules would wait for each other: {' after '.join(cycle)}"
+            )
         if given.calendar and (self.tenant, given.calendar) not in CALENDARS.of(t.state):
             raise Refusal("not_found", f"calendar: there is no calendar {given.calendar!r}")
 
@@ -163,7 +165,7 @@ class RotateWebhookUrlCommand(Command, frozen=True, tag=133):
         schedules, key = SCHEDULES.of(t.state), (self.tenant, self.name)
         existing = schedules.get(key)
         if existing is None or not existing.hook:
-            raise Refusal("not_found", f"there is no schedule {self.name!r} with a hook")
+            raise Refusal("not_found", f"there is no schedule {self.name!r} with a webhook")
         schedules[key] = replace(existing, hook=self.hook)
 
     def audit_description(self) -> AuditDescription:
@@ -184,9 +186,7 @@ class DeleteScheduleCommand(Command, frozen=True, tag=122):
         dependents = schedules.dependents(key)
         if dependents:
             names = ", ".join(dependents[:5])
-            raise Refusal(
-                "conflict", f"its runs are waited for by {names}: take it out of `after` there first"
-            )
+            raise Refusal("conflict", f"it is a dependency of {names}: remove it from `after` there first")
         has_messages = key in TRIGGERS.of(t.state)  # Acknowledged messages exist only in their runs.
         if not has_messages:
             cancel_waiting(t, key, f"its schedule {self.name!r} was deleted before it began")
@@ -225,7 +225,7 @@ class PauseScheduleCommand(Command, frozen=True, tag=123):
         if progress is None:
             raise Refusal("not_found", f"there is no schedule {self.name!r}")
         if self.before != progress.mark:
-            raise Refusal("conflict", "it has changed meanwhile; try again")
+            raise Refusal("conflict", "the schedule was changed in the meantime; try again")
         if self.paused is None:
             clear_in_doubt(t.state, key)
         if (self.paused is None) == (progress.paused is None):
@@ -308,7 +308,7 @@ class PutBackfillCommand(Command, frozen=True, tag=126):
             ids.sort(key=lambda id: rows[(*key, id)].created_at)
             ended = [id for id in ids if rows[(*key, id)].status in ("done", "cancelled")]
             if not ended:
-                text = f"{len(ids)} backfills of {self.name!r} are under way"
+                text = f"{len(ids)} backfills of {self.name!r} are already running"
                 raise Refusal("overloaded", text, limit="schedules.backfills_max")
             del rows[(*key, ended[0])]
         backfill = rows[(*key, self.id)] = replace(self.backfill, created_at=t.now)
@@ -335,7 +335,7 @@ class ChangeBackfillCommand(Command, frozen=True, tag=127):
         if existing.status in ("done", "cancelled"):
             if existing.status == self.status:
                 return existing
-            raise Refusal("conflict", f"the backfill {self.id} is {existing.status} already")
+            raise Refusal("conflict", f"the backfill {self.id} is already {existing.status}")
         backfill = rows[key] = replace(existing, status=self.status)
         if self.status == "running":
             unblock_runs(t, key[:2])
@@ -411,7 +411,7 @@ class PutCalendarCommand(Command, frozen=True, tag=129):
         if existing is not None and existing.definition == self.definition:
             return existing
         if self.if_revision is not None and self.if_revision != revision:
-            raise Refusal("conflict", f"{self.name!r} has revision {revision}: read it, and decide again")
+            raise Refusal("conflict", f"{self.name!r} has revision {revision} now: reload it, and try again")
         if existing is None:
             count = sum(tenant == self.tenant for tenant, _ in rows)
             if count >= t.state.limits.schedules.calendars_max:
@@ -442,7 +442,10 @@ class DeleteCalendarCommand(Command, frozen=True, tag=130):
             if schedules[self.tenant, name].calendar == self.name
         ]
         if users:
-            raise Refusal("conflict", f"{', '.join(sorted(users)[:5])} go by it: change them first")
+            raise Refusal(
+                "conflict",
+                f"the calendar is used by {', '.join(sorted(users)[:5])}: change those schedules first",
+            )
         del rows[key]
 
     def audit_description(self) -> AuditDescription:

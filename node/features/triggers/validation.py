@@ -38,7 +38,8 @@ async def validate_schedule(call: Call, name: str, fields: ScheduleBody) -> tupl
             raise invalid_value("inputs", f"have {len(inputs)} bytes (limit: {INPUTS_BYTES_MAX})")
         if find_json_references(inputs):
             why = (
-                "name a payload, which is gone after a day; let a step of the workflow fetch what is that big"
+                "refer to a payload, which expires after a day; let a step of the workflow fetch large data "
+                "instead"
             )
             raise invalid_value("inputs", why)
         try:
@@ -58,4 +59,6 @@ async def validate_schedule(call: Call, name: str, fields: ScheduleBody) -> tupl
 def check_message_triggers_supported(call: Call) -> None:
     """Raise `Conflict` if the cluster's feature level still allows a leader without message triggers."""
     if call.node.level() < PACKAGES_LEVEL:
-        raise Conflict(f"triggers need feature level {PACKAGES_LEVEL}: upgrade every node first")
+        raise Conflict(
+            f"message triggers require cluster feature level {PACKAGES_LEVEL}: upgrade all nodes first"
+        )

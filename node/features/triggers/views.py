@@ -86,7 +86,7 @@ class CalendarView(Struct, frozen=True, array_like=True):
     revision: Annotated[int, Schema(minimum=1)]
     changed_at: Timestamp
     changed_by: str
-    schedules: Annotated[list[str], Doc("Those that go by it.")]
+    schedules: Annotated[list[str], Doc("The schedules that use this calendar.")]
 
 
 def get_authorized_schedule(leader: Coordinator, key: Key) -> Schedule:
@@ -153,8 +153,8 @@ def _deadline_warning(progress: ScheduleProgress, runs: list[Execution], now: fl
         if deadline and now > deadline:
             return f"execution {x.id} should have ended by {time_text(deadline)}"
         if deadline and (x.started_at or now) + usual_s > deadline:
-            usual = f"runs take {usual_s:.0f} s from their first step"
-            return f"execution {x.id} should end by {time_text(deadline)}, and {usual}"
+            usual = f"runs usually take {usual_s:.0f} s from their first step"
+            return f"execution {x.id} should end by {time_text(deadline)}, but {usual}"
     return ""
 
 
@@ -172,11 +172,11 @@ def _eta_warning(leader: Coordinator, runs: list[Execution], upcoming: list[Sche
         if end is None:
             continue
         earliest, latest = end[0] + clock_offset_s, end[1] + clock_offset_s
-        text = f"execution {x.id} is expected to end from {time_text(earliest)} to {time_text(latest)}"
+        text = f"execution {x.id} is expected to end between {time_text(earliest)} and {time_text(latest)}"
         if starter.late and latest > starter.late:
-            return f"{text}, and should by {time_text(starter.late)}"
+            return f"{text}, but should end by {time_text(starter.late)}"
         if blocks_next and due is not None and earliest > due.start:
-            return f"{text}: the run of {time_text(due.time)} would be skipped"
+            return f"{text}: the run at {time_text(due.time)} would be skipped"
     return ""
 
 

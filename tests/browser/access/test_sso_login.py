@@ -115,7 +115,7 @@ def test_a_login_started_by_another_tab_or_user_is_rejected(guest: Page) -> None
     guest.evaluate("begun => sessionStorage.setItem('thaiyyal.begun', begun)", begun)
     guest.goto("about:blank")
     guest.goto("/?code=stolen&state=of-another")
-    expect(guest.get_by_text("is not that of the login which this tab has begun")).to_be_visible()
+    expect(guest.get_by_text("does not match the login that was started in this tab")).to_be_visible()
     assert "stolen" not in guest.url
     assert session_item(guest, "token") == "None"
 
@@ -178,7 +178,7 @@ def test_who_needs_a_fresh_login_keeps_the_old_one_and_what_they_have_typed(
     asked: list[str] = []
     guest.on("request", lambda request: asked.append(request.url))
     note = guest.locator("main").get_by_role("alert")
-    expect(note).to_contain_text("This needs a fresh login")
+    expect(note).to_contain_text("A fresh login is required")
     expect(guest.get_by_role("dialog")).to_have_count(0)
     guest.get_by_role("link", name="Workflows").click()
     expect(guest.get_by_role("heading", name="Workflows")).to_be_visible()

@@ -137,7 +137,7 @@ def test_a_workflows_time_paths_and_slowdown_causes_are_reachable_by_keyboard(vi
     keys.pick("Compare", "Two v")
     expect(page.get_by_role("heading", name="Version 2 of order is slower")).to_be_visible()
     expect(page.get_by_role("list", name="Where it comes from")).to_contain_text("pack: an attempt takes")
-    expect(rows(page, "Executions compared").last).to_contain_text("no difference can be told")
+    expect(rows(page, "Executions compared").last).to_contain_text("no significant difference")
     assert "versions=1%2C2" in page.url
     check_page(page)
 

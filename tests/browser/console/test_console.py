@@ -109,7 +109,7 @@ def test_a_step_that_failed_says_why_and_is_redriven_with_another_input(page: Pa
     page.get_by_label("card").fill("4242 01/20")
     page.get_by_role("button", name="Start", exact=True).click()
     why = page.get_by_label("Why it waits")
-    expect(why).to_contain_text("charge failed for good")
+    expect(why).to_contain_text("charge failed permanently")
     execution = page.url
     why.get_by_role("link", name="Look at the dead letter").click()
     page.locator(".letters .extent .row").click()
@@ -286,7 +286,9 @@ def test_a_yaml_file_is_opened_and_warnings_appear_beside_its_steps(page: Page) 
     expect(page.get_by_role("heading", name="Versions")).to_be_visible()
     expect(page.locator(".verdict")).to_have_text(doubt)
     page.locator(".verdict").get_by_role("button", name="both").click()
-    expect(page.locator(".panel .note")).to_contain_text("its input now comes from the first edge that is taken")
+    expect(page.locator(".panel .note")).to_contain_text(
+        "its input now comes from the first edge that is taken"
+    )
 
 
 ASKS: dict[str, Any] = {
@@ -367,14 +369,14 @@ def test_a_quorum_approval_shows_who_has_approved_and_how_many_are_missing(
         stranger.goto(f"/#/executions/{asked.id}")
         stranger.get_by_role("button", name="Decide…").click()
         stranger.get_by_role("button", name="Approve").click()
-        expect(why).to_contain_text(f"agreed, and {missing} more must")
+        expect(why).to_contain_text(f"approved, and {missing} more must")
     why.get_by_role("button", name="boss").click()
     expect(stranger.get_by_label("Step boss")).to_contain_text("dora, emil agreed, 1 more must")
 
 
 REASONS = {
     "signal": r"manager waiting for an answer since .*Decide…",
-    "no_worker": r"render no live worker takes queue gpu with gpu=yes",
+    "no_worker": r"render no live worker serves queue gpu with gpu=yes",
     "breaker": r"carrier breaker open for host 127\.0\.0\.1:",
     "rate": r"send .*rate",
 }

@@ -109,7 +109,7 @@ async def test_get_runs_queries_and_no_mutation(me: RawGraphQLClient) -> None:
             transcribed("json_depth_max"),
         ),
         ({"query": "subscription { changes { cursor } }"}, 200, transcribed("text/event-stream")),
-        ({"documentId": "sha256:00"}, 200, transcribed("documents put")),
+        ({"documentId": "sha256:00"}, 200, transcribed("documents set")),
     ],
 )
 async def test_an_invalid_request_gets_an_error_with_advice(

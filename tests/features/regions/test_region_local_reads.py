@@ -133,7 +133,7 @@ async def test_a_region_that_is_cut_off_reads_but_not_what_it_knows_to_have_chan
         await status_at(rig["b2"], other, wait_s=20)
     with pytest.raises(Unavailable, check=transcribed()):
         await status_at(rig["b1"], await start(rig["a1"]))
-    with pytest.raises(Unavailable, match="reaches 1 of 3 voters"):
+    with pytest.raises(Unavailable, match="can reach 1 of 3 voters"):
         await read(rig["b1"].engine.call_leader(CancelExecution(other)))
 
 

@@ -127,11 +127,11 @@ async def test_a_silent_node_accepts_only_valid_messages_from_voters():
         for each in meshes[1:]:
             each.set_address("a", f"127.0.0.1:{port}")
         encode = msgspec.msgpack.encode
-        with pytest.raises(Unavailable, match="answered 403"):
+        with pytest.raises(Unavailable, match="returned status 403"):
             await worker.send("a", encode(silent(term=5)))
         elsewhere = DrillMessage(1, "us", 5, "be_silent", 10, 4)
         for word in (b"\xc1", *map(encode, (silent(1e9, term=5), silent(term=4), elsewhere))):
-            with pytest.raises(Unavailable, match="answered 400"):
+            with pytest.raises(Unavailable, match="returned status 400"):
                 await leader.send("a", word)
         assert not a.reason
         assert msgspec.msgpack.decode(

@@ -25,7 +25,7 @@ from thaiyyal.client import RetrySettings, SyncClient
 
 ROOT = Path(__file__).resolve().parents[3]
 STOP_TIMEOUT_S = 30.0
-PORT_LOST = "a port that was free a moment ago"
+PORT_LOST = "another process took a port while the node was starting"
 
 
 class NodeProcess:

@@ -401,7 +401,7 @@ async def test_an_open_api_accepts_its_public_host_name_and_rejects_others(tenan
             async with served.http.get("/v1/status", headers={"Host": host}) as response:
                 assert response.status == status, host
                 problem = await response.json(content_type=None)
-            assert status == 200 or "without `--api-open`" in problem["what_to_do"]
+            assert status == 200 or "remove `--api-open`" in problem["what_to_do"]
 
 
 @pytest.mark.parametrize(

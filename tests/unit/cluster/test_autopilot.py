@@ -269,7 +269,7 @@ def test_a_draining_leader_alone_gives_its_vote_to_the_only_learner() -> None:
 def test_when_all_drain_nothing_is_done_and_it_says_so() -> None:
     driver = AutopilotDriver()
     assert driver.stay(100, voter("n1", draining=True)) == []
-    assert "n1 drains" in driver.look(voter("n1", draining=True)).next
+    assert "n1 is draining" in driver.look(voter("n1", draining=True)).next
 
 
 def test_a_voter_that_was_removed_loses_its_vote() -> None:

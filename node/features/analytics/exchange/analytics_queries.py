@@ -103,7 +103,7 @@ class ListParts(AnalyticsQuery[list[TablePart]], frozen=True):
         _check_unrestricted(tables)
         if len(tables.parts) > limits.parts_listed_max:
             text = f"the tables have more than {limits.parts_listed_max} parts (limit: parts_listed_max)"
-            raise TooLarge(f"{text}; copy each tenant into a directory of its own")
+            raise TooLarge(f"{text}; copy each tenant into a separate directory")
         return list(tables.parts)
 
 
@@ -125,7 +125,7 @@ class GetPartFile(AnalyticsQuery[int], frozen=True, tag="GiveFile"):
         files = [file for part in parts for file in part.files if file.table == self.table]
         if not files:
             raise NotFound(
-                "this voter has no such file; it may have been merged with others: list them again"
+                "this voter has no such file; it may have been merged with others, so list the files again"
             )
         path = parts[0].path(self.table)
         # The IOException cause makes the reader report the file for quarantine and repair.
@@ -141,6 +141,7 @@ class GetPartFile(AnalyticsQuery[int], frozen=True, tag="GiveFile"):
 def _check_unrestricted(tables: AnalyticsViews) -> None:
     if not tables.is_whole:
         raise Forbidden(
-            "a file has rows of all workflows, and rules hide some of them from you; ask with a login that may read "
-            "all, or take what you may read by `thaiyyal-node analytics export`"
+            "each file has rows of all workflows, and access rules hide some of them from you; use a login "
+            "that may read all workflows, or export the ones you may read with `thaiyyal-node analytics "
+            "export`"
         )

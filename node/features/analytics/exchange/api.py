@@ -87,7 +87,7 @@ _WITHHELD_IN_HEADER_MAX: Final = 3
 _GAPS_IN_HEADER_MAX: Final = 8  # Proxies accept 4 KiB of headers.
 
 
-AllTenants = Annotated[BooleanFlag, Doc("Of all tenants; it needs a role that holds for all.")]
+AllTenants = Annotated[BooleanFlag, Doc("Include all tenants. Requires a role for all tenants.")]
 
 
 class _TransferLimiter:
@@ -104,7 +104,7 @@ class _TransferLimiter:
             (self._counts.total(), limits.transfers_max, "transfers_max"),
         ):
             if count >= count_max:
-                text = f"{count_max} exports, copies and imports are under way at this node (limit: {limit})"
+                text = f"{count_max} exports, copies and imports are already running on this node (limit: {limit})"
                 raise Overloaded(text, limit=limit, retry_after_s=5.0)
         self._counts[tenant] += 1
         try:
@@ -147,7 +147,7 @@ async def _stream(
 def _parse_tags(text: str) -> tuple[str, ...]:
     tags = tuple(dict.fromkeys(filter(None, map(str.strip, text.split(",")))))
     if len(tags) > limits.export_tags_max:
-        raise ValueError(f"names more than {limits.export_tags_max} (limit: export_tags_max)")
+        raise ValueError(f"has more than {limits.export_tags_max} tags (limit: export_tags_max)")
     return tags
 
 
@@ -165,16 +165,23 @@ async def export(
     call: Call,
     *,
     workflow: Annotated[
-        str | None, Doc("Its executions; without it those of all that the caller may read.")
+        str | None,
+        Doc("Export only this workflow's executions. Defaults to all workflows that the caller may read."),
     ] = None,
-    format: Annotated[Format, Doc("Without it `parquet`. `ocel` is OCEL 2.0 in JSON.")] = "parquet",
-    table: Annotated[TableName, Doc("Of `parquet` and `csv`; without it `executions`.")] = "executions",
+    format: Annotated[
+        Format, Doc("The file format. Defaults to `parquet`. `ocel` is OCEL 2.0 in JSON.")
+    ] = "parquet",
+    table: Annotated[
+        TableName, Doc("The table to export as `parquet` or `csv`. Defaults to `executions`.")
+    ] = "executions",
     tags: Annotated[
         tuple[str, ...],
         Parse(_parse_tags),
-        Doc("Of `ocel`: the tags whose values are objects, with commas between them."),
+        Doc("For `ocel`: a comma-separated list of the tags whose values become objects."),
     ] = (),
-    starts: Annotated[BooleanFlag, Doc("Of `xes`: the start of an attempt is an event of its own.")] = False,
+    starts: Annotated[
+        BooleanFlag, Doc("For `xes`: export the start of each attempt as a separate event.")
+    ] = False,
     period: Period,
 ) -> AnyReply:
     """Export ended executions as a Parquet, CSV, XES or OCEL 2.0 file.
@@ -184,7 +191,9 @@ async def export(
     """
     for parameter, formats in _FORMATS_BY_PARAMETER.items():
         if parameter in call.query() and format not in formats:
-            raise invalid_query(parameter, f"is for the format {' or '.join(formats)}, not for {format}")
+            raise invalid_query(
+                parameter, f"applies only to the format {' or '.join(formats)}, not to {format}"
+            )
     since, until = period.bounds(workflow=workflow or "")
     analytics_query = ExportExecutions(format, workflow or None, since, until, table, tags, starts)
     kind, extension = _TYPES[format]
@@ -226,11 +235,11 @@ class AnalyticsLog(Struct, frozen=True):
     """An imported event log."""
 
     name: str
-    workflow: Annotated[str, Doc("What the tables call it.")]
+    workflow: Annotated[str, Doc("The log's name in the `workflow` column of the tables.")]
     cases: Count
     events: Count
     bytes: Count
-    since: Annotated[Timestamp, Doc("The first end of a case.")]
+    since: Annotated[Timestamp, Doc("The time at which the earliest case ended.")]
     until: Annotated[Timestamp, Doc("The last.")]
     by: str
     imported_at: Timestamp
@@ -266,7 +275,7 @@ class AnalyticsLog(Struct, frozen=True):
     row="analytics_logs name",
 )
 async def put_log(
-    call: Call, *, replace: Annotated[BooleanFlag, Doc("In the place of another log of this name.")] = False
+    call: Call, *, replace: Annotated[BooleanFlag, Doc("Replace an existing log of this name.")] = False
 ) -> AnalyticsLog:
     """Import an XES event log, optionally gzip-compressed, as the workflow `log/NAME`.
 
@@ -292,16 +301,19 @@ async def put_log(
 def _log_name(call: Call) -> str:
     name = call.parameters["name"]
     if not _LOG_NAME.fullmatch(name):
-        text = "a log's name has up to 100 letters, digits, dots, dashes and underscores, and begins with a letter"
+        text = (
+            "a log name must have at most 100 letters, digits, dots, dashes and underscores, and start with "
+            "a letter"
+        )
         raise RequestInvalid(f"{text} or a digit; got {name[:120]!r}", status=400)
     return name
 
 
 async def _receive(call: Call, path: Path) -> None:
     if call.request.headers.get("Content-Type", "").lower().startswith("multipart/"):
-        what_to_do = "Send the file itself: with curl, -T FILE in the place of -F."
+        what_to_do = "Send the file as the request body. With curl, use -T FILE instead of -F."
         raise ApiError("unsupported_media_type", "the body is a form", what_to_do=what_to_do)
-    text = f"the log has more than {limits.upload_bytes_max} bytes (limit: upload_bytes_max); pack it by gzip"
+    text = f"the log is larger than {limits.upload_bytes_max} bytes (limit: upload_bytes_max); compress it with gzip"
     try:
         await receive_to_file(call, path, limits.upload_bytes_max, TooLarge(text))
     except ConnectionError:
@@ -320,7 +332,7 @@ async def _register_and_replicate(call: Call, put: PutImportedLogMutation) -> Im
     if not is_majority(reasons):
         details = "; ".join(f"{voter}: {reason}" for voter, reason in reasons.items() if reason)
         raise OutcomeUnknown(
-            f"the log is listed, but too few voters have its rows ({details}); import it again"
+            f"the log is listed, but too few voters have stored its rows ({details}); import it again"
         )
     return log
 
@@ -384,7 +396,7 @@ class AnalyticsFiles(Struct, frozen=True):
 async def get_files(
     call: Call,
     *,
-    node: Annotated[str, Doc("The voter whose files are wanted; without it any.")] = "",
+    node: Annotated[str, Doc("The voter whose files are listed. Defaults to any voter.")] = "",
     all_tenants: AllTenants = False,
 ) -> AnalyticsFiles:
     """List the current Parquet files of one voter. The caller must be allowed to read all workflows."""
@@ -423,14 +435,14 @@ async def get_file(
     node: Annotated[
         str,
         Parse(_not_empty),
-        IfInvalid("is needed: each voter has files of its own"),
-        Doc("The voter that has listed it."),
+        IfInvalid("is required, because each voter has its own files"),
+        Doc("The voter that listed the file."),
     ],
     day: Annotated[
         date,
         Parse(date.fromisoformat),
-        IfInvalid("must be the file's day, as 2026-11-01"),
-        Doc("As it was listed."),
+        IfInvalid("must be the file's date, such as 2026-11-01"),
+        Doc("The file's date, as given in the list of files."),
     ],
     all_tenants: AllTenants = False,
 ) -> AnyReply:
@@ -447,5 +459,5 @@ async def get_file(
 
 async def _voter(call: Call, voter: str) -> str:
     if voter and voter not in await tables_of(call).voters():
-        raise NotFound(f"{voter[:100]!r} is no voter; `thaiyyal-node cluster members` shows them")
+        raise NotFound(f"{voter[:100]!r} is not a voter; `thaiyyal-node cluster members` lists the voters")
     return voter

@@ -34,14 +34,14 @@ from node.features.analytics.exchange.xes_reader import (
 from node.features.analytics.schema import IMPORTED, ExecutionRow, RowBatch, StepRow
 
 NOTES: Final = {
-    "empty_cases": "cases without events, which are left out",
-    "stray_events": "events outside of any case, which are left out",
-    "unnamed_cases": "cases without a name, which have their number for one",
-    "repeated_names": "cases with the name of an earlier one, which have their number behind it",
+    "empty_cases": "cases without events (skipped)",
+    "stray_events": "events outside any case (skipped)",
+    "unnamed_cases": "cases without a name (named by their number)",
+    "repeated_names": "cases with a duplicate name (their number was appended)",
     "unnamed_events": "events without a name",
-    "untimed_events": "events without a time, which have that of their neighbour, or 1970",
-    "zoneless_times": "times without a zone, which are taken for UTC",
-    "left_attributes": "attributes of cases that are no facts, being too long or too many",
+    "untimed_events": "events without a time (given the time of an adjacent event, or 1970)",
+    "zoneless_times": "times without a time zone (read as UTC)",
+    "left_attributes": "case attributes that are too long or too many (not imported as facts)",
 }
 UNNAMED: Final = "(without a name)"
 facts_max: Final = 20
@@ -272,7 +272,7 @@ def _parse_nonstandard_time(line: int, text: str) -> datetime:
         return datetime.fromisoformat(normalized) + timedelta(days=midnights)
     except (ValueError, OverflowError):
         raise invalid_log_error(
-            line, f"{text[:50]!r} is no time of XES; write it as 2026-11-01T08:00:00+01:00"
+            line, f"{text[:50]!r} is not a valid XES timestamp; use the form 2026-11-01T08:00:00+01:00"
         ) from None
 
 

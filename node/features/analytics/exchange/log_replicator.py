@@ -85,7 +85,7 @@ class ImportedLogReplicator:
         Return each voter's failure reason, or "" if it succeeded.
         """
         voters = await self._tables.voters()
-        reasons = dict.fromkeys(voters, "it has not answered in time")
+        reasons = dict.fromkeys(voters, "it did not respond in time")
 
         async def sync_voter(voter: str) -> None:
             try:
@@ -106,7 +106,7 @@ class ImportedLogReplicator:
     async def _on_offered(self, caller: str, payload: bytes) -> AsyncIterator[bytes]:
         request = msgspec.msgpack.decode(payload, type=PartFileRequest)
         if request.part not in self._offered:
-            raise NotFound(f"node {self._tables.node.node_id} offers no part {request.part}")
+            raise NotFound(f"node {self._tables.node.node_id} has no part {request.part}")
         part, folder = self._offered[request.part]
         async with contextlib.aclosing(read_file_chunks(folder / part.file_name(request.table))) as chunks:
             async for chunk in chunks:
@@ -159,7 +159,8 @@ class _LogReconciler:
             except (ThaiyyalError, sqlite3.Error) as error:
                 reasons = {"": str(error)}
                 log.debug(
-                    "imported logs were not compared", extra={"event": "analytics.logs", "error": str(error)}
+                    "cannot synchronize the imported logs",
+                    extra={"event": "analytics.logs", "error": str(error)},
                 )
             due_at = loop.time() + backoff_s(failures, _RETRY_S, _RETRY_S_MAX) if reasons else math.inf
             failures = failures + 1 if reasons else 0
@@ -197,7 +198,7 @@ class _LogReconciler:
                     "tenant": row.converted.part.tenant,
                     "error": reason,
                 }
-                log.warning("an imported log is missing here; it will be tried again", extra=about)
+                log.warning("an imported log is missing on this node; retrying later", extra=about)
         return reasons
 
     async def _catch_up(self) -> None:
@@ -207,13 +208,13 @@ class _LogReconciler:
         """
         position = await fetch_leader_position(self._node)
         if position is None:
-            raise Unavailable("no leader says which logs there are")
+            raise Unavailable("no leader is available to list the imported logs")
         try:
             async with asyncio.timeout(_APPLIED_TIMEOUT_S):
                 while self._coordinator.replica.applied_index < position.applied_index:  # noqa: ASYNC110 - milliseconds
                     await asyncio.sleep(_APPLIED_POLL_S)
         except TimeoutError:
-            raise Unavailable("it is behind the leader") from None
+            raise Unavailable("it lags behind the leader") from None
 
     async def _fetch(self, row: ImportedLog) -> str:
         """Fetch a log's part from any node that has it. Return the failure reason, or "" on success."""

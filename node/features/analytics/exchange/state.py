@@ -84,8 +84,8 @@ class PutImportedLog(Command, frozen=True, tag=370):
         logs, key = IMPORTED_LOGS.of(context.state), (self.tenant, self.name)
         known = logs.get(key)
         if known is not None and not self.replaces and known.converted.digest != self.converted.digest:
-            text = f"there is another log with the name {self.name}"
-            raise Refusal("conflict", f"{text}; give this one another, or say --replace (`replace=1`)")
+            text = f"a log named {self.name} already exists"
+            raise Refusal("conflict", f"{text}; choose another name, or use --replace (`replace=1`)")
         self._check_quota([log.converted.part for other, log in logs.items() if other != key])
         log = logs[key] = ImportedLog(self.converted, self.node, self.by, context.now)
         return log
@@ -95,10 +95,10 @@ class PutImportedLog(Command, frozen=True, tag=370):
         if len(own) >= limits.logs_of_tenant_max:
             raise _quota_error(f"this tenant has {len(own)} imported logs", "logs_of_tenant_max")
         if sum(own) + size > limits.log_bytes_of_tenant_max:
-            text = f"the logs of this tenant would take more than {limits.log_bytes_of_tenant_max} bytes"
+            text = f"the logs of this tenant would use more than {limits.log_bytes_of_tenant_max} bytes"
             raise _quota_error(text, "log_bytes_of_tenant_max")
         if sum(part.bytes for part in others) + size > self.bytes_max:
-            text = f"the logs of all tenants would take more than {self.bytes_max} bytes"
+            text = f"the logs of all tenants would use more than {self.bytes_max} bytes"
             raise _quota_error(text, f"1/{limits.LOGS_SHARE} of analytics_bytes_max")
 
     def audit_description(self) -> AuditDescription:
@@ -107,7 +107,9 @@ class PutImportedLog(Command, frozen=True, tag=370):
 
 def _quota_error(text: str, limit: str) -> Refusal:
     """Return a `conflict` error for an exceeded limit. With `overloaded`, clients would upload the file again."""
-    return Refusal("conflict", f"{text} (limit: {limit}); delete one: `thaiyyal-node analytics logs list`")
+    return Refusal(
+        "conflict", f"{text} (limit: {limit}); delete one of the logs in `thaiyyal-node analytics logs list`"
+    )
 
 
 class DeleteImportedLog(Command, frozen=True, tag=371):
@@ -121,7 +123,7 @@ class DeleteImportedLog(Command, frozen=True, tag=371):
         logs = IMPORTED_LOGS.of(context.state)
         known = logs.get((self.tenant, self.name))
         if known is None:
-            text = f"there is no imported log {self.name}; `thaiyyal-node analytics logs list` has them"
+            text = f"there is no imported log {self.name}; `thaiyyal-node analytics logs list` lists them"
             raise Refusal("not_found", text)
         del logs[self.tenant, self.name]
         return known

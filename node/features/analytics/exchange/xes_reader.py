@@ -70,7 +70,7 @@ def invalid_log_error(line: int, text: str) -> RequestInvalid:
 
 def log_limit_error(count_max: int, what: str, limit: str) -> TooLarge:
     """Return the error for a log that exceeds a limit."""
-    return TooLarge(f"the log has more than {count_max} {what} (limit: {limit}); import a part of it")
+    return TooLarge(f"the log has more than {count_max} {what} (limit: {limit}); import only part of it")
 
 
 class XesReader:
@@ -119,10 +119,10 @@ class XesReader:
         except expat.ExpatError as error:
             text = f"column {error.offset + 1}: {expat.ErrorString(error.code)}"
             raise invalid_log_error(
-                error.lineno, f"{text}; XES is XML, and this is none, or is cut off"
+                error.lineno, f"{text}; the file is not valid XML, or is truncated"
             ) from None
         except (EOFError, zlib.error, gzip.BadGzipFile) as error:
-            raise invalid_log_error(0, f"its gzip is damaged, or is cut off ({error})") from None
+            raise invalid_log_error(0, f"the gzip data is damaged or truncated ({error})") from None
         yield from self._completed_traces
 
     def _texts(self) -> Iterator[str]:
@@ -142,20 +142,18 @@ class XesReader:
                 before = (
                     error.object[: error.start].count(b"\n") if isinstance(error, UnicodeDecodeError) else 0
                 )
-                text = f'it is not {encoding}; name its encoding in its first line, as encoding="ISO-8859-1"'
+                text = f'it is not {encoding}; declare its encoding in the first line, such as encoding="ISO-8859-1"'
                 raise invalid_log_error(self._parser.CurrentLineNumber + before, text) from None
 
     def _open(self) -> BufferedIOBase:
         with self._path.open("rb") as file:
             head = file.read(4)
         if head == b"PK\x03\x04":
-            raise invalid_log_error(0, "it is a ZIP archive; unpack it, and send the .xes or .xes.gz in it")
+            raise invalid_log_error(0, "it is a ZIP archive; extract it, and send the .xes or .xes.gz file")
         return gzip.open(self._path) if head.startswith(b"\x1f\x8b") else self._path.open("rb")
 
     def _on_document_type(self, *_: object) -> NoReturn:
-        raise invalid_log_error(
-            self._parser.CurrentLineNumber, "XES has no <!DOCTYPE>, and none is read; take it out"
-        )
+        raise invalid_log_error(self._parser.CurrentLineNumber, "<!DOCTYPE> is not allowed in XES; remove it")
 
     def _on_start(self, tag: str, attributes: dict[str, str]) -> None:
         depth = self._depth = self._depth + 1
@@ -172,10 +170,10 @@ class XesReader:
             self._on_log_child(tag.rpartition(":")[2], attributes)
         elif depth == 1 and tag.rpartition(":")[2] != "log":
             raise invalid_log_error(
-                self._parser.CurrentLineNumber, f"XES begins with <log>, and this with <{tag[:50]}>"
+                self._parser.CurrentLineNumber, f"an XES file must start with <log>, not <{tag[:50]}>"
             )
         elif depth > limits.depth_max:
-            raise log_limit_error(limits.depth_max, "elements within each other", "depth_max")
+            raise log_limit_error(limits.depth_max, "levels of nested elements", "depth_max")
 
     def _on_log_child(self, tag: str, attributes: dict[str, str]) -> None:
         self._is_in_globals = tag == "global" and attributes.get("scope", "event") == "event"
@@ -218,7 +216,9 @@ def _encoding_of(head: bytes) -> str:
     try:
         is_like_ascii = b"<log>".decode(encoding) == "<log>"
     except LookupError:
-        raise invalid_log_error(1, f"the encoding {encoding} is not known; save it as UTF-8") from None
+        raise invalid_log_error(
+            1, f"the encoding {encoding} is not supported; save the file as UTF-8"
+        ) from None
     except UnicodeError:
         is_like_ascii = False
     return encoding if is_like_ascii else "UTF-8"  # Tools that write XML to a string declare UTF-16.

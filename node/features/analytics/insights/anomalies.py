@@ -80,14 +80,14 @@ class Anomaly(Struct, frozen=True):
         """The description for the user."""
         worst, release = self.worst, self.release
         if self.measure == "time":
-            text = f"the median of {worst.attempts:,} attempts took {_seconds(worst.value)}, against "
+            text = f"the median of {worst.attempts:,} attempts was {_seconds(worst.value)}, compared with "
             text += f"{_seconds(worst.usual)} ± {_seconds(worst.deviation)}"
         else:
-            text = f"{worst.value:.1%} of {worst.attempts:,} first attempts failed, against "
+            text = f"{worst.value:.1%} of {worst.attempts:,} first attempts failed, compared with "
             text += f"{worst.usual:.1%} ± {worst.deviation:.1%}"
-        text += f" in the same hour of {len(worst.before)} weeks before"
+        text += f" in the same hour of the previous {len(worst.before)} weeks"
         if release is not None:
-            text += f"; likely cause: version {release.version}, which followed {release.previous}"
+            text += f"; likely cause: version {release.version}, which replaced {release.previous}"
         return text
 
 
@@ -99,9 +99,17 @@ class AnomalyReport(Struct, frozen=True):
     """
 
     anomalies: list[Anomaly]
-    found: Annotated[Count, Doc("With those beyond `limit`.")]
-    hours_judged: Annotated[Count, Doc("Of all steps. Where it is 0, no anomalies say nothing.")]
-    hours_without_past: Annotated[Count, Doc("They have enough attempts, but too few weeks before them.")]
+    found: Annotated[Count, Doc("The total number of anomalies, including those beyond `limit`.")]
+    hours_judged: Annotated[
+        Count,
+        Doc(
+            "The number of hours analyzed, summed over all steps. If it is 0, an empty result is inconclusive."
+        ),
+    ]
+    hours_without_past: Annotated[
+        Count,
+        Doc("The number of hours that have enough attempts, but too few earlier weeks to compare with."),
+    ]
 
 
 class AnomalyScope(NamedTuple):
@@ -194,8 +202,8 @@ def _load_hourly_stats(
         )
         remaining -= len(rows)
         if remaining < 0:
-            text = f"there are more than {hours_max:,} hours of steps to look at (limit: hours_max)"
-            raise TooLarge(f"{text}; name a workflow, or a shorter period")
+            text = f"the query covers more than {hours_max:,} step-hours (limit: hours_max)"
+            raise TooLarge(f"{text}; specify a workflow or a shorter period")
         for workflow, step, at, *hour in rows:
             found[workflow, step][at] = HourlyStepStats(*hour)
     return found

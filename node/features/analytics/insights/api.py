@@ -45,10 +45,10 @@ _TWO_VERSIONS: Final = re.compile(r" *([1-9]\d{0,8}) *, *([1-9]\d{0,8}) *", re.A
 
 Workflow = Annotated[
     str,
-    IfInvalid("is needed; GET /v1/analytics/workflows lists them"),
-    Doc("Its id, or `log/NAME` of an imported log."),
+    IfInvalid("is required; GET /v1/analytics/workflows lists the workflows"),
+    Doc("The workflow id, or `log/NAME` for an imported log."),
 ]
-Version = Annotated[int | None, Meta(ge=1, le=2**31 - 1), Doc("Only this one.")]
+Version = Annotated[int | None, Meta(ge=1, le=2**31 - 1), Doc("Include only this version.")]
 
 
 @Route(
@@ -83,7 +83,9 @@ async def get_paths(
     limit: Annotated[
         int,
         Meta(ge=1, le=variants_max),
-        Doc("So many variants, the most frequent; 20 without. The others are `rare`."),
+        Doc(
+            "The number of most frequent variants to return. Defaults to 20. The rest are counted in `rare`."
+        ),
     ] = 20,
 ) -> AnyReply:
     """List the paths that a workflow's executions took, with their frequency, duration and failures."""
@@ -105,10 +107,18 @@ async def get_comparison(
     *,
     workflow: Workflow,
     versions: Annotated[
-        str | None, Doc("Two, as `3,4`: all their executions, unless a period is given.")
+        str | None,
+        Doc(
+            "The two versions to compare, such as `3,4`. All their executions are included unless a period "
+            "is given."
+        ),
     ] = None,
     periods: Annotated[
-        str | None, Doc(f"Or two periods with a comma, each as {PERIOD_FORMATS}; in UTC.")
+        str | None,
+        Doc(
+            "Two comma-separated periods to compare instead of versions, in UTC. Each has the form "
+            f"{PERIOD_FORMATS}."
+        ),
     ] = None,
     period: Period,
     version: Version = None,
@@ -129,7 +139,9 @@ async def get_comparison(
         since, until = _finite_period(period, workflow, time.time())
         earlier = since - (until - since)
         if earlier < _YEAR_1:
-            raise invalid_query("since", "puts the period to compare with before the year 1; give `periods`")
+            raise invalid_query(
+                "since", "would make the comparison period start before the year 1; use `periods`"
+            )
         a, b = InsightScope(workflow, earlier, since, version), InsightScope(workflow, since, until, version)
     found = await query_analytics(call, CompareScopes(a, b))
     return _rounded_reply(responses.comparison_response(found.value, a, b, found.freshness))
@@ -147,19 +159,24 @@ async def get_anomalies(
     call: Call,
     *,
     workflow: Annotated[
-        str | None, Doc("Its id, or `log/NAME` of an imported log; all workflows without.")
+        str | None, Doc("The workflow id, or `log/NAME` for an imported log. Defaults to all workflows.")
     ] = None,
     period: Period,
     version: Version = None,
-    limit: Annotated[int, Meta(ge=1, le=anomalies_max), Doc("So many, the newest; 100 without.")] = 100,
+    limit: Annotated[
+        int,
+        Meta(ge=1, le=anomalies_max),
+        Doc("The number of most recent anomalies to return. Defaults to 100."),
+    ] = 100,
 ) -> AnyReply:
     """List the hours in which a step was slower or failed more often than in the same hour of earlier weeks."""
     if workflow is None and version is not None:
-        raise invalid_query("version", "is of one workflow; name it with `workflow`")
+        raise invalid_query("version", "requires `workflow`")
     since, until = _finite_period(period, workflow or "", time.time())
     if until - since > period_s_max + 1:  # The start and the end come from two clock readings.
         text = (
-            f"gives more than {period_s_max / DAY_S:g} days (limit: period_s_max); ask for a month at a time"
+            f"gives a period of more than {period_s_max / DAY_S:g} days (limit: period_s_max); request one "
+            "month at a time"
         )
         raise invalid_query("since" if period.last is None else "last", text)
     found = await query_analytics(call, FindAnomalies(workflow, since, until, version, limit))
@@ -171,26 +188,24 @@ async def get_anomalies(
 def _two_versions(text: str) -> tuple[int, int]:
     two = _TWO_VERSIONS.fullmatch(text)
     if two is None or two[1] == two[2]:
-        raise invalid_query("versions", f"must be two different ones, as 3,4, got {text[:50]!r}")
+        raise invalid_query("versions", f"must be two different versions, such as 3,4, got {text[:50]!r}")
     return int(two[1]), int(two[2])
 
 
 def _two_periods(text: str) -> list[tuple[float, float]]:
     if text.count(",") != 1:
-        raise invalid_query("periods", f"must be two, as 2026-11,2026-12, got {text[:50]!r}")
+        raise invalid_query("periods", f"must be two periods, such as 2026-11,2026-12, got {text[:50]!r}")
     periods = [parse_named_period("periods", each) for each in text.split(",")]
     (a_since, a_until), (b_since, b_until) = periods
     if a_since < b_until and b_since < a_until:
-        raise invalid_query(
-            "periods", "overlap, so that executions would be on both sides; give two that do not"
-        )
+        raise invalid_query("periods", "must not overlap, because executions would be counted on both sides")
     return periods
 
 
 def _finite_period(period: Period, workflow: str, now: float) -> tuple[float, float]:
     if workflow.startswith(LOG_PREFIX) and period == Period():
         raise invalid_query(
-            "since", "is needed for an imported log, whose cases may be of any time; give a period"
+            "since", "is required for an imported log, whose cases can be from any time; specify a period"
         )
     since, until = period.bounds()
     if until == math.inf and since >= now:
@@ -201,7 +216,7 @@ def _finite_period(period: Period, workflow: str, now: float) -> tuple[float, fl
 def _reject_combination(name: str, **others: object) -> None:
     for other, value in others.items():
         if value is not None:
-            raise invalid_query(other, f"cannot stand beside `{name}`; give one of them")
+            raise invalid_query(other, f"cannot be combined with `{name}`; give only one of them")
 
 
 def _rounded_reply(response: Struct) -> Reply:

@@ -26,8 +26,8 @@ DifferenceVerdict = Literal["higher", "lower", "no_difference", "too_few"]
 _VERDICTS: Final = {
     "higher": "higher",
     "lower": "lower",
-    "no_difference": "no difference can be told",
-    "too_few": f"too few executions to tell: each side needs {executions_min}",
+    "no_difference": "no significant difference",
+    "too_few": f"too few executions to compare: each side needs {executions_min}",
 }
 
 
@@ -37,7 +37,9 @@ class EstimatedDifference(Struct, frozen=True):
 
     a: float | None
     b: float | None
-    difference: Annotated[float | None, Doc("b less a; the true one lies between `low` and `high`.")]
+    difference: Annotated[
+        float | None, Doc("The estimate of b minus a. The confidence interval is from `low` to `high`.")
+    ]
     low: float | None
     high: float | None
     verdict: DifferenceVerdict

@@ -87,11 +87,13 @@ class OutlierHour(Struct, frozen=True):
     absolute deviation.
     """
 
-    hour: Annotated[Hour, Doc("The worst between them; the numbers are of it.")]
+    hour: Annotated[Hour, Doc("The worst hour of the anomaly. The other numbers refer to this hour.")]
     attempts: Count
-    value: Annotated[float, Doc("The median seconds of an attempt, or the share that failed.")]
+    value: Annotated[
+        float, Doc("The median duration of an attempt in seconds, or the fraction of attempts that failed.")
+    ]
     usual: Annotated[float, Doc("The median of `before`.")]
-    deviation: Annotated[float, Doc("Their median distance from it.")]
+    deviation: Annotated[float, Doc("The median absolute deviation of `before`.")]
     before: Annotated[list[tuple[int, float, int]], Convert(_baseline)]
 
 

@@ -20,10 +20,10 @@ def parse_named_period(name: str, text: str) -> tuple[float, float]:
     """
     first, dots, last = (each.strip() for each in text.partition(".."))
     if not dots and not _NAMED.fullmatch(first):
-        raise invalid_query(name, f"must have periods as {PERIOD_FORMATS}, got {text[:50]!r}")
+        raise invalid_query(name, f"must have periods of the form {PERIOD_FORMATS}, got {text[:50]!r}")
     since, until = _parse_range(name, first)[0], _parse_range(name, last if dots else first)[1]
     if since >= until:
-        raise invalid_query(name, f"has a period that ends before it begins: {text[:80]!r}")
+        raise invalid_query(name, f"has a period that ends before it starts: {text[:80]!r}")
     return since, until
 
 
@@ -40,7 +40,7 @@ def _parse_range(name: str, text: str) -> tuple[float, float]:
             first = date(int(year), int(month), int(day or 1))
             after = first + timedelta(days=1) if day else (first + timedelta(days=31)).replace(day=1)
     except (ValueError, OverflowError):
-        raise invalid_query(name, f"has {text!r}, which is not in the calendar") from None
+        raise invalid_query(name, f"has {text!r}, which is not a valid date") from None
     return _midnight(first), _midnight(after)
 
 

@@ -52,7 +52,7 @@ class CategoryTime(Struct, frozen=True):
 class TimeSpent(Struct, frozen=True):
     """Critical-path time, in total and by category."""
 
-    mean_s: Annotated[Seconds, Doc("On the critical path, as a mean over all executions.")]
+    mean_s: Annotated[Seconds, Doc("The mean time on the critical path, over all executions.")]
     share: Share
     categories: Flattened[TimeCategories]
 
@@ -64,7 +64,9 @@ class StepTime(Struct, frozen=True):
     spent: Flattened[TimeSpent]
     attempts: Count
     failures: Count
-    critical_share: Annotated[Share, Doc("Of its attempts, those on the critical path.")]
+    critical_share: Annotated[
+        Share, Doc("The fraction of the step's attempts that are on the critical path.")
+    ]
 
 
 class Sampling(Struct, frozen=True):
@@ -87,7 +89,7 @@ class AnalyticsTime(Struct, frozen=True):
     kinds: list[CategoryTime]
     steps: list[StepTime]
     outside_steps: TimeSpent
-    part_s: Annotated[Count, Doc("How long each part of `series` is.")]
+    part_s: Annotated[Count, Doc("The length of each interval of `series`.")]
     series: list[BucketTimeBreakdown]
     slowest: list[SlowExecution]
     sampled: Sampling | None
@@ -128,12 +130,12 @@ def time_response(found: TimeBreakdown, scope: InsightScope, freshness: Freshnes
 def _sampled(found: TimeBreakdown) -> Sampling | None:
     notes = []
     if found.quantiles_of < 1:
-        notes.append(f"median and p95 are of a random {found.quantiles_of:.1%} of the executions")
+        notes.append(f"median and p95 are from a random {found.quantiles_of:.1%} sample of the executions")
     if found.steps_of < 1:
         notes.append(
-            f"the steps are estimated from parts of the period that have {found.steps_of:.1%} of the attempts"
+            f"step times are estimated from parts of the period that contain {found.steps_of:.1%} of the attempts"
         )
-    text = f"{'; '.join(notes)}; all else is exact, and so is a shorter period"
+    text = f"{'; '.join(notes)}; all other numbers are exact, and a shorter period needs no sampling"
     return Sampling(found.quantiles_of, found.steps_of, text) if notes else None
 
 
@@ -192,13 +194,18 @@ class AnalyticsPaths(Struct, frozen=True):
     steps: list[StepShare]
     pairs: Annotated[
         list[StepPair],
-        Doc("Of a workflow: how many executions took both steps, in any order. Each pair stands once."),
+        Doc(
+            "For a workflow: the number of executions that ran both steps, in any order. Each pair is listed once."
+        ),
     ]
     follows: Annotated[
         list[Succession],
-        Doc("Of a log: how often one activity came right after another. Null: a case began, or ended."),
+        Doc(
+            "For an imported log: how often one activity directly followed another. Null stands for the "
+            "start or end of a case."
+        ),
     ]
-    is_graph_whole: Annotated[bool, Doc("No bound has cut `steps`, `pairs` or `follows`.")]
+    is_graph_whole: Annotated[bool, Doc("False if `steps`, `pairs` or `follows` was truncated by a limit.")]
     are_quantiles_exact: bool
     freshness: Flattened[Freshness]
 
@@ -249,7 +256,13 @@ class AnalyticsComparison(Struct, frozen=True):
     workflow: str
     a: ComparedSide
     b: ComparedSide
-    confidence: Annotated[Share, Doc("Of each interval; of those in `kinds`, and in `steps`, all together.")]
+    confidence: Annotated[
+        Share,
+        Doc(
+            "The confidence level of each interval. For `kinds` and for `steps`, it applies to all intervals of "
+            "the list jointly."
+        ),
+    ]
     mean_s: EstimatedDifference
     median_s: EstimatedDifference
     failure_rate: EstimatedDifference
@@ -258,8 +271,8 @@ class AnalyticsComparison(Struct, frozen=True):
     split: Annotated[
         DurationDecomposition | None,
         Doc(
-            "The difference of `mean_s`: steps are slower; they are taken more often; one side alone has "
-            "them; executions waited as a whole."
+            "The difference in `mean_s`, split by cause: slower steps, steps that run more often, steps that "
+            "only one side has, and waits of the whole execution."
         ),
     ]
     freshness: Flattened[Freshness]

@@ -136,7 +136,7 @@ def run_to_response(work: Callable[[], object]) -> JobResponse:
         return JobResponse(msgspec.Raw(_encode(work())))
     except _DamagedParts as damaged:
         failure: ThaiyyalError = Unavailable(
-            "a file of the tables is damaged, and is being made again; ask again in a moment"
+            "an analytics file is damaged and is being rebuilt; try again in a moment"
         )
         return JobResponse(failure=serialize_error(0, failure), damaged=damaged.args)
     except ThaiyyalError as error:
@@ -146,7 +146,7 @@ def run_to_response(work: Callable[[], object]) -> JobResponse:
     except (OSError, sqlite3.Error, duckdb.IOException) as error:
         if type(error) is sqlite3.DatabaseError:
             failure = Unavailable(
-                f"a database that analytics reads is damaged ({error}); ask again in a moment"
+                f"a database that analytics reads is damaged ({error}); try again in a moment"
             )
             return JobResponse(failure=serialize_error(0, failure), is_catalog_damaged=True)
         is_full = getattr(error, "errno", 0) in (errno.ENOSPC, errno.EDQUOT) or any(
@@ -154,13 +154,15 @@ def run_to_response(work: Callable[[], object]) -> JobResponse:
         )
         if is_full:
             return JobResponse(
-                failure=serialize_error(0, StorageFull("the disk has no room for analytics; free some space"))
+                failure=serialize_error(
+                    0, StorageFull("not enough disk space for analytics; free some space")
+                )
             )
         return JobResponse(
-            failure=serialize_error(0, Unavailable(f"the files of analytics cannot be used: {error}"))
+            failure=serialize_error(0, Unavailable(f"the analytics files cannot be used: {error}"))
         )
     except Exception as error:
-        failure = ThaiyyalError("analytics has failed by a fault of ours; see the node's log")
+        failure = ThaiyyalError("analytics failed with an internal error; see the node's log")
         # The message is omitted because it may contain user data.
         where = "".join(traceback.format_tb(error.__traceback__)) + type(error).__name__
         return JobResponse(failure=serialize_error(0, failure), fault=where)

@@ -60,15 +60,15 @@ def _parameter_values(tables: AnalyticsViews, statement: str, params: Mapping[st
     [parsed] = tables.connection.extract_statements(statement)
     given = {name.lower(): value for name, value in params.items()}
     if len(given) < len(params):
-        raise RequestInvalid("two of `params` differ in letter case alone; rename one", code=QUERY_INVALID)
+        raise RequestInvalid("two names in `params` differ only in case; rename one", code=QUERY_INVALID)
     for name in sorted(parsed.named_parameters):
         if name.isdigit():
             raise RequestInvalid(
-                "a parameter has a name: write $name, and give it in `params`", code=QUERY_INVALID
+                "parameters must be named: write $name, and give it in `params`", code=QUERY_INVALID
             )
         if name.lower() not in given:
             raise RequestInvalid(
-                f"the query has ${name[:100]}; give its value in `params`", code=QUERY_INVALID
+                f"the query uses ${name[:100]}; give its value in `params`", code=QUERY_INVALID
             )
     return {name: given[name.lower()] for name in parsed.named_parameters}
 
@@ -93,12 +93,12 @@ def _cell(column: str, kind: str) -> str:
 
 
 def _check_size(rows: int, size: int, rows_max: int) -> None:
-    advice = "add them up, or say LIMIT; `thaiyyal-node analytics export` gives all rows as a file"
+    advice = "aggregate the rows or add a LIMIT; `thaiyyal-node analytics export` writes all rows to a file"
     if rows > rows_max:
-        raise TooLarge(f"the answer has more than {rows_max} rows (limit: answer_rows_max): {advice}")
+        raise TooLarge(f"the result has more than {rows_max} rows (limit: answer_rows_max): {advice}")
     if size > limits.answer_bytes_max:
         raise TooLarge(
-            f"the answer has more than {limits.answer_bytes_max} bytes (limit: answer_bytes_max): {advice}"
+            f"the result has more than {limits.answer_bytes_max} bytes (limit: answer_bytes_max): {advice}"
         )
 
 

@@ -35,15 +35,13 @@ def validate_select(connection: Connection, sql: str) -> str:
     """Validate the SQL and return its statement. Raises RequestInvalid, or duckdb.Error if it does not parse."""
     statements = connection.extract_statements(sql)
     if len(statements) != 1:
-        raise _refusal(f"a query is one SELECT, and this has {len(statements) or 'no'} statements")
+        raise _refusal(f"a query must be a single SELECT, but this has {len(statements) or 'no'} statements")
     [statement] = statements
     if statement.type != duckdb.StatementType.SELECT:
         if re.search(r"\bpivot\b", sql, re.IGNORECASE):
-            raise _refusal(
-                "a PIVOT has to name its columns here: write `ON status IN ('completed', 'failed')`"
-            )
+            raise _refusal("a PIVOT must list its columns, as in `ON status IN ('completed', 'failed')`")
         raise _refusal(
-            f"a query is one SELECT, and this is {statement.type.name}: the tables can only be read"
+            f"a query must be a single SELECT, but this is {statement.type.name}: the tables are read-only"
         )
     [(text,)] = connection.execute("SELECT json_serialize_sql(?::VARCHAR)", [sql]).fetchall()
     try:
@@ -51,7 +49,7 @@ def validate_select(connection: Connection, sql: str) -> str:
     except (msgspec.DecodeError, RecursionError):
         raise _refusal("the query is nested too deeply") from None
     if tree["error"]:
-        raise _refusal(f"a query is one SELECT: {tree['error_message']}")
+        raise _refusal(f"a query must be a single SELECT: {tree['error_message']}")
     for each in _objects(tree):
         _check(each)
     return str(statement.query)
@@ -74,7 +72,7 @@ def _check(each: dict[str, Any]) -> None:
         return
     if kind.endswith("_NODE") and kind not in _ALLOWED_NODES:
         raise _refusal(
-            f"a query is one SELECT, and this has {kind.split('_')[0]} in it: the tables can only be read"
+            f"a query must be a single SELECT, but this contains {kind.split('_')[0]}: the tables are read-only"
         )
     if (
         kind == "TABLE_FUNCTION"

@@ -82,13 +82,13 @@ class AnalyticsProcess(SupervisedHelper):
                 result = await self._wait_for_result(process, s_max)
         except (OSError, EOFError, RuntimeError, msgspec.MsgspecError) as error:
             about = {"event": "analytics.process_lost", "kind": self._kind, "error": type(error).__name__}
-            log.warning("a process of analytics has ended", extra=about)
+            log.warning("an analytics process exited", extra=about)
             raise AnalyticsProcessLost(
-                "a process of analytics has ended in the midst of this; the next gets another"
+                "the analytics process exited during this request; the next request starts a new one"
             ) from error
         if result.fault:
             log.error(
-                "analytics failed by a fault of ours",
+                "analytics failed with an internal error",
                 extra={"event": "analytics.fault", "trace": result.fault},
             )
         return result
@@ -114,7 +114,7 @@ class AnalyticsProcess(SupervisedHelper):
         try:
             while not (await asyncio.wait([response], timeout=_POLL_S))[0]:
                 if loop.time() > deadline:
-                    text = f"the query takes more than {s_max:g} s (limit: query_s_max); {limits.NARROW_QUERY_HINT}"
+                    text = f"the query took more than {s_max:g} s (limit: query_s_max); {limits.NARROW_QUERY_HINT}"
                     raise TooLarge(text)
                 if self.memory_bytes() > self._memory_bytes_max:
                     raise TooLarge(
@@ -188,7 +188,8 @@ class ReaderPool(HelperPool[AnalyticsProcess]):
 
 def _overloaded_error(count_max: int, what: str, limit: str) -> Overloaded:
     return Overloaded(
-        f"{count_max} {what} are under way at this node (limit: {limit}); ask again in a moment", limit=limit
+        f"{count_max} {what} are already running on this node (limit: {limit}); try again in a moment",
+        limit=limit,
     )
 
 
@@ -200,7 +201,7 @@ async def work_folder(folder: Path) -> AsyncIterator[Path]:
         folder.mkdir(mode=0o700, exist_ok=True)  # noqa: ASYNC240 - microseconds
         (folder / work).mkdir(mode=0o700, parents=True)
     except OSError as error:
-        raise StorageFull(f"analytics cannot make a folder to work in: {error.strerror}") from error
+        raise StorageFull(f"analytics cannot create its working directory: {error.strerror}") from error
     try:
         yield work
     finally:

@@ -33,7 +33,7 @@ def _validation_error(tables: AnalyticsViews, sql: str) -> str:
         statement = validate_select(tables.connection, sql)
         names = tables.connection.extract_statements(statement)[0].named_parameters
         if any(name.isdigit() for name in names):
-            return "a parameter has a name: write $name"
+            return "parameters must be named: write $name"
         tables.connection.sql(statement, params=dict.fromkeys(names) or None).columns  # noqa: B018 - it binds
     except RequestInvalid as error:
         return error.message

@@ -193,7 +193,7 @@ async def put_dashboard(call: Call, body: DashboardBody) -> NamedDashboard:
     for index, each in enumerate(body.panels):
         if (each.query is None) == (each.sql is None):
             raise invalid_value(
-                f"panels[{index}]", "give `query`, the name of a saved one, or `sql`: one of the two"
+                f"panels[{index}]", "give either `query` (the name of a saved query) or `sql`"
             )
     await _validate_sql(
         call, {f"panels[{at}].sql": each.sql for at, each in enumerate(body.panels) if each.sql}
@@ -222,7 +222,7 @@ def _key(call: Call) -> tuple[str, str]:
     call.query()
     if not re.fullmatch(_NAME, call.parameters["name"]):
         raise invalid_value(
-            "name", "is a letter or a digit, and up to 99 more of these and of `.`, `_` and `-`"
+            "name", "must start with a letter or digit, followed by up to 99 letters, digits, `.`, `_` or `-`"
         )
     _check_level(call)
     return call.caller.tenant, call.parameters["name"]

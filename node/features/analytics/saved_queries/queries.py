@@ -106,8 +106,9 @@ class PutSavedQueryMutation(Mutation[SavedQuery], frozen=True, tag=362):
         caller = current_caller()
         if caller is not None and not may_read_all(leader.authorizer, caller):
             raise Forbidden(
-                f"an analytics step runs a saved query on the executions of all workflows, and {caller.subject} may "
-                "not read all of them; put the SQL into the panel of a dashboard, or ask somebody who may"
+                "an analytics step runs a saved query on the executions of all workflows, but "
+                f"{caller.subject} may not read all of them; put the SQL into a dashboard panel instead, or "
+                "ask someone who may read all workflows to save it"
             )
         command = state.PutSavedQuery(self.tenant, self.name, self.sql, self.about, resolve_actor()[0])
         saved: SavedQuery = await leader.commands.propose(command, size=len((self.sql + self.about).encode()))

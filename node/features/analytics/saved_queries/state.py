@@ -56,7 +56,7 @@ class DashboardPanel(Struct, array_like=True, frozen=True, gc=False):
     """A panel, with either the name of a saved `query` or its own `sql`."""
 
     title: str
-    query: Annotated[NullIfEmpty[str], Doc("The name of a saved query; or else it has `sql`.")]
+    query: Annotated[NullIfEmpty[str], Doc("The name of a saved query. Null if the panel has its own `sql`.")]
     sql: NullIfEmpty[str]
     show: Annotated[str, Schema(enum=list(get_args(PanelDisplay)))]
 
@@ -133,8 +133,8 @@ class DeleteSavedQuery(Command, frozen=True, tag=363):
                 if len(showing) > _NAMES_IN_ERROR_MAX
                 else ""
             )
-            text = f"the query {self.name!r} is shown by the dashboard {', '.join(showing[:_NAMES_IN_ERROR_MAX])}{more}"
-            raise Refusal("conflict", f"{text}; take its panels out first, or give them their own sql")
+            text = f"the query {self.name!r} is used by the dashboard {', '.join(showing[:_NAMES_IN_ERROR_MAX])}{more}"
+            raise Refusal("conflict", f"{text}; remove those panels first, or give them their own sql")
         if SAVED_QUERIES.of(context.state).drop((self.tenant, self.name)) is None:
             raise Refusal("not_found", query_not_found_message(self.name))
 
@@ -211,5 +211,5 @@ def _check_quota(
         text = f"this tenant has {len(others)} {what} (limit: {limit}); delete some"
         raise Refusal("overloaded", text, limit=limit)
     if (size := size + sum(row.size for row in others)) > saved_bytes_max:
-        text = f"the {what} of this tenant would have {size} bytes (limit: saved_bytes_max); delete some"
+        text = f"the {what} of this tenant would use {size} bytes (limit: saved_bytes_max); delete some"
         raise Refusal("overloaded", text, limit="saved_bytes_max")

@@ -81,7 +81,7 @@ async def list_slos(
     call: Call,
     *,
     all_tenants: Annotated[
-        BooleanFlag, Doc("Those of all tenants; it needs a role that holds for all.")
+        BooleanFlag, Doc("Include the SLOs of all tenants. Requires a role for all tenants.")
     ] = False,
     limit: Limit = 100,
     cursor: Cursor = None,
@@ -129,7 +129,7 @@ async def put_slo(call: Call, body: GoalBody) -> SloView:
     """Create or update an SLO for a registered workflow."""
     tenant, name = _key(call)
     if not 0.01 <= body.share <= share_max:
-        text = f"is from 0.01 to {share_max}, as 0.99 for 99 %; a goal of all executions would have no budget"
+        text = f"must be from 0.01 to {share_max}, such as 0.99 for 99%; a target of 100% would leave no error budget"
         raise invalid_value("share", text)
     try:
         notify = format_pinned_name(*split_name(body.notify or ""))
@@ -161,7 +161,7 @@ async def delete_slo(call: Call) -> None:
 def _key(call: Call) -> TenantNameKey:
     call.query()
     if not re.fullmatch(_NAME, call.parameters["name"]):
-        raise invalid_value("name", "has 1 to 200 letters, digits and `._~:-`, as the id of a workflow")
+        raise invalid_value("name", "must have 1 to 200 letters, digits or `._~:-`, like a workflow id")
     call.check_level(ANALYTICS_LEVEL, "goals")
     return call.caller.tenant, call.parameters["name"]
 

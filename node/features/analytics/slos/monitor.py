@@ -98,7 +98,7 @@ class SloMonitor:
                     problem = error.message
         if problem and not self._problem:
             about = {"event": "analytics.goals_unseen", "error": problem}
-            log.warning("this voter cannot look at the goals; it goes on trying", extra=about)
+            log.warning("this voter cannot evaluate the SLOs; retrying", extra=about)
         self._observations, self._problem = observations, problem
 
     async def _complete_until(self) -> float:
@@ -107,7 +107,7 @@ class SloMonitor:
         since = freshness.complete_until - _LONGEST_WINDOW_S
         # Other voters evaluate the SLOs meanwhile. A permanent gap must not silence all SLOs.
         if any(gap.why in CATCHING_UP and gap.until >= since for gap in freshness.gaps):
-            raise Unavailable("its tables do not have the last hours yet")
+            raise Unavailable("its analytics tables do not have the last few hours yet")
         return freshness.complete_until
 
     async def _evaluate_tenant(
@@ -173,7 +173,7 @@ class SloMonitor:
             if slo.would_end_breach(as_of) and await self._node.call_leader(
                 RecordSloQuietMutation(*key, as_of, status.terms)
             ):
-                log.info("a goal burns no more", extra={"event": "analytics.goal_quiet", **about})
+                log.info("an SLO breach has ended", extra={"event": "analytics.goal_quiet", **about})
         elif (breach := slo.open_breach) is not None:
             if as_of >= breach.seen_at + BREACH_REFRESH_S:
                 await self._node.call_leader(RecordSloBurnMutation(*key, as_of, status, ""))
@@ -181,7 +181,10 @@ class SloMonitor:
             id = secrets.token_hex(12)
             decided = await self._node.call_leader(RecordSloBurnMutation(*key, as_of, status, id))
             if decided is not None and decided.breach is not None and decided.breach.id == id:
-                log.warning("a goal burns", extra={"event": "analytics.goal_burns", **about})
+                log.warning(
+                    "an SLO is breached: its error budget is burning too fast",
+                    extra={"event": "analytics.goal_burns", **about},
+                )
                 await self._notify(key, decided)
 
     async def _notify_if_pending(self, key: TenantNameKey) -> None:

@@ -15,12 +15,12 @@ def build_breach_inputs(name: str, since: float, status: SloStatus) -> dict[str,
     """
     terms, pair = status.terms, status.burning or WINDOW_PAIRS[0]
     recent, left = status.windows[pair.long], status.budget_left
-    budget = f"{left:.0%} of its budget are left" if left > 0 else "its budget is spent"
+    budget = f"{left:.0%} of its error budget is left" if left > 0 else "its error budget is used up"
     return {
         "goal": name,
         "workflow": terms.workflow,
-        "text": f"The goal {name} burns: {recent.missed} of {recent.executions} executions of {terms.workflow} "
-        f"have missed it within {pair.long}, and {budget}.",
+        "text": f"The SLO {name} is breached: {recent.missed} of {recent.executions} executions of "
+        f"{terms.workflow} missed it in the last {pair.long}, and {budget}.",
         "since": datetime.fromtimestamp(int(since), UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
         "share": terms.share,
         "within_s": terms.within_s,

@@ -20,7 +20,7 @@ class WindowRate(Struct, frozen=True):
     window: Annotated[str, Doc("`5m`, `30m`, `1h` or `6h`.")]
     executions: Count
     missed: Count
-    rate: Annotated[float, Doc("Misses, as a multiple of those that are allowed.")]
+    rate: Annotated[float, Doc("The burn rate: the misses as a multiple of the allowed misses.")]
 
 
 @schema_name("GoalBurn")
@@ -29,7 +29,7 @@ class BurnAlert(Struct, frozen=True):
 
     short: WindowRate
     long: WindowRate
-    threshold: Annotated[float, Doc("The rate that both windows have to reach.")]
+    threshold: Annotated[float, Doc("The burn rate that both windows must reach for a breach.")]
     burning: bool
 
 
@@ -37,14 +37,21 @@ class BurnAlert(Struct, frozen=True):
 class ErrorBudget(Struct, frozen=True):
     """An SLO's outcomes, remaining error budget and burn rates."""
 
-    executions: Annotated[Count, Doc("Those that have met or missed it, within `over_s`.")]
+    executions: Annotated[Count, Doc("The number of executions that met or missed the SLO within `over_s`.")]
     met: Count
-    missed: Annotated[Count, Doc("The sum of the next three.")]
-    failed: Annotated[Count, Doc("Failed, in time.")]
-    slow: Annotated[Count, Doc("Ended too late, in whichever way.")]
-    late: Annotated[Count, Doc("Under way, and too late already.")]
-    share: Annotated[float | None, Doc("Of those that have met it; null without executions.")]
-    budget_left: Annotated[float, Doc("1: nothing is used; below 0 the goal is not met.")]
+    missed: Annotated[Count, Doc("The sum of `failed`, `slow` and `late`.")]
+    failed: Annotated[Count, Doc("Executions that failed within the time limit.")]
+    slow: Annotated[Count, Doc("Executions that ended too late, with any status.")]
+    late: Annotated[Count, Doc("Executions that are still running and already too late.")]
+    share: Annotated[
+        float | None, Doc("The fraction of executions that met the SLO. Null if there are no executions.")
+    ]
+    budget_left: Annotated[
+        float,
+        Doc(
+            "The fraction of the error budget that is left: 1 if none is used, negative if the SLO is not met."
+        ),
+    ]
     burns: list[BurnAlert]
 
     @classmethod
@@ -70,11 +77,15 @@ class SloView(Struct, frozen=True):
     name: str
     tenant: str
     slo: Flattened[Slo]
-    burning: Annotated[bool, Doc("A pair of windows burns, or a breach has not ended yet.")]
-    standing: Annotated[
-        ErrorBudget | None, Doc("Null only in the answer to `PUT`, when the tables cannot be asked.")
+    burning: Annotated[
+        bool,
+        Doc("Whether a pair of windows has reached its burn rate threshold, or a breach has not ended yet."),
     ]
-    breach: Annotated[SloBreach | None, Doc("The last one.")]
+    standing: Annotated[
+        ErrorBudget | None,
+        Doc("The error budget. Null only in the response to `PUT`, if the analytics tables are unavailable."),
+    ]
+    breach: Annotated[SloBreach | None, Doc("The most recent breach.")]
     freshness: Flattened[Freshness | None]
 
     @classmethod

@@ -53,10 +53,13 @@ class SloBreach(Struct, array_like=True, frozen=True):
     since: Timestamp
     seen_at: Internal[float]
     standing: Internal[SloStatus]
-    until: Annotated[NullIfEmpty[Timestamp], Doc("Null while it goes on.")] = 0.0
-    execution_id: Annotated[NullIfEmpty[str], Doc("Of `notify`, once it is started.")] = ""
+    until: Annotated[NullIfEmpty[Timestamp], Doc("When the breach ended. Null while it lasts.")] = 0.0
+    execution_id: Annotated[
+        NullIfEmpty[str], Doc("The execution of the `notify` workflow, once it has started.")
+    ] = ""
     problem: Annotated[
-        NullIfEmpty[str], Doc("Why that cannot be started; it is tried while the breach goes on.")
+        NullIfEmpty[str],
+        Doc("Why the `notify` workflow cannot be started. The start is retried while the breach lasts."),
     ] = ""
 
 
@@ -108,7 +111,7 @@ class _SloRows(TenantNamedRows[TenantNameKey, Slo]):
         """
         for name in self.names(tenant):
             if notify := self[tenant, name].notify:
-                yield "`notify` of a goal", SubWorkflowCall("", *split_name(notify), BREACH_INPUT_NAMES)
+                yield "`notify` of an SLO", SubWorkflowCall("", *split_name(notify), BREACH_INPUT_NAMES)
 
 
 SLOS: Final = Table("analytics_goals", "tenant TEXT, name TEXT, row BLOB", _SloRows, home="tenant")
@@ -135,7 +138,7 @@ class PutSlo(Command, frozen=True, tag=357):
                 raise Refusal("not_found", f"no workflow {workflow!r} is registered")
         known = rows.get(key)
         if known is None and len(rows.names(self.tenant)) >= goals_max:
-            text = f"this tenant has {goals_max} goals (limit: goals_max); delete some"
+            text = f"this tenant has {goals_max} SLOs (limit: goals_max); delete some"
             raise Refusal("overloaded", text, limit="goals_max")
         if (
             known is not None
@@ -243,4 +246,4 @@ class RecordSloNotification(InternalCommand, frozen=True, tag=361):
 
 def slo_not_found_message(name: str) -> str:
     """Return the error message for an SLO that is missing or hidden."""
-    return f"there is no goal {name!r}; `GET /v1/analytics/goals` lists them"
+    return f"there is no SLO {name!r}; `GET /v1/analytics/goals` lists them"

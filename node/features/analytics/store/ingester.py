@@ -159,7 +159,7 @@ def _open_catalog(cluster_id: str, log_messages: list[IngesterLogMessage]) -> Wr
         known = "damaged"
         log_messages.append(
             IngesterLogMessage(
-                "analytics.damaged", "the catalog of analytics is damaged, and made again", is_warning=True
+                "analytics.damaged", "the analytics catalog is damaged; rebuilding it", is_warning=True
             )
         )
     if catalog is not None and known not in ("", "damaged"):

@@ -75,7 +75,7 @@ def ingest_batch(store: PartStore, job: IngestBatch) -> IngestionProgress:
         with store.catalog.transaction():
             store.catalog.add_gap(DataGap(*job.lost, "not_taken"))
             store.catalog.request_copies()
-        text = "executions have left the history before analytics took them over"
+        text = "executions were deleted from the history before analytics ingested them"
         store.log_messages.append(IngesterLogMessage("analytics.not_taken", text, is_warning=True))
     return IngestionProgress(
         backlog_entries[-1][0] if backlog_entries else 0,
@@ -206,7 +206,10 @@ class _Batch:
             about: dict[str, str | int] = {"number": number, "error": type(error).__name__}
             self._shelf.log_messages.append(
                 IngesterLogMessage(
-                    "analytics.unreadable", "a record of the history gives no rows", about, True
+                    "analytics.unreadable",
+                    "a history record cannot be converted to analytics rows",
+                    about,
+                    True,
                 )
             )
 
@@ -308,14 +311,14 @@ def _verify_copy(store: PartStore, part: TablePart, folder: Path) -> tuple[list[
     for file in part.files:
         name = part.file_name(file.table)
         if not is_file_intact(folder / name, file):
-            raise StoreDamaged(f"the copy of {name} has another hash than its node says")
+            raise StoreDamaged(f"the copy of {name} does not have the hash that its source node reported")
         rows = select_from_parts(tables[file.table], [part], folder)
         select = f"SELECT count(*), count(*) FILTER (tenant = ?) FROM ({rows})"  # noqa: S608
         if store.connection.execute(select, [part.tenant]).fetchall() != [(file.rows, file.rows)]:
-            raise StoreDamaged(f"the copy of {name} has other rows than its node says")
+            raise StoreDamaged(f"the copy of {name} does not have the rows that its source node reported")
     numbers, workflows, _, since, until = summarize_executions_file(
         store.connection, folder / part.file_name("executions")
     )
     if not part.log and (day_of(since), day_of(until)) != (part.day, part.day):
-        raise StoreDamaged(f"the copy of {part.name} is of another day than its node says")
+        raise StoreDamaged(f"the copy of {part.name} does not have the date that its source node reported")
     return numbers, workflows

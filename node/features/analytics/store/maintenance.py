@@ -118,7 +118,7 @@ def _drop(store: PartStore, parts: list[TablePart], limit: str) -> None:
     executions = sum(part.executions for part in parts)
     about: dict[str, str | int] = {"day": day_text(parts[0].day), "executions": executions, "limit": limit}
     store.log_messages.append(
-        IngesterLogMessage("analytics.dropped", "old executions leave the tables of analytics", about)
+        IngesterLogMessage("analytics.dropped", "deleted old executions from the analytics tables", about)
     )
 
 

@@ -168,7 +168,7 @@ class PartStore:
         QUARANTINE_FOLDER.mkdir(mode=0o700, exist_ok=True)
         if part.path(table).exists():
             part.path(table).rename(file)
-        text = "a file of analytics is damaged; it is set aside, and made again"
+        text = "an analytics file is damaged; it was quarantined and will be rebuilt"
         self.log_messages.append(
             IngesterLogMessage(
                 "analytics.damaged", text, {"file": str(file), "day": day_text(part.day)}, True

@@ -34,7 +34,7 @@ from node.features.cluster.members.responses import (
 from node.json_fields import Doc
 
 TAG: Final = "cluster"
-TAG_ABOUT: Final = "Members, votes, join tokens, drains, backup"
+TAG_ABOUT: Final = "Manage cluster members, voters, join tokens, drains and backups."
 
 log = logging.getLogger(__name__)
 
@@ -121,7 +121,7 @@ async def list_members(call: Call) -> Members:
 async def drain(call: Call, body: DrainBody) -> Member:
     """Drain a node, so that it gets no new tasks, or cancel a drain. Name it by ID, ID prefix or host:port."""
     if body.within_s is not None and not body.on:
-        message = "within_s begins a drain, and on=false takes one back: give one of them"
+        message = "within_s starts a drain, and on=false cancels one; give only one of them"
         raise ApiError("invalid_value", message, problems=[Problem("within_s", message)])
     with _not_found_hint(_MEMBERS_LIST):
         view = await call.node.admin.drain(_node_parameter(call), on=body.on, within_s=body.within_s)
@@ -153,8 +153,10 @@ async def pause(call: Call, body: PauseBody) -> Member:
 async def remove(
     call: Call,
     *,
-    force: Annotated[bool, Doc("1: even though it lives.")] = False,
-    revoke: Annotated[bool, Doc("1: cut it off now, and replace the keys that it knows.")] = False,
+    force: Annotated[bool, Doc("Remove the node even if it is up.")] = False,
+    revoke: Annotated[
+        bool, Doc("Disconnect the node immediately, and rotate the keys that it knows.")
+    ] = False,
 ) -> None:
     """Remove a node permanently. The response is 409 if it is alive and not drained.
 
@@ -250,9 +252,9 @@ async def revoke_token(call: Call) -> None:
         await call.node.admin.revoke_token(token_id)
 
 
-_MEMBERS_LIST: Final = "`thaiyyal-node cluster members` shows the nodes (`GET /v1/cluster/members`)."
+_MEMBERS_LIST: Final = "`thaiyyal-node cluster members` lists the nodes (`GET /v1/cluster/members`)."
 _TOKENS_LIST: Final = (
-    "`thaiyyal-node cluster tokens list` shows those that can still be used (`GET /v1/cluster/tokens`)."
+    "`thaiyyal-node cluster tokens list` shows the valid join tokens (`GET /v1/cluster/tokens`)."
 )
 
 
@@ -269,7 +271,7 @@ def _node_parameter(call: Call) -> str:
     """Return the path's node name: an ID, a unique ID prefix or host:port. The leader resolves it."""
     name = call.parameters["id"]
     if not 0 < len(name) <= node_name_chars_max or not name.isprintable():
-        message = f"a node is named by its id, a prefix of it, or its address, got {name[:100]!r}"
+        message = f"specify a node by its id, an id prefix or its address, got {name[:100]!r}"
         raise ApiError("invalid_value", message, problems=[Problem("id", message)])
     return name
 

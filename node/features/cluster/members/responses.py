@@ -26,7 +26,7 @@ class Cluster(Struct, frozen=True):
     """The summary of the cluster, and the node that responds."""
 
     view: Flattened[ClusterView]
-    answered_by: Annotated[str, Doc("The id of the node that was asked.")]
+    answered_by: Annotated[str, Doc("The id of the node that responded.")]
     time: Annotated[Timestamp, Doc("Its clock.")]
 
 
@@ -35,15 +35,15 @@ class Member(Struct, frozen=True, kw_only=True):
     """A `MemberView`, with its region settings separated from its labels."""
 
     id: str
-    address: Annotated[str, Doc("host:port between nodes.")]
+    address: Annotated[str, Doc("The host:port that other nodes connect to.")]
     api_address: str
     role: Literal["voter", "worker"]
     vote: VoteStatus
     status: Annotated[
         MemberStatus,
         Doc(
-            "deaf: alive, but it does not answer on its task link. unknown: nobody leads, and the node that "
-            "was asked has not heard of it."
+            "`deaf`: the node is up, but its task connection does not respond. `unknown`: there is no "
+            "leader, and the responding node has had no contact with it."
         ),
     ]
     gossip: Literal["alive", "suspect", "dead", "left", "unknown"]
@@ -54,49 +54,68 @@ class Member(Struct, frozen=True, kw_only=True):
     paused_since: Timestamp | None
     paused_reason: str
     certificate_expires_at: Annotated[
-        Timestamp | None, Doc("It is renewed long before. null: not told to this leader yet.")
+        Timestamp | None,
+        Doc(
+            "When the node's certificate expires. It is renewed well before that. Null if not yet reported "
+            "to this leader."
+        ),
     ]
     clock_ahead_s: Annotated[
         float | None,
-        Doc("Of the median of the voters' clocks; below 0: behind. null: not told to this leader."),
+        Doc(
+            "The clock's offset from the median of the voters' clocks; negative if it is behind. Null if not "
+            "reported to this leader."
+        ),
     ]
     has_walls: Annotated[
-        bool | None, Doc("It can put Python steps behind walls. null: not told to this leader.")
+        bool | None,
+        Doc("Whether the node can run Python steps in a sandbox. Null if not reported to this leader."),
     ]
-    why_no_walls: Annotated[str, Doc("What it lacks for that.")]
+    why_no_walls: Annotated[str, Doc("Why the node has no sandbox.")]
     limits: Annotated[
         Literal["kernel", "watched"] | None,
-        Doc("How steps with `resources` are held to them there. null: it takes none."),
+        Doc(
+            "How the node enforces the limits of steps with `resources`. Null if it does not accept such steps."
+        ),
     ]
-    why_watched: Annotated[str, Doc("Why not by the kernel, and what would change it.")]
+    why_watched: Annotated[str, Doc("Why the kernel does not enforce the limits, and how to change that.")]
     offered: Annotated[
         dict[str, float] | None,
-        Doc("To such steps: `cpu` in processors, `memory` in bytes, and what is counted."),
+        Doc(
+            "The capacity for steps with `resources`: `cpu` in processors, `memory` in bytes, and custom "
+            "resources."
+        ),
     ]
     reserved: Annotated[
-        dict[str, float] | None, Doc("Of that, by the steps that it has now. null: not told to this leader.")
+        dict[str, float] | None,
+        Doc(
+            "The part of `offered` that the node's current steps have reserved. Null if not reported to this "
+            "leader."
+        ),
     ]
     drained: bool
     expected_empty: Annotated[
         ExpectedRange,
-        Doc("Of a node that drains: when its last task ends. null: too little is known of one."),
+        Doc("For a draining node, when its last task is expected to end. Null if a task has no estimate."),
     ]
-    gone_by: Annotated[Timestamp | None, Doc("Of a drain with `within_s`.")]
+    gone_by: Annotated[Timestamp | None, Doc("The deadline of a drain with `within_s`.")]
     version: str
     slots: Count
-    running: Annotated[Count | None, Doc("null: not known while nobody leads.")]
-    queues: Annotated[list[str] | None, Doc("null: tasks of every queue.")]
+    running: Annotated[Count | None, Doc("The number of running tasks. Null while there is no leader.")]
+    queues: Annotated[list[str] | None, Doc("The queues that the node serves. Null means all queues.")]
     labels: dict[str, str]
     joined_at: Timestamp
-    lag_entries: Annotated[int | None, Doc("Log entries behind the leader.")]
-    rtt_ms: Annotated[float | None, Doc("From the leader.")]
+    lag_entries: Annotated[
+        int | None, Doc("The number of log entries by which the node lags behind the leader.")
+    ]
+    rtt_ms: Annotated[float | None, Doc("The round-trip time from the leader.")]
     detail: str
-    region: Annotated[OmitIfNone[str], Doc("Its `--region`; left out if it names none.")] = None
+    region: Annotated[OmitIfNone[str], Doc("The node's `--region`. Omitted if it has none.")] = None
     witness: Annotated[
         OmitIfNone[bool],
-        Doc("It votes, runs nothing and does not stay leader; its role is voter. Else left out."),
+        Doc("Present for a witness, which has the voter role but runs no steps and does not remain leader."),
     ] = None
-    home: Annotated[OmitIfNone[str], Doc("Its `--home`; left out if it names none.")] = None
+    home: Annotated[OmitIfNone[str], Doc("The node's `--home`. Omitted if it has none.")] = None
 
     @classmethod
     def of(cls, view: MemberView) -> Member:
@@ -115,13 +134,15 @@ class NewToken(Struct, frozen=True):
     """A join token with its secret text."""
 
     token: Flattened[TokenView]
-    text: Annotated[str, Doc("The token; shown only here.")]
+    text: Annotated[str, Doc("The token. It is shown only in this response.")]
 
 
 Members = Annotated[list[Member], Envelope("Members", "members")]
 Tokens = Annotated[list[TokenView], Envelope("Tokens", "tokens")]
 Leadership = Annotated[str, Envelope("Leadership", "leader_id")]
-Leaving = Annotated[str, Doc("The id of the node that leaves."), Envelope("Leaving", "leaving")]
+Leaving = Annotated[str, Doc("The id of the node that is leaving."), Envelope("Leaving", "leaving")]
 TrustState = Annotated[
-    str, Doc("What is being replaced, and who holds it up; empty: nothing."), Envelope("TrustState", "trust")
+    str,
+    Doc("The running CA or key rotation, and the members that block it. Empty if there is none."),
+    Envelope("TrustState", "trust"),
 ]

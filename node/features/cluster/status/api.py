@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from prometheus_client.registry import Collector
 
 TAG: Final = "node"
-TAG_ABOUT: Final = "The node about itself"
+TAG_ABOUT: Final = "Read this node's status, health and version."
 
 _CYCLONEDX: Final = "application/vnd.cyclonedx+json"
 _METRICS_MEDIA_TYPES: Final = ("application/openmetrics-text", "text/plain", "text/*", "*/*")
@@ -61,7 +61,11 @@ async def healthz(call: Call) -> Health:
     Permission.OPEN,
     statuses=(200, 503),
     parameters=(
-        query("reads", {"enum": ["0", "1"]}, "1: 200 also in a region that is cut off and answers reads."),
+        query(
+            "reads",
+            {"enum": ["0", "1"]},
+            "If 1, also return 200 in a region that is cut off but still serves reads.",
+        ),
     ),
 )
 async def readyz(call: Call) -> Health | Response[Health]:
@@ -81,7 +85,7 @@ async def readyz(call: Call) -> Health | Response[Health]:
         leader = await call.node.engine.leader_stats()
         if leader.problem:
             who = f"the leader ({leader.leader_id})" if leader.leader_id else "a leader"
-            reason = f"{who} does not answer: {leader.problem}"
+            reason = f"{who} is not responding: {leader.problem}"
     return _not_ready(reason) if reason else Health("ready")
 
 
@@ -121,7 +125,7 @@ async def sbom(call: Call) -> AnyReply:
 _PINS_QUERY: Final = query(
     "packages",
     TEXT,
-    "Versions to tell of in place of the newest, as `a==1.0,b==2.1`. Unknown ones are passed over.",
+    "Package versions to describe instead of the newest, such as `a==1.0,b==2.1`. Unknown versions are ignored.",
 )
 
 

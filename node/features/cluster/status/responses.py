@@ -15,8 +15,10 @@ class PythonBuild(TypedDict):
     """The interpreter that runs the node."""
 
     version: str
-    fast: Annotated[bool, Doc("Was it compiled with optimisation?")]
-    single_file: NotRequired[Annotated[bool, Doc("Has it come with the single file?")]]
+    fast: Annotated[bool, Doc("Whether the interpreter was compiled with optimizations.")]
+    single_file: NotRequired[
+        Annotated[bool, Doc("Whether the interpreter is the one bundled in the single file.")]
+    ]
 
 
 class LeaderStatus(Struct, frozen=True, kw_only=True):
@@ -33,24 +35,24 @@ class NodeStatus(TypedDict, total=False):
     """The status of a node. Its components may add further keys."""
 
     version: Required[str]
-    commit: Annotated[str | None, Doc("Of the source; null when the build does not know.")]
+    commit: Annotated[str | None, Doc("The source commit. Null if the build does not record it.")]
     ready: Required[bool]
     engine: Required[Mapping[str, Any]]
     python: PythonBuild
-    modules: Annotated[list[str], Doc("What --load names.")]
-    reason: Annotated[str, Doc("Why it is not ready.")]
+    modules: Annotated[list[str], Doc("The modules given with --load.")]
+    reason: Annotated[str, Doc("Why the node is not ready.")]
     node_id: str
     cluster_id: str
     role: str
     pid: Count
-    api: Annotated[str, Doc("The address of its API.")]
-    cluster: Annotated[str, Doc("Where other nodes reach it.")]
+    api: Annotated[str, Doc("The URL of the node's API.")]
+    cluster: Annotated[str, Doc("The host:port that other nodes connect to.")]
     data_dir: str
     uptime_s: float
-    raft: Annotated[dict[str, Any], Doc("Of a voter's log.")]
+    raft: Annotated[dict[str, Any], Doc("The state of the Raft log, on a voter.")]
     payloads: dict[str, Any]
     runners: dict[str, Any]
-    links: Annotated[list[dict[str, Any]], Doc("To other nodes.")]
+    links: Annotated[list[dict[str, Any]], Doc("The peer connections to other nodes.")]
     leader: LeaderStatus
 
 
@@ -59,33 +61,38 @@ class StepTypeEntry(TypedDict, total=False):
 
     name: Required[str]
     effect: Required[str]
-    levels: Annotated[list[Annotated[int, Schema(minimum=1)]], Doc("Those of the language that have it.")]
-    user: Annotated[bool, Doc("It is a step in Python, and not built in.")]
-    group: str
-    rank: Annotated[int, Doc("The order to offer them in.")]
-    words: Annotated[list[str], Doc("What people look for it by.")]
-    does: Annotated[str, Doc("What it is for.")]
-    outside: Annotated[str, Doc("What it may do outside of its execution.")]
-    ports: Annotated[
-        list[str] | None, Doc("Beside the unnamed one and `error`; null when its data names them.")
+    levels: Annotated[
+        list[Annotated[int, Schema(minimum=1)]], Doc("The language versions that have this step type.")
     ]
-    begins: Annotated[dict[str, Any], Doc("The `data` of a new step.")]
-    example: Annotated[dict[str, Any], Doc("The `data` of an example.")]
+    user: Annotated[bool, Doc("Whether this is a custom Python step rather than a built-in one.")]
+    group: str
+    rank: Annotated[int, Doc("The sort order in lists of step types.")]
+    words: Annotated[list[str], Doc("Search keywords.")]
+    does: Annotated[str, Doc("What the step does.")]
+    outside: Annotated[str, Doc("The side effects that the step can have outside its execution.")]
+    ports: Annotated[
+        list[str] | None,
+        Doc(
+            "The output ports other than the default port and `error`. Null if the step's `data` defines them."
+        ),
+    ]
+    begins: Annotated[dict[str, Any], Doc("The initial `data` of a new step.")]
+    example: Annotated[dict[str, Any], Doc("The `data` of an example step.")]
     outcome: Annotated[
         dict[str, Any],
         Doc(
-            "With the inputs `given`, and `when` this happens, the example `gives` that; `has_more`: among "
-            "other fields."
+            "The example's behavior: with the inputs `given`, and `when` an event happens, it `gives` a "
+            "result. `has_more` means that the result also has other fields."
         ),
     ]
-    level1: Annotated[dict[str, Any], Doc("Those of these fields that are different at level 1.")]
-    returns: Annotated[str, Doc("Of a step in Python: what its docstring says of the result.")]
-    schema: Annotated[dict[str, Any], Doc("Of a step in Python: the JSON Schema of its `data`.")]
-    result: Annotated[dict[str, Any], Doc("Of a step in Python: the JSON Schema of its result.")]
-    repeatable: Annotated[bool, Doc("A write whose answer is lost is run again by itself.")]
-    package: Annotated[str, Doc("The name of the package that it is of.")]
-    version: Annotated[str, Doc("Of that package.")]
-    connection: Annotated[str | None, Doc("Of a package's step: the type of connection that it takes.")]
+    level1: Annotated[dict[str, Any], Doc("The fields that differ in language version 1.")]
+    returns: Annotated[str, Doc("For a Python step, the description of the result from its docstring.")]
+    schema: Annotated[dict[str, Any], Doc("For a Python step, the JSON Schema of its `data`.")]
+    result: Annotated[dict[str, Any], Doc("For a Python step, the JSON Schema of its result.")]
+    repeatable: Annotated[bool, Doc("Whether a write is retried automatically if its response is lost.")]
+    package: Annotated[str, Doc("The name of the package that provides the step.")]
+    version: Annotated[str, Doc("The version of that package.")]
+    connection: Annotated[str | None, Doc("For a step from a package, the type of connection that it uses.")]
 
 
 class StepTypes(Struct, frozen=True, kw_only=True):
@@ -93,5 +100,6 @@ class StepTypes(Struct, frozen=True, kw_only=True):
 
     step_types: list[StepTypeEntry]
     functions: Annotated[
-        list[FunctionDoc], Doc("Of level 2. In `arguments`, `?` follows one that may be left out.")
+        list[FunctionDoc],
+        Doc("The functions of language version 2. In `arguments`, `?` marks an optional argument."),
     ]

@@ -91,7 +91,7 @@ class SignalBody(Struct, frozen=True, forbid_unknown_fields=True):
     waiting.
     """
 
-    payload: Annotated[Raw, Meta(description="Any JSON value; null without one.")] | UnsetType = UNSET
+    payload: Annotated[Raw, Meta(description="Any JSON value. Defaults to null.")] | UnsetType = UNSET
     key: ShortText | None = None
     step: ShortText | None = None
     path: LoopPath = []
@@ -141,7 +141,8 @@ class Why(Struct, frozen=True):
 
     explanation: Flattened[ExecutionExplanation]
     refused: Annotated[
-        list[StepRefusal], Doc("What the access rules have refused to its steps, also where they went on.")
+        list[StepRefusal],
+        Doc("The actions that access rules denied to the execution's steps, even if the steps continued."),
     ]
 
 
@@ -313,8 +314,8 @@ async def fork(call: Call, body: ForkBody) -> AnyReply:
     )
     if (operation.needs_recording_level or body.dry_run) and call.node.level() < RECORDING_LEVEL:
         raise Conflict(
-            f"a fork with `at`, `path`, `workflow`, `version`, `paused` or `dry_run` needs feature level "
-            f"{RECORDING_LEVEL} of the cluster: upgrade all nodes first"
+            "a fork with `at`, `path`, `workflow`, `version`, `paused` or `dry_run` requires cluster feature "
+            f"level {RECORDING_LEVEL}: upgrade all nodes first"
         )
     key = idempotency_key_of(call, body.key)
     if body.dry_run and call.caller.asks:
@@ -336,14 +337,16 @@ async def fork(call: Call, body: ForkBody) -> AnyReply:
 def _check_fork(fields: ForkBody) -> None:
     """Raise `ApiError` for an invalid combination of fields."""
     if fields.at is None and fields.from_step is None:
-        text = "give `from_step`, or `at`: the number of an event"
+        text = "give either `from_step` or `at` (an event number)"
         raise ApiError("missing_field", text, problems=[Problem(path="from_step", message=text)])
     if fields.at is not None and fields.from_step is not None:
-        raise invalid_value("at", "`at` and `from_step` are both given; send one of them")
+        raise invalid_value("at", "`at` and `from_step` cannot be combined; send only one of them")
     if fields.path and fields.from_step is None:
-        raise invalid_value("path", "goes with `from_step` only: an event has its own round")
+        raise invalid_value(
+            "path", "requires `from_step`, because an event already identifies its loop iteration"
+        )
     if fields.workflow is not UNSET and fields.version is not None:
-        raise invalid_value("version", "`workflow` and `version` are both given; send one of them")
+        raise invalid_value("version", "`workflow` and `version` cannot be combined; send only one of them")
 
 
 @_operation_route("POST /v1/executions/{id}/signals/{name}", "signalExecution", "payload")
@@ -358,11 +361,11 @@ async def signal(call: Call, body: SignalBody) -> AnyReply:
     """
     name = call.parameters["name"]
     if not 0 < len(name) <= signal_chars_max:
-        text = f"a signal's name has 1 to {signal_chars_max} characters"
+        text = f"a signal name must have 1 to {signal_chars_max} characters"
         raise ApiError("invalid_value", text, problems=[Problem(path="name", message=text)])
     payload = _NIL if body.payload is UNSET else encode_raw_json(bytes(body.payload), "payload")
     if body.path and not body.step:
-        text = "`path` is that of a step: say which, with `step`"
+        text = "`path` requires `step`"
         raise ApiError("invalid_value", text, problems=[Problem(path="step", message=text)])
     key, id = idempotency_key_of(call, body.key) or "", await execution_id_of(call)
     # Older leaders route signals only by name.

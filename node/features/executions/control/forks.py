@@ -274,7 +274,8 @@ async def _target(
     elif operation.version is not None:
         if not origin.workflow_version or origin.workflow_id.endswith(DRAFT_SUFFIX):
             raise Conflict(
-                f"the workflow of execution {origin.id} was sent along, and has no versions: send another"
+                f"execution {origin.id} ran an inline workflow, which has no versions; send a workflow "
+                "definition instead"
             )
         workflow_id, version = origin.workflow_id, operation.version
         compiled = await coordinator.workflows.compiled_version(
@@ -315,7 +316,7 @@ async def _bind_inputs(
         if given is not None and compiled.bind is not None:
             given = bind_opaque_inputs(compiled.bind, given)
     except ReferenceInvalid as error:
-        raise RequestInvalid(f"the inputs are no value: {error}", status=400) from None
+        raise RequestInvalid(f"the inputs are not a valid value: {error}", status=400) from None
     return given, compiled.state_uses
 
 
@@ -330,7 +331,7 @@ def _policy_keys(
         known = dict(zip(own.keys, origin.keys or (), strict=False))
         if missing := [text for text in program.keys if text not in known]:
             raise Conflict(
-                f"the policy key {missing[0]} is new, and the inputs are sealed or large: give them again"
+                f"the policy key {missing[0]} is new, and the inputs are encrypted or large; send the inputs again"
             )
         return [known[text] for text in program.keys] or None
     return compute_keys_or_shared(program.keys, x.context, x.tenant, x.id) if program.keys else None
@@ -373,7 +374,7 @@ async def _fork_from_recording(
     for name in operation.results:
         _check_result_name(program, name)
     if refusal and program.scope_of[program.segment_of(program.plan.step_ids.index(operation.step))]:
-        raise Conflict(f"{refusal}, or say in which round, with `path`")
+        raise Conflict(f"{refusal}, or specify the loop iteration with `path`")
     compiled, bound = target.compiled, origin.context if inputs is None else inputs
     payload = await coordinator.definitions.payload_of(origin) if compiled is None else compiled.payload
     try:
@@ -390,13 +391,13 @@ def _check_result_name(program: Program, name: str) -> None:
     ids = program.plan.step_ids
     id, path = parse_step_in_round(name, ids)
     if id not in ids:
-        raise Conflict(f"the workflow has no step {id!r}: it cannot be given a result")
+        raise Conflict(f"cannot set a result for step {id!r}: the workflow has no such step")
     depth, body = 0, program.scope_of[program.segment_of(ids.index(id))]
     while body:
         depth, body = depth + 1, program.scope_of[program.loop_of[body]]
     if depth != len(path):
-        where = f"in {depth} loop{'s' * (depth > 1)}" if depth else "in no loop"
-        raise Conflict(f"step {id} stands {where}: its result is named like {id}{'[0]' * depth}")
+        where = f"in {depth} loop{'s' * (depth > 1)}" if depth else "not in a loop"
+        raise Conflict(f"step {id} is {where}, so its result must be named like {id}{'[0]' * depth}")
 
 
 async def _check_decisions(
@@ -412,5 +413,5 @@ async def _check_decisions(
         ):
             name = each.step + "".join([f"[{index}]" for index in each.path])
             raise Conflict(
-                f"step {name} was decided, and not for {each.what} like these: fork from {name}, or before it"
+                f"step {name} was decided before your change to {each.what}: fork from {name} or from an earlier step"
             )

@@ -81,8 +81,8 @@ def explain_turn(state: State, x: Execution, program: Program, starter: TriggerO
     limit, how_to_raise = limit_text(state, x, starter)
     place = state.slots.queue_position(x, program, TURN, ())
     ahead = f"; {place.ahead} more ahead in the queue" if place is not None and place.ahead else ""
-    text = f"waits for its turn: {limit}{holders_text(state, x, starter.key)}{ahead}"
-    return text, ", or ".join(filter(None, ("let an execution that holds a slot end", how_to_raise)))
+    text = f"waiting for its turn: {limit}{holders_text(state, x, starter.key)}{ahead}"
+    return text, ", or ".join(filter(None, ("wait for an execution that holds a slot to end", how_to_raise)))
 
 
 def held_up_text(state: State, x: Execution) -> str:
@@ -93,4 +93,4 @@ def held_up_text(state: State, x: Execution) -> str:
     if not waiting:
         return ""
     limit, _ = limit_text(state, x, x.starter)
-    return f"; it holds up {waiting} later execution{'s' * (waiting != 1)}, because {limit}"
+    return f"; it blocks {waiting} later execution{'s' * (waiting != 1)}, because {limit}"

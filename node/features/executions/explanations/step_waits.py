@@ -34,30 +34,29 @@ def explain_attempt(
     until = attempt.due or None
     stage = Stage(attempt.stage)
     if stage == Stage.HELD and x.paused is None:
-        text = f"ready since {format_utc(since)}, and held until it has migrated"
+        text = f"ready since {format_utc(since)}, and waiting for the execution to migrate"
         return reason("migration", text, since=since)
     if stage == Stage.HELD:
         return reason(
             "paused",
-            f"ready since {format_utc(since)}, and held: the execution is paused",
+            f"ready since {format_utc(since)}, but the execution is paused",
             since=since,
             to_change=f"thaiyyal-node executions resume {x.id}",
         )
     if stage == Stage.SLOT:
         place = state.slots.queue_position(x, program, attempt.segment, scope.path)
         if place is None:
-            return reason("slot", f"waits for a slot of its concurrency, {waited}", since=since)
+            return reason("slot", f"waiting for a concurrency slot for {waited}", since=since)
         text = (
-            f"waits for a slot: {place.held} of {place.most} with the key {place.key!r} are under way, and "
-            f"{format_count(place.ahead, 'step')} wait{'s' if place.ahead == 1 else ''} before it, {waited}"
+            f"waiting for a concurrency slot for {waited}: {place.held} of {place.most} slots for the key "
+            f"{place.key!r} are in use, and {format_count(place.ahead, 'step')} "
+            f"{'is' if place.ahead == 1 else 'are'} ahead in the queue"
         )
-        change = "when one of them ends, fails or is cancelled; or a higher concurrency.max"
+        change = "wait for one of those steps to end, fail or be canceled, or raise concurrency.max"
         detail = {"key": place.key, "max": place.most, "held": place.held, "ahead": place.ahead}
         return reason("slot", text, since=since, to_change=change, detail=detail)
     if stage == Stage.RATE:
-        text = (
-            f"its rate lets it begin at {format_utc(attempt.due)}, in {format_span(attempt.due - view.now)}"
-        )
+        text = f"rate limited until {format_utc(attempt.due)}, in {format_span(attempt.due - view.now)}"
         return reason("rate", text, since=since, until=until)
     if stage == Stage.BREAKER:
         return _explain_breaker(state, attempt, view, reason)
@@ -66,7 +65,10 @@ def explain_attempt(
             return explained
     if stage == Stage.TIMER:
         clock = "wall clock" if attempt.wall else "cluster time"
-        text = f"a timer until {format_utc(attempt.due)} ({clock}), in {format_span(attempt.due - view.now)}"
+        text = (
+            f"waiting for a timer that fires at {format_utc(attempt.due)} ({clock}), in "
+            f"{format_span(attempt.due - view.now)}"
+        )
         return reason("timer", text, since=since, until=until)
     if stage == Stage.SIGNAL:
         return _explain_signal(x, program, scope, attempt, view, reason)
@@ -95,9 +97,9 @@ def explain_attempt(
         )
     if stage == Stage.LOOP and attempt.loop is not None:
         loop = attempt.loop
-        text = f"{loop.done} of {len(loop.items)} items of the loop are done, {loop.running} under way"
+        text = f"{loop.done} of {len(loop.items)} items of the loop are done, {loop.running} running"
         if program.plan.step_types[steps[0]] == "while_loop":
-            text = f"round {attempt.items_before + 1} of the loop is under way"
+            text = f"iteration {attempt.items_before + 1} of the loop is running"
         detail = {"items": len(loop.items), "done": loop.done, "running": loop.running}
         return reason("loop", text, since=since, until=until, detail=detail)
     if stage == Stage.DEAD:
@@ -106,7 +108,7 @@ def explain_attempt(
         because = f": {failure.message} ({failure.code})" if failure is not None else ""
         return reason(
             "dead_letter",
-            f"failed for good, and waits as dead letter {dead_letter} since {format_utc(since)}{because}",
+            f"failed permanently, and has been waiting as dead letter {dead_letter} since {format_utc(since)}{because}",
             since=since,
             until=until,
             to_change=f"thaiyyal-node dead-letters redrive {dead_letter}",
@@ -125,7 +127,7 @@ def _explain_signal(
 ) -> StepWaitReason:
     """Explain a step that waits for a signal, or an approval that waits for a decision."""
     since = attempt.since
-    limit = f"; at {format_utc(attempt.due)} the wait ends without it" if attempt.due else ""
+    limit = f"; the wait times out at {format_utc(attempt.due)}" if attempt.due else ""
     detail: dict[str, object] = {"signal": attempt.name}
     payload, who, target = "JSON", "", ""
     if program.plan.step_types[program.segments[attempt.segment].steps[0]] == APPROVAL:
@@ -136,26 +138,28 @@ def _explain_signal(
             step = program.plan.step_ids[program.segments[attempt.segment].steps[0]]
             target = "" if attempt.name == f"approval:{step}" else f"--step {shlex.quote(step)} "
             target += f"--path {','.join(map(str, scope.path))} "
-        who = f"; it is decided by {format_names(approvers)}" if approvers else ""
+        who = f"; it can be decided by {format_names(approvers)}" if approvers else ""
         deciders = deciders_of(program, attempt)
         if deciders is not None:
             agreed = [each.by for each in attempt.decided or ()]
             missing = votes_missing(deciders, attempt)
             detail |= {"needed": deciders.needed, "agreed": agreed, "missing": missing}
             who += (
-                f"; {format_names(agreed)} agreed, and {missing} more must"
+                f"; {format_names(agreed)} approved, and {missing} more must approve"
                 if agreed
-                else f"; {missing} must agree"
+                else f"; {missing} must approve"
             )
             if deciders.not_starter and x.started_by:
                 detail["not_starter"] = list(x.started_by)
-                who += f"; not {format_names(x.started_by)}, who started it"
+                who += f"; {format_names(x.started_by)} started the execution and cannot approve"
     return reason(
         "signal",
         f"waiting for signal {attempt.name} since {format_utc(since)} ({format_span(view.now - since)}){limit}{who}",
         since=since,
         until=attempt.due or None,
-        to_change=format_command(f"signal {x.id}", attempt.name or "", f"{target}--payload {payload}"),
+        to_change=format_command(
+            f"executions signal {x.id}", attempt.name or "", f"{target}--payload {payload}"
+        ),
         detail=detail,
     )
 
@@ -168,7 +172,9 @@ def _explain_breaker(
     row = state.breakers.rows.get(id)
     since = attempt.since
     if row is None or row.state == CLOSED:
-        return reason("breaker", "its breaker has closed, and it goes on in a moment", since=since)
+        return reason(
+            "breaker", "its circuit breaker has closed, and it will continue in a moment", since=since
+        )
     place = f"host {row.destination}" if row.step_type == "http" else f"steps of type {row.step_type}"
     because = f" ({row.reason})" if row.reason else ""
     detail = {
@@ -185,7 +191,7 @@ def _explain_breaker(
         return reason("breaker", text, since=since, to_change=change, detail=detail)
     change = f"thaiyyal-node cluster breakers force {id} closed"
     if row.state == HALF_OPEN:
-        text = f"breaker half-open for {place}: it waits for what a probe finds{because}"
+        text = f"breaker half-open for {place}: waiting for the result of a probe{because}"
         return reason("breaker", text, since=since, until=row.until, to_change=change, detail=detail)
     text = f"breaker open for {place}, probe in {format_span(row.until - view.now)}{because}"
     return reason("breaker", text, since=since, until=row.until, to_change=change, detail=detail)

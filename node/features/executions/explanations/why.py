@@ -105,24 +105,24 @@ def explain_whole(
         workers = sorted({str(reason.detail["worker"]) for reason in found if "worker" in reason.detail})
         at = f" at {', '.join(workers)}" if workers else ""
         text = (
-            f"{word}: nothing more is started; it waits for {format_count(x.active, 'attempt')}{at} to report"
+            f"{word}: no new steps are started; waiting for {format_count(x.active, 'attempt')}{at} to report"
         )
-        return text, f"to end it without them: thaiyyal-node executions terminate {x.id}"
+        return text, f"to end it without waiting: thaiyyal-node executions terminate {x.id}"
     if x.paused is not None:
         by = f" by {x.paused.by}" if x.paused.by else ""
         reason = f" ({x.paused.reason})" if x.paused.reason else ""
         text = f"paused{by} since {format_utc(x.paused.since)}, {format_span(view.now - x.paused.since)} ago{reason}"
         return text, f"thaiyyal-node executions resume {x.id}"
     if x.is_migrating:
-        text = "it is to migrate: nothing more is handed out until what runs has ended"
+        text = "waiting to migrate: no new steps are started until the running ones have ended"
         return text, f"thaiyyal-node workflows migrations {x.workflow_id} --stop"
     for explainer in state.extensions[WaitExplainer]:
         if (explained := explainer.explain_gate(state, x, view.now)) is not None:
             return explained
     if x.gate == Gate.RATE:
         text = (
-            f"its workflow's rate lets it begin at {format_utc(x.gate_due)}, "
-            f"in {format_span(x.gate_due - view.now)}"
+            f"rate limited by its workflow's policy until {format_utc(x.gate_due)}, in "
+            f"{format_span(x.gate_due - view.now)}"
         )
         return text, ""
     if x.gate == Gate.TURN and x.starter is not None:
@@ -132,19 +132,22 @@ def explain_whole(
     if x.gate == Gate.SLOT:
         place = state.slots.queue_position(x, program, -1, ())
         if place is None:
-            return "waits for a slot of its workflow's concurrency", ""
+            return "waiting for a concurrency slot of its workflow", ""
         text = (
-            f"waits for a slot of its workflow's concurrency: {place.held} of {place.most} executions with the key "
-            f"{place.key!r} are under way, and {place.ahead} wait before it"
+            f"waiting for a concurrency slot of its workflow: {place.held} of {place.most} executions with "
+            f"the key {place.key!r} are running, with {place.ahead} more ahead in the queue"
         ) + holders_text(state, x, place.key)
-        return text, "when one of them ends; or a higher concurrency.max in the workflow's policy"
+        return (
+            text,
+            "wait for one of those executions to end, or raise concurrency.max in the workflow's policy",
+        )
     running = sum(reason.code == "running" for reason in found)
     steps = {reason.code for reason in found} - {"running", "steps_before", "join"}
     if running and not steps:
-        return f"{format_count(running, 'step')} of it run{'s' if running == 1 else ''}", ""
+        return f"{format_count(running, 'step')} {'is' if running == 1 else 'are'} running", ""
     if x.deadline:
-        return f"under way; it fails at {format_utc(x.deadline)} if it has not ended (its own time limit)", ""
-    return "under way", ""
+        return f"in progress; it times out at {format_utc(x.deadline)} (its own time limit)", ""
+    return "in progress", ""
 
 
 def _reasons(state: State, x: Execution, program: Program, view: LeaderView) -> Iterator[StepWaitReason]:
@@ -168,10 +171,11 @@ def _note_if_slow(reason: StepWaitReason, found: tuple[float, DurationQuantiles]
     if times.basis == "type":  # Other steps of the type may do quite different work.
         name = "longer_than_type"
         note = (
-            f"has too few times of its own, and takes longer than {percentile} of 100 steps of its type did"
+            f"it is slower than {percentile}% of earlier steps of its type (this step has too little history "
+            "of its own)"
         )
     else:
-        name, note = "longer_than", f"takes longer than {percentile} of 100 did"
+        name, note = "longer_than", f"it is slower than {percentile}% of its earlier runs"
     return replace(reason, text=f"{reason.text}; {note}", detail={**reason.detail, name: percentile / 100})
 
 
@@ -194,7 +198,7 @@ def _not_reached(program: Program, scope: Scope) -> Iterator[StepWaitReason]:
         steps = list(dict.fromkeys(program.last_steps[source] for source in waits_for[segment]))
         shown = ", ".join(steps[:10]) + (f" and {len(steps) - 10} more" if len(steps) > 10 else "")
         is_join = program.in_degree[segment] > 1 and segment in resolved
-        what = "the join waits for " if is_join else "waits for "
+        what = "the join is waiting for " if is_join else "waiting for "
         yield StepWaitReason(
             step=program.last_steps[segment],
             path=scope.path,

@@ -33,36 +33,39 @@ def explain_ready(
     ending = bool(x.ending) or scope.failed is not None
     if worker is not None:
         if ending:
-            text = f"attempt {attempt.failures + 1} is being stopped at worker {worker}, and has not reported"
+            text = f"attempt {attempt.failures + 1} is being stopped on worker {worker}, and has not reported yet"
             if program.writes[attempt.segment]:
-                text = (
-                    f"the write is still running at worker {worker}, and the execution waits for its result"
-                )
+                text = f"the write is still running on worker {worker}, and the execution is waiting for its result"
             return reason("stopping", text, since=since, detail={"worker": worker})
         if store := view.waits_for(key):
-            text = f"attempt {attempt.failures + 1} waits at worker {worker} for {store}"
+            text = f"attempt {attempt.failures + 1} is waiting on worker {worker} for {store}"
             if store.startswith(WAITING_FOR_HOST_SLOT):
-                change = "when the steps of another host there have ended; or add a node"
+                change = "wait for the steps of another host process on that worker to end, or add a node"
                 return reason("running", text, since=since, to_change=change, detail={"worker": worker})
-            change = "when the store answers; or link the secret to another place, or set it"
+            change = (
+                "wait for the secret store to respond, link the secret to another location, or set its value"
+            )
             return reason("secret_store", text, since=since, to_change=change, detail={"worker": worker})
-        text = f"attempt {attempt.failures + 1} runs at worker {worker} since about {format_utc(since)}"
+        text = f"attempt {attempt.failures + 1} has been running on worker {worker} since about {format_utc(since)}"
         return reason("running", text, since=since, detail={"worker": worker})
     if view.takeover is not None and key in view.takeover:
         names = ", ".join(sorted(view.takeover.awaited)) or "nobody"
         return reason(
             "take_over",
-            f"the leader has changed, and it is being found out whether this runs; still to report: {names}",
+            "the leader has changed, and is checking whether this step is running; waiting for reports from: "
+            f"{names}",
             since=since,
             detail={"awaited": sorted(view.takeover.awaited)},
         )
     if key in view.in_transit:
-        return reason("report_under_way", "its report is on the way to the log", since=since)
+        return reason("report_under_way", "its result is being committed to the log", since=since)
     position = view.scheduler.inspector.queue_position(key)
     if position is None:
         if view.scheduler.knows(key):
-            return reason("grant_under_way", "the leave to run it is on the way to the log", since=since)
-        return reason("handing_out", "it is being handed out", since=since)
+            return reason(
+                "grant_under_way", "the permission to run it is being committed to the log", since=since
+            )
+        return reason("handing_out", "it is being dispatched to a worker", since=since)
     if queue in state.paused_queues:
         paused = state.paused_queues[queue]
         by = f" by {paused.by}" if paused.by else ""
@@ -71,7 +74,7 @@ def explain_ready(
             "queue_paused",
             f"queue {queue} is paused{by} since {format_utc(paused.since)}{because}; ready since {format_utc(since)}",
             since=since,
-            to_change=format_command("queues resume", queue),
+            to_change=format_command("cluster queues resume", queue),
             detail={"queue": queue, "by": paused.by},
         )
     obstacle = position.lack or _explain_no_worker(state, position)
@@ -96,25 +99,25 @@ def _explain_backlog(
         "ahead_same_priority": position.ahead_flow,
         "of_this_priority": position.waiting_priority,
     }
-    slots = f"{format_count(position.slots_fitting, 'slot')} of {format_count(position.workers_fitting, 'worker')}"
+    slots = f"{format_count(position.slots_fitting, 'slot')} on {format_count(position.workers_fitting, 'worker')}"
     window = state.limits.write_window
     if attempt.stage == Stage.QUEUED and state.granted.get(queue, 0) >= window:
         text = (
-            f"{window} writes of queue {queue} run or may run (write_window), so it is granted leave when a slot is "
-            f"free for it; {slots} take them, {ahead} before it"
+            f"{window} writes of queue {queue} are running or cleared to run (write_window), so it must wait "
+            f"for a free slot; the queue is served by {slots}, with {ahead} ahead of it"
         )
         return UnschedulableReason("grant_window", text, "", detail)
-    change = "more slots or workers" + ("" if position.is_owed else ", or a higher priority")
+    change = "add slots or workers" + ("" if position.is_owed else ", or raise the priority")
     before = [format_count(position.ahead_granted, "granted write")] if position.ahead_granted else []
     if by_priority:
         before.append(
-            f"{position.ahead_priority} of higher priority and {position.ahead_flow} of its own priority "
-            f"{position.priority}"
+            f"{position.ahead_priority} with a higher priority and {position.ahead_flow} with the same "
+            f"priority ({position.priority})"
         )
     if before:
-        text = f"in queue {queue} behind {', '.join(before)}; {slots} take them"
+        text = f"in queue {queue} behind {', '.join(before)}; the queue is served by {slots}"
     else:
-        text = f"next in queue {queue} (priority {position.priority}); {slots} are busy with other steps"
+        text = f"next in queue {queue} (priority {position.priority}); other steps are using {slots}"
     code = "behind" if ahead else "workers_full"
     return UnschedulableReason(code, text, change, detail)
 
@@ -129,9 +132,9 @@ def _explain_no_worker(state: State, position: AttemptQueuePosition) -> Unschedu
     if position.without_package and position.workers_fitting == 0:
         return _explain_no_package(position, requirements)
     if position.needs_sandbox:
-        requirements += " with walls"
+        requirements += " with a sandbox"
     others = (
-        f"; the others have no walls ({_format_node_reasons(position.without_sandbox)})"
+        f"; the others have no sandbox ({_format_node_reasons(position.without_sandbox)})"
         if position.without_sandbox
         else ""
     )
@@ -159,15 +162,15 @@ def _explain_no_worker(state: State, position: AttemptQueuePosition) -> Unschedu
     }
     if position.workers_fitting == 0:
         text = (
-            f"no live worker takes {requirements}: {format_count(position.workers_live, 'live worker')} "
-            f"{'takes' if position.workers_live == 1 else 'take'} something else; of those that would take it "
-            f"{draining} draining, {paused} paused, {down} down"
+            f"no live worker serves {requirements}: {format_count(position.workers_live, 'live worker')} "
+            f"{'serves' if position.workers_live == 1 else 'serve'} other tasks; matching workers: {draining} "
+            f"draining, {paused} paused, {down} down"
         )
         queue = shlex.quote(position.queue)
         change = f"start a worker: thaiyyal-node start --join HOST:PORT --role worker --queues {queue}"
         return UnschedulableReason("no_worker", text, change + format_start_options(position.labels), detail)
     if draining and not paused and not able:
-        text = f"every live worker that takes {requirements} is draining ({draining}); {down} down"
+        text = f"every live worker that serves {requirements} is draining ({draining}); {down} down"
         return UnschedulableReason(
             "workers_draining",
             text + others,
@@ -175,9 +178,9 @@ def _explain_no_worker(state: State, position: AttemptQueuePosition) -> Unschedu
             detail,
         )
     if paused:
-        text = f"of the live workers that take {requirements} {paused} are paused and {draining} draining, {down} down"
+        text = f"workers that serve {requirements}: {paused} paused, {draining} draining, {down} down"
         if able:
-            text += f"; {format_count(able, 'other')} give no slots now"
+            text += f"; {format_count(able, 'other')} without available slots"
         return UnschedulableReason(
             "workers_paused",
             text + others,
@@ -185,7 +188,7 @@ def _explain_no_worker(state: State, position: AttemptQueuePosition) -> Unschedu
             detail,
         )
     workers = format_count(position.workers_fitting, "live worker")
-    text = f"{workers} that take {requirements} give no slots now; {down} down"
+    text = f"no slots are available on the {workers} serving {requirements}; {down} down"
     return UnschedulableReason(
         "no_slots", text + others, "start another worker, or give the nodes more slots (--slots)", detail
     )
@@ -194,12 +197,12 @@ def _explain_no_worker(state: State, position: AttemptQueuePosition) -> Unschedu
 def _explain_no_sandbox(position: AttemptQueuePosition, requirements: str) -> UnschedulableReason:
     """Return the reason for an attempt whose workers all lack a sandbox."""
     text = (
-        "its Python step runs only behind walls, as a rule names `connect`, "
-        f"and no live worker that takes {requirements} "
-        f"has any ({_format_node_reasons(position.without_sandbox)})"
+        "its Python step needs a sandbox, because an access rule restricts `connect`, but no live worker "
+        f"that serves {requirements} has one ({_format_node_reasons(position.without_sandbox)})"
     )
     change = (
-        "give a node what it lacks and start it again; `thaiyyal-node cluster members` tells which have walls"
+        "install what the sandbox needs on a node and restart it; `thaiyyal-node cluster members` shows "
+        "which nodes have a sandbox"
     )
     lacking = dict(sorted(position.without_sandbox.items())[:100])
     return UnschedulableReason(
@@ -213,12 +216,14 @@ def _explain_no_sandbox(position: AttemptQueuePosition, requirements: str) -> Un
 def _explain_no_package(position: AttemptQueuePosition, requirements: str) -> UnschedulableReason:
     """Return the reason for an attempt whose workers all lack its package."""
     text = (
-        f"no live worker that takes {requirements} has {position.package} "
+        f"no live worker that serves {requirements} has {position.package} "
         f"({_format_node_reasons(position.without_package)})"
     )
     lacking = dict(sorted(position.without_package.items())[:100])
     detail: dict[str, object] = {"queue": position.queue, "package": position.package, "lacking": lacking}
-    return UnschedulableReason("no_package", text, format_command("packages show", position.package), detail)
+    return UnschedulableReason(
+        "no_package", text, format_command("integrations show", position.package), detail
+    )
 
 
 def _format_node_reasons(lacks: dict[str, str]) -> str:

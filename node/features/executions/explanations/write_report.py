@@ -129,7 +129,7 @@ def with_steps_in_doubt(forecast: ForkPreview, report: WriteReport) -> ForkPrevi
     ]:
         more = f" and {len(names) - _NAMES_MAX} more" if len(names) > _NAMES_MAX else ""
         lines.append(
-            f"in doubt in the origin, and may have taken effect: {', '.join(names[:_NAMES_MAX])}{more}"
+            f"in doubt in the original execution, and may have taken effect: {', '.join(names[:_NAMES_MAX])}{more}"
         )
     return replace(forecast, writes_again=writes, lines=[*forecast.lines, *lines])
 

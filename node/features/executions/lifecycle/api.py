@@ -75,20 +75,20 @@ from node.json_fields import (
 from node.pages import Page
 
 TAG: Final = "executions"
-TAG_ABOUT: Final = "Start, read, follow, cancel"
+TAG_ABOUT: Final = "Start, read, follow and cancel executions."
 
 
 _NOT_A_STATUS: Final = IfInvalid("{got} is not a status; there are " + ", ".join(get_args(Status)))
 
 
-AfterSeq = Annotated[int, Meta(ge=0), Doc("Only events with a greater seq.")]
+AfterSeq = Annotated[int, Meta(ge=0), Doc("Return only events with a greater `seq`.")]
 KEY_HEADER: Final[Json] = {
     "name": "Idempotency-Key",
     "in": "header",
     "required": False,
     "schema": {"type": "string", "minLength": 1, "maxLength": 200, "pattern": "^[!-~]+$"},
-    "description": "Repeating a start under the same key answers with the first execution, for 24 hours. `k1` and "
-    '`"k1"` are one key.',
+    "description": 'For 24 hours, repeating a start with the same key returns the first execution. `k1` and `"k1"` are '
+    "the same key.",
 }
 
 
@@ -136,7 +136,7 @@ def _with_upgrade_hint(call: Call, error: RequestInvalid) -> RequestInvalid:
         or call.node.level() >= LEVEL
     ):
         return error
-    text = f"{error.message}; a field that is new needs feature level {LEVEL} of the cluster: upgrade all nodes first"
+    text = f"{error.message}; a new field requires cluster feature level {LEVEL}: upgrade all nodes first"
     return RequestInvalid(text, code=error.detail_code, status=error.status, problems=error.problems)
 
 
@@ -170,7 +170,7 @@ async def start_batch(call: Call) -> AnyReply:
             requests.append(start_request(item, key, call.caller, place=field_prefix))
             results.append(None)
         except AgreementNeeded as error:
-            advice = "Start it by itself: then it waits until they have agreed."
+            advice = "Start it in a separate request, which can wait for approval."
             results.append(ApiError(error.code, error.message, what_to_do=advice))
         except ThaiyyalError as error:
             results.append(error)
@@ -191,10 +191,10 @@ async def start_batch(call: Call) -> AnyReply:
 async def get_execution(
     call: Call,
     *,
-    steps: Annotated[bool, Doc("1 adds the state of each step.")] = False,
-    inputs: Annotated[bool, Doc("1 adds its inputs.")] = False,
+    steps: Annotated[bool, Doc("Include the state of each step.")] = False,
+    inputs: Annotated[bool, Doc("Include the execution's inputs.")] = False,
     wait_s: Annotated[
-        float, Meta(ge=0, le=wait_s_max), Doc("Wait so long for the end of the execution.")
+        float, Meta(ge=0, le=wait_s_max), Doc("Wait up to this many seconds for the execution to end.")
     ] = 0.0,
     consistency: Consistency = "strong",
 ) -> AnyReply:
@@ -259,30 +259,28 @@ def _parse_tag(text: str) -> tuple[str, str]:
 async def list_executions(
     call: Call,
     *,
-    status: Annotated[Status | None, _NOT_A_STATUS, Doc("Only those in this status.")] = None,
-    workflow: Annotated[str | None, Doc("Only those of this workflow id.")] = None,
+    status: Annotated[Status | None, _NOT_A_STATUS, Doc("Filter by status.")] = None,
+    workflow: Annotated[str | None, Doc("Filter by workflow id.")] = None,
     tag: Annotated[
         tuple[str, str] | None,
         Parse(_parse_tag),
         Schema(pattern="^[^:]+:"),
-        Doc("Only those with this tag, as name:value."),
+        Doc("Filter by a tag, given as name:value."),
     ] = None,
-    text: Annotated[
-        str | None, Doc("Only those with this part in their id, workflow, tags or error.")
-    ] = None,
+    text: Annotated[str | None, Doc("Filter by a substring of the id, workflow, tags or error.")] = None,
     since: Annotated[
         float | None,
         Parse(partial(parse_time_parameter, "since"), TimeText),
-        Doc("Only those accepted at this time or later."),
+        Doc("Return only executions accepted at or after this time."),
     ] = None,
     until: Annotated[
         float | None,
         Parse(partial(parse_time_parameter, "until"), TimeText),
-        Doc("Only those accepted before."),
+        Doc("Return only executions accepted before this time."),
     ] = None,
     limit: Limit = 50,
     cursor: Cursor = None,
-    cursors: Annotated[bool, Doc("1 adds to each the cursor that goes on behind it.")] = False,
+    cursors: Annotated[bool, Doc("Add to each execution the cursor that continues after it.")] = False,
     consistency: Consistency = "strong",
 ) -> Response[ExecutionPage]:
     """List executions, newest first."""
@@ -321,7 +319,7 @@ async def history(
     call: Call,
     *,
     after: AfterSeq = 0,
-    limit: Annotated[int, Meta(ge=1, le=10_000), Doc("Events of a page.")] = 1000,
+    limit: Annotated[int, Meta(ge=1, le=10_000), Doc("The maximum number of events per page.")] = 1000,
 ) -> History:
     """Get the event history of an execution.
 
@@ -342,7 +340,7 @@ async def history(
             "in": "header",
             "required": False,
             "schema": {"type": "string", "pattern": "^[0-9]{1,15}$"},
-            "description": "Sent by browsers when they connect again; the same as `after`.",
+            "description": "Equivalent to `after`. Browsers send it when they reconnect.",
         },
     ),
     problems=(400, 404, 429, 503),

@@ -39,7 +39,10 @@ SCHEMAS: Final[dict[str, Json]] = {
             "id": {"type": "string", "pattern": "^[0-9a-f]{26}$"},
             "workflow_id": TEXT,
             "workflow_version": {"type": ["integer", "null"]},
-            "workflow_label": {**TEXT, "description": "By which it was started; absent if by a number."},
+            "workflow_label": {
+                **TEXT,
+                "description": "The label that the execution was started with. Absent if started by version number.",
+            },
             "status": {"enum": list(get_args(Status))},
             "node_results": {
                 "type": "object",
@@ -65,26 +68,29 @@ SCHEMAS: Final[dict[str, Json]] = {
             "origin": {"type": "string", "description": "The execution that this one was forked from."},
             "started_by": {
                 **object_of({"kind": {"enum": ["schedule"]}, "name": TEXT, "time": TIME, "since": TIME}),
-                "description": "What has started it. It was due at `time`, and covers what came since `since`.",
+                "description": "The trigger that started the execution. `time` is the scheduled time, and the run "
+                "covers the period from `since`.",
             },
             "expected_end": {
                 **ref("ExpectedTime"),
-                "description": "When one execution is read without `wait_s`. Absent where it has ended, is paused or "
-                "held, or too few like it are known.",
+                "description": "The estimated end. Returned only when a single execution is read without `wait_s`. "
+                "Absent if the execution has ended, is paused or blocked, or if there are too few "
+                "similar executions.",
             },
             "waited_for_regions_s": {
                 "type": "number",
-                "description": "Seconds that its commits and tasks were on their way to other regions and back, along "
-                "the steps that it has taken longest for. Absent where it has not waited for any.",
+                "description": "Seconds that commits and tasks on the critical path spent on round trips to other "
+                "regions. Absent if there were none.",
             },
             "deduplicated": {
                 "type": "boolean",
-                "description": "True when the idempotency key had started this execution before.",
+                "description": "True if an earlier request with the same idempotency key started this execution.",
             },
             "signal": {
                 **object_of({"taken": {"type": "boolean"}, "waits": {"type": "array", "items": TEXT}}),
-                "description": "In the answer to a signal. `taken`: by a step that waited for it; else it is kept "
-                "until one does. `waits`: the signals that steps wait for now.",
+                "description": "Returned in the response to a signal. `taken` is true if a waiting step received the "
+                "signal; otherwise it is stored until a step waits for it. `waits` lists the signals "
+                "that steps are waiting for now.",
             },
         },
         optional=(
@@ -103,7 +109,7 @@ SCHEMAS: Final[dict[str, Json]] = {
     ),
     "ExpectedTime": {
         **object_of({"earliest": TIME, "latest": TIME}),
-        "description": "80 of 100 come between these, by the times of earlier ones.",
+        "description": "The 80% prediction interval, based on the durations of earlier executions.",
     },
     "Step": object_of(
         {
@@ -122,7 +128,7 @@ SCHEMAS: Final[dict[str, Json]] = {
             "waits_for": TEXT_OR_NULL,
             "usage": {
                 "anyOf": [ref("Usage"), {"type": "null"}],
-                "description": "Of all its attempts, with the steps that ran in one task with it.",
+                "description": "The usage of all attempts, including the steps that ran in the same task.",
             },
         }
     ),
@@ -132,9 +138,16 @@ SCHEMAS: Final[dict[str, Json]] = {
             "message": TEXT,
             "node": TEXT_OR_NULL,
             "type": TEXT,
-            "path": {"type": "array", "items": COUNT, "description": "Loop path of what failed in a loop."},
-            "place": {"type": "string", "description": "The same with the steps: `share[137]`, from 0."},
-            "item": {"type": "string", "description": "The beginning of the item for which it failed."},
+            "path": {
+                "type": "array",
+                "items": COUNT,
+                "description": "The loop path, if the failure was inside a loop.",
+            },
+            "place": {
+                "type": "string",
+                "description": "The loop path with step ids and zero-based indexes, such as `share[137]`.",
+            },
+            "item": {"type": "string", "description": "The start of the loop item that failed."},
         },
         optional=("type", "path", "place", "item"),
     ),
@@ -142,7 +155,7 @@ SCHEMAS: Final[dict[str, Json]] = {
         {
             "executions": {
                 "type": "array",
-                "description": "In the order of the request.",
+                "description": "The results, in the order of the request.",
                 "items": {"anyOf": [ref("Execution"), object_of({"problem": ref("Problem")})]},
             }
         }

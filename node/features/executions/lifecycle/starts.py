@@ -109,16 +109,16 @@ def start_request(
     workflow = b"" if fields.workflow is UNSET else bytes(fields.workflow)
     if workflow and not caller.asks and not permits(caller, Permission.WRITE):
         raise Forbidden(
-            f"{describe_missing_permission(caller, Permission.WRITE)}; registered workflows may be started"
+            f"{describe_missing_permission(caller, Permission.WRITE)}; you can still start registered workflows"
         )
     if bool(workflow) == (fields.workflow_id is not None):
         raise _workflow_choice_error(place, both=bool(workflow))
     if fields.version is not None and fields.workflow_id is None:
-        message = "goes with `workflow_id` only: an inline workflow has no versions"
+        message = "requires `workflow_id`, because an inline workflow has no versions"
         raise invalid_value(f"{place}version", message)
     if fields.draft_of is not None and not workflow:
         raise invalid_value(
-            f"{place}draft_of", "goes with `workflow` only: a registered workflow is no draft"
+            f"{place}draft_of", "requires `workflow`, because a registered workflow is not a draft"
         )
     return StartRequest(
         execution_id=new_execution_id(),
@@ -182,9 +182,9 @@ async def check_start(call: Call, fields: StartBody | BatchItem) -> None:
 def _workflow_choice_error(field_prefix: str, *, both: bool) -> ApiError:
     field_path = field_prefix.rstrip(".")
     message = (
-        "`workflow` and `workflow_id` are both given; send one of them"
+        "`workflow` and `workflow_id` cannot be combined; send only one of them"
         if both
-        else "give either `workflow` (a payload) or `workflow_id` (a registered one)"
+        else "give either `workflow` (an inline definition) or `workflow_id` (a registered workflow)"
     )
     return ApiError(
         "invalid_value" if both else "missing_field",

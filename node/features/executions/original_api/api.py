@@ -95,7 +95,7 @@ SCHEMAS: Final[dict[str, Json]] = {
     ),
 }
 _DEFAULT_RESPONSE: Final[Json] = {
-    "description": "Any other error: in the original's envelope, or as a problem when no route was reached",
+    "description": "Any other error, in the original server's format, or as a problem document if no route matched",
     "content": {
         "application/json": {"schema": ref("OriginalFailure")},
         PROBLEM_TYPE: {"schema": ref("Problem")},
@@ -237,7 +237,7 @@ async def _run(call: Call, request: StartRequest) -> ExecutionView | Reply:
         return view
     if view.status not in TERMINAL:
         late = f"workflow execution timeout: exceeded {format_duration(int(limit_s * 1e9))}"
-        return _failure(500, "Workflow execution failed", f"{late}; it goes on as execution {view.id}")
+        return _failure(500, "Workflow execution failed", f"{late}; it continues as execution {view.id}")
     details = view.error.message if view.error is not None else f"the execution is {view.status}"
     return _failure(500, "Workflow execution failed", details)
 

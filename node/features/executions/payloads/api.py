@@ -62,7 +62,7 @@ class Payload(Struct, frozen=True, kw_only=True):
     """A stored payload."""
 
     payload: Annotated[str, Schema(pattern="^[0-9a-f]{64}$"), Doc("Its name.")]
-    bytes: Annotated[int, Schema(minimum=1), Doc("Of the encoded value.")]
+    bytes: Annotated[int, Schema(minimum=1), Doc("The size of the encoded value.")]
     kept_until: Timestamp
 
 
@@ -79,14 +79,16 @@ async def put_payload(
     call: Call,
     *,
     keep_s: Annotated[
-        float, Meta(ge=1, le=2_592_000), Doc("Kept at least so long if nothing names it; a day without.")
+        float,
+        Meta(ge=1, le=2_592_000),
+        Doc("The minimum time to retain the payload if nothing refers to it. Defaults to one day."),
     ] = DEFAULT_RETENTION_S,
     format: Annotated[
         Literal["bytes"] | None,
-        IfInvalid("format is bytes, not {got}"),
-        Doc("The body is a file, also if it is JSON or a text."),
+        IfInvalid("format must be bytes, not {got}"),
+        Doc("Store the body as a file, even if it is JSON or text."),
     ] = None,
-    name: Annotated[str | None, Doc("Of the file.")] = None,
+    name: Annotated[str | None, Doc("The file name.")] = None,
 ) -> Response[Payload]:
     """Store a value of up to 64 MiB. Inputs and signals refer to it as {"$payload": name}.
 
@@ -100,12 +102,12 @@ async def put_payload(
     is_older = opening.has_older_members
     if kind.startswith("multipart/"):
         raise _unsupported_type(
-            "the body is a form", "Send the file itself: with curl, -T FILE in the place of -F."
+            "the body is a form", "Send the file as the request body. With curl, use -T FILE instead of -F."
         )
     if is_file and is_older:
         raise _unsupported_type(
-            f"the body is a file ({kind[:100]}), which not all nodes of this cluster know yet",
-            "Upgrade all nodes, or send JSON or a text.",
+            f"the body is a file ({kind[:100]}), and some nodes of this cluster do not support files yet",
+            "Upgrade all nodes, or send JSON or text.",
         )
     payloads, tenant = call.node.payloads, callers_tenant()
     transfers = call.server.singleton(PayloadTransferLimits)
@@ -136,8 +138,11 @@ async def put_payload(
 
 DownloadFormat = Annotated[
     Literal["json", "text", "bytes", "plain"],
-    IfInvalid("format is json or text or bytes or plain, not {got}"),
-    Doc("text: a text without quotes; bytes: a file as it is; plain: both, and everything else as JSON."),
+    IfInvalid("format must be json, text, bytes or plain, not {got}"),
+    Doc(
+        "`text` returns a string without quotes. `bytes` returns a file's raw content. `plain` does both, "
+        "and returns any other value as JSON."
+    ),
 ]
 
 
@@ -156,7 +161,7 @@ async def get_approval_payload(call: Call, *, format: DownloadFormat = "json") -
     with masked_reads():
         approval = await fetch_approval(call)
     if name not in approval.payloads:
-        raise NotFound(f"the question has no payload with the name {name[:100]!r}")
+        raise NotFound(f"the approval request has no payload with the name {name[:100]!r}")
     return await _download(call, format)
 
 
@@ -195,7 +200,7 @@ async def _download(call: Call, format: DownloadFormat) -> AnyReply:
         begin = await anext(chunks, b"\xc0")
         chunks, is_text = _prepend(begin, chunks), codec.read_bytes_header(begin) is None
     if form == "text" and not is_text:
-        message = "the value is no text; ask for it without format=text"
+        message = "the value is not a string; request it without format=text"
         raise invalid_query("format", message)
     if form == "bytes" and not is_text:
         parts, kind, headers = await _unpack_file(chunks)
@@ -258,7 +263,7 @@ async def _unpack_file(chunks: AsyncIterator[bytes]) -> tuple[AsyncIterator[byte
     first = await anext(chunks, b"\xc0")
     found = codec.read_bytes_header(first)
     if found is None:
-        message = "the value is no file; ask for it without format=bytes"
+        message = "the value is not a file; request it without format=bytes"
         raise invalid_query("format", message)
     kind, name, begin = found
     # Always force a download. Shown as a page, the file would run with this server's origin.
@@ -276,7 +281,7 @@ async def _convert_text(body: Path, value: Path, size: int) -> None:
     try:
         await asyncio.to_thread(_encode_text_file, body, value, size)
     except UnicodeDecodeError as error:
-        message = f"the text is not UTF-8: {error.reason} at byte {error.start} of a piece"
+        message = f"the text is not UTF-8: {error.reason} at byte {error.start} of a chunk"
         raise ApiError("invalid_value", message, problems=[Problem(path="", message=message)]) from None
 
 
@@ -326,4 +331,6 @@ def _unsupported_type(message: str, what_to_do: str) -> ApiError:
 
 
 def _too_large() -> ApiError:
-    return ApiError("too_large", f"a payload has up to {PAYLOAD_BYTES_MAX} bytes (limit: PAYLOAD_BYTES_MAX)")
+    return ApiError(
+        "too_large", f"a payload is limited to {PAYLOAD_BYTES_MAX} bytes (limit: PAYLOAD_BYTES_MAX)"
+    )

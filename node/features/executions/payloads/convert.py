@@ -38,7 +38,7 @@ def to_value(document: bytes, *, older: bool = False) -> bytes:
         value = encode(from_json(msgspec_json.decode(document)))
         return to_legacy_encoding(value) if older else value
     except (DecodeError, CodecError, OverflowError, RecursionError, UnicodeError) as error:
-        raise RequestInvalid(f"the body is no JSON value: {error}", code="not_json", status=400) from None
+        raise RequestInvalid(f"the body is not valid JSON: {error}", code="not_json", status=400) from None
 
 
 def to_json(value: bytes) -> bytes:

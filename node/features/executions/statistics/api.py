@@ -74,9 +74,15 @@ async def definition(call: Call) -> ExecutionDefinition:
 async def statistics(
     call: Call,
     *,
-    window_s: Annotated[int, Meta(ge=60, le=2_592_000), Doc("An hour without.")] = 3600,
-    parts: Annotated[int, Meta(ge=1, le=500), Doc("Equal parts of it; 60 without.")] = 60,
-    workflow: Annotated[str | None, Doc("Only this one.")] = None,
+    window_s: Annotated[
+        int, Meta(ge=60, le=2_592_000), Doc("The length of the period in seconds. Defaults to one hour.")
+    ] = 3600,
+    parts: Annotated[
+        int,
+        Meta(ge=1, le=500),
+        Doc("The number of equal intervals to divide the period into. Defaults to 60."),
+    ] = 60,
+    workflow: Annotated[str | None, Doc("Include only this workflow.")] = None,
 ) -> ExecutionStatistics:
     """Get the numbers of recently accepted, completed and failed executions, and their durations."""
     return await call.call_leader(GetStatistics(window_s, parts, workflow))
@@ -110,10 +116,12 @@ class UsageAmounts(TypedDict):
 
     wall_s: Seconds
     cpu_s: Seconds
-    memory_peak_bytes: Annotated[Count, Doc("Of the runner's process; 0: too short to be measured.")]
+    memory_peak_bytes: Annotated[
+        Count, Doc("The peak memory of the runner process. 0 if the run was too short to be measured.")
+    ]
     bytes_in: Count
     bytes_out: Count
-    calls: Annotated[Count, Doc("Requests of http steps.")]
+    calls: Annotated[Count, Doc("The number of requests sent by `http` steps.")]
 
 
 class MeteredUsage(UsageAmounts):
@@ -122,7 +130,9 @@ class MeteredUsage(UsageAmounts):
     meters: NotRequired[
         Annotated[
             dict[str, float],
-            Doc("What steps have told `ctx.meter`, summed by name; left out where there is none."),
+            Doc(
+                "The amounts that steps reported with `ctx.meter`, summed by name. Omitted if there are none."
+            ),
         ]
     ]
 
@@ -136,7 +146,7 @@ class UsageGroup(Struct, frozen=True):
     day: OmitIfNone[_Date]
     tenant: OmitIfNone[str]
     workflow_id: OmitIfNone[str]
-    executions: Annotated[Count, Doc("That have begun to run.")]
+    executions: Annotated[Count, Doc("The number of executions that have started running.")]
     attempts: Count
     usage: Flattened[UsageAmounts]
 
@@ -148,7 +158,7 @@ class UsageResponse(Struct, frozen=True, kw_only=True):
     since: _Date
     until: _Date
     usage: list[UsageGroup]
-    total: Annotated[UsageGroup, Doc("Of everything asked for, lines that were left out too.")]
+    total: Annotated[UsageGroup, Doc("The total of all matching usage, including rows beyond the limit.")]
 
 
 @Route(
@@ -162,19 +172,21 @@ class UsageResponse(Struct, frozen=True, kw_only=True):
 async def usage(
     call: Call,
     *,
-    by: Annotated[GroupBy, Doc("By workflow without.")] = "workflow",
-    since: Annotated[Day, Doc("First day (UTC); 30 days without.")] = None,
-    until: Annotated[Day, Doc("Last day; today without.")] = None,
-    tenant: Annotated[str | None, Doc("Only this one; who belongs to one tenant sees no other.")] = None,
-    workflow: Annotated[str | None, Doc("Only this one.")] = None,
-    limit: Annotated[int, Meta(ge=1, le=1000), Doc("Lines; 100 without.")] = 100,
+    by: Annotated[GroupBy, Doc("How to group the usage. Defaults to `workflow`.")] = "workflow",
+    since: Annotated[Day, Doc("The first day (UTC). By default, the report covers 30 days.")] = None,
+    until: Annotated[Day, Doc("The last day (inclusive). Defaults to today.")] = None,
+    tenant: Annotated[
+        str | None, Doc("Include only this tenant. A caller who belongs to one tenant cannot see others.")
+    ] = None,
+    workflow: Annotated[str | None, Doc("Include only this workflow.")] = None,
+    limit: Annotated[int, Meta(ge=1, le=1000), Doc("The maximum number of rows. Defaults to 100.")] = 100,
 ) -> UsageResponse:
     """Get the time, memory, bytes and calls that attempts have used, by workflow, tenant or day.
 
     A caller who belongs to one tenant sees only that tenant's usage.
     """
     if since is not None and until is not None and since > until:
-        raise invalid_query("since", "is after `until`")
+        raise invalid_query("since", "must not be after `until`")
     tenant = tenant if call.caller.everywhere else call.caller.tenant
     found = await call.call_leader(GetUsage(by, since, until, tenant, workflow, limit))
     groups = [_usage_group(line) for line in found.lines]

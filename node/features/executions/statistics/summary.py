@@ -42,7 +42,9 @@ class ExecutionStatistics(Struct, frozen=True, array_like=True, kw_only=True):
     """
 
     since: Timestamp
-    part_s: Annotated[float, Doc("Seconds of one part; every list has one count for each.")]
+    part_s: Annotated[
+        float, Doc("The length of one interval in seconds. Each list has one count per interval.")
+    ]
     accepted: list[Count]
     completed: list[Count]
     failed: list[Count]
@@ -50,10 +52,13 @@ class ExecutionStatistics(Struct, frozen=True, array_like=True, kw_only=True):
         list[WorkflowStatistics],
         After("is_sample"),
         Doc(
-            "Executions that ended in this period. The percentiles are of the `duration_s` of the completed ones."
+            "Executions that ended in this period. The percentiles are computed from the `duration_s` of the "
+            "completed ones."
         ),
     ]
-    is_sample: Annotated[bool, Doc("There were more than are looked at: the newest count.")] = False
+    is_sample: Annotated[
+        bool, Doc("True if there were too many executions, so that only the newest were counted.")
+    ] = False
 
 
 GroupBy = Literal["workflow", "tenant", "day"]

@@ -35,7 +35,7 @@ _WAIT_S: Final = 30.0
 """The length of one wait for a followed execution to end. Each new wait checks the caller's access again."""
 
 
-StepFilter = Annotated[str | None, Doc("Only lines of this step.")]
+StepFilter = Annotated[str | None, Doc("Return only the lines of this step.")]
 
 
 @Route(
@@ -50,7 +50,9 @@ async def get_lines(
     call: Call,
     *,
     step: StepFilter = None,
-    limit: Annotated[int, Meta(ge=1, le=lines_max), Doc("Only the last so many.")] = lines_max,
+    limit: Annotated[
+        int, Meta(ge=1, le=lines_max), Doc("Return only this many of the most recent lines.")
+    ] = lines_max,
 ) -> Logs:
     """Get the output and log records of an execution's steps.
 

@@ -172,7 +172,7 @@ class StepLogService(BackgroundService):
         stores = coordinator.stores
         if stores.gap is not None:
             raise Unavailable(
-                "the history of this node is being copied from another voter; try again afterwards"
+                "this node is still copying its history from another voter; try again when it has finished"
             )
         store, after = self._store, 0
         if store is None:
@@ -191,7 +191,7 @@ class StepLogService(BackgroundService):
                 after = page[-1][0]
             await self._in_thread(store.overwrite)
         except (sqlite3.Error, OSError) as error:
-            raise Unavailable(f"logs.db could not be written anew: {error}; look at the disk") from error
+            raise Unavailable(f"logs.db could not be rewritten: {error}; check the disk") from error
 
     def figures(self) -> dict[str, Any]:
         """Return the values of the step log metrics."""
@@ -293,7 +293,10 @@ class StepLogService(BackgroundService):
         try:
             await self._calls.call(leader, PUT, _encode(batch), timeout_s=CALL_TIMEOUT_S)
         except ThaiyyalError as error:
-            log.debug("lines were not taken", extra={"event": "steplogs.not_taken", "error": error.message})
+            log.debug(
+                "step log lines were not accepted",
+                extra={"event": "steplogs.not_taken", "error": error.message},
+            )
             return False
         return True
 
@@ -318,7 +321,7 @@ class StepLogService(BackgroundService):
             try:
                 await self._store_lines(store, lines, now)
             except sqlite3.Error as error:
-                raise StorageFull(f"lines of steps cannot be written here: {error}") from error
+                raise StorageFull(f"step logs cannot be written on this node: {error}") from error
         return b""
 
     async def _store_lines(self, store: StepLogStore, lines: list[StepLine], now: float) -> None:
@@ -362,7 +365,7 @@ class StepLogService(BackgroundService):
 
     async def _on_gather_covered(self, caller: str, payload: bytes) -> bytes:
         if self._watch.is_standby():
-            raise Unavailable(f"node {self._node_id} is a standby, and is sent no lines")
+            raise Unavailable(f"node {self._node_id} is a standby and does not receive step logs")
         return _encode(await self.gather(payload.decode()))
 
     def _receives_lines(self) -> bool:
@@ -448,7 +451,7 @@ class StepLogService(BackgroundService):
                 if voter == self._node_id:
                     raise
         if len(coverage) <= len(voters) // 2:
-            raise Unavailable("most voters did not send their step logs; make the backup again")
+            raise Unavailable("most voters did not send their step logs; run the backup again")
         after = ""
         while ids := await self._in_thread(partial(store.reclassified, after, _IDS_PER_FRAME)):
             yield RECLASSIFIED, ids

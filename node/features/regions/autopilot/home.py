@@ -42,16 +42,17 @@ def configured_home(sites: Iterable[Site], *, eligible: frozenset[str], chosen: 
     named = Counter(site.home for site in sites if site.home)
     there = {site.region for site in sites}
     warnings = [
-        f"--home names {name}, where no node may lead: start one there that is neither a worker nor a witness"
+        f"--home is {name}, but no node there can be the leader: start one there that is neither a worker nor "
+        "a witness"
         if name in there
-        else f"--home names {name}, and no node stands there: start one with --region {name}, or correct the name"
+        else f"--home is {name}, but that region has no nodes: start one with --region {name}, or correct the name"
         for name in sorted(named.keys() - eligible)
     ]
     region = min(named.keys() & eligible, key=lambda name: (-named[name], name != chosen, name), default="")
     if len(named) > 1:
         counts = join_names((f"{name} ({named[name]})" for name in sorted(named)), "and")
-        follows = f", and {region} counts" if region else ""
-        warnings.append(f"the nodes disagree about --home: {counts}{follows}. Give all of them the same")
+        follows = f"; {region} is used" if region else ""
+        warnings.append(f"the nodes disagree about --home: {counts}{follows}. Give all nodes the same value")
     return ConfiguredHome(region, warnings)
 
 

@@ -83,7 +83,13 @@ class RegionPlanner:
         regions = {site_of(member.labels).region for member in self._coordinator.cluster.members()}
         fatal = resilience_report.fatal_now(now, memory)
         named, chosen = self._configured_home(now), self._recorded_home(now)
-        reason = "named by --home" if named.region else "it has most work" if chosen else "none is chosen yet"
+        reason = (
+            "set by --home"
+            if named.region
+            else "it has the most work"
+            if chosen
+            else "none has been chosen yet"
+        )
         return resilience_report.ResilienceReport(
             survives=not fatal,
             fatal=fatal,
@@ -136,10 +142,10 @@ class RegionPlanner:
         try:
             await self._coordinator.commands.propose(SetHome(region))
         except ThaiyyalError as error:  # retried at the next check, or by the next leader
-            log.info("the home region was not recorded", extra={**log_fields, "reason": error.message})
+            log.info("the home region could not be recorded", extra={**log_fields, "reason": error.message})
             return
         self._work = home.RegionWorkload()
-        log.info("the home region is chosen", extra=log_fields)
+        log.info("the home region was chosen", extra=log_fields)
 
     def _choose_home(self, now: ClusterObservation, memory: AutopilotMemory) -> str:
         """Return the region that should be home, or "" if there is none yet.

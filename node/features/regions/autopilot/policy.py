@@ -93,9 +93,8 @@ class RegionVoterPolicy(VoterPolicy):
         drill = RegionTables(self._coordinator.state).drill
         if drill is not None and drill.phase != "returning":
             raise Conflict(
-                f"a drill of {region_display_name(drill.region)} runs, "
-                "and the leader is not moved meanwhile; wait, or end it "
-                f"(thaiyyal-node cluster regions drill {drill.region} --end)"
+                f"leadership cannot be transferred during the drill of {region_display_name(drill.region)}; "
+                f"wait, or end the drill (thaiyyal-node cluster regions drill {drill.region} --end)"
             )
         return [
             seat.id for seat in leader_placement.stable_successors(now, replace(regions, drill=None), memory)
@@ -105,12 +104,13 @@ class RegionVoterPolicy(VoterPolicy):
         site = site_of(member.labels)
         if site.is_witness:
             raise Conflict(
-                f"{member.id} is a witness: it votes and keeps the log, but never leads. Name another voter, or none"
+                f"{member.id} is a witness: it votes and stores the log, but cannot be the leader. Choose "
+                "another voter, or specify none"
             )
         if site.region in RegionTables(self._coordinator.state).drained:
             raise Conflict(
-                f"{member.id} stands in {site.region}, which is drained; end that first "
-                f"(thaiyyal-node cluster regions undrain {site.region})"
+                f"{member.id} is in {site.region}, which is drained; undrain it first (thaiyyal-node cluster "
+                f"regions undrain {site.region})"
             )
 
     def voters_wanted(self, now: ClusterObservation, memory: AutopilotMemory, at: float) -> int:
@@ -131,7 +131,7 @@ class RegionVoterPolicy(VoterPolicy):
         regions = {member.id: site_of(member.labels).region for member in self._coordinator.cluster.members()}
         drill = RegionTables(self._coordinator.state).drill
         if drill is not None and drill.region == regions.get(node_id):
-            return f"A drill of {drill.region} runs, and ends by itself"
+            return f"A drill of {drill.region} is running, and will end automatically"
         return f"{MAY_BE_CUT_OFF} {advice}" if len(set(regions.values())) > 1 else advice
 
     def resilience_report(self, now: ClusterObservation, memory: AutopilotMemory) -> ResilienceReport:

@@ -105,7 +105,7 @@ def decide(
     """Return the next action, if any. `memory` must come from `observe` for the same `now`."""
     if not leader_placement.leader_of(now).member:
         return RegionDecision(
-            AutopilotDecision(None, "waits until the leader is recorded as a member"), waits
+            AutopilotDecision(None, "waiting until the leader is recorded as a member"), waits
         )
     evaluation = _Evaluation(now, regions, memory, waits, at, settings)
     for action, why in evaluation.proposals():
@@ -127,7 +127,10 @@ def describe_drain_impact(
     """Describe how draining a voter affects the tolerance of region failures, or return ""."""
     evaluation = _Evaluation(now, regions, memory, PlacementTimers(), at, settings)
     survives = not fatal_now(now, memory)
-    return evaluation.describe_blocker() or "the loss of any region is survived at each step" * survives
+    return (
+        evaluation.describe_blocker()
+        or "the cluster can survive the loss of any region at each step" * survives
+    )
 
 
 def voters_wanted(
@@ -374,7 +377,7 @@ class _Evaluation:
             yield plan.changes[0], ""
         else:
             staying = [seat for seat in successors if Remove(seat.id) not in plan.changes]
-            yield from self._hand_over(staying, "this node is to give up its vote")
+            yield from self._hand_over(staying, "this node is about to be demoted from voter")
 
     def _incomplete(self) -> list[VoterCandidate]:
         return [seat for seat in self._voters if not seat.history_complete]
@@ -383,7 +386,7 @@ class _Evaluation:
         """Yield leadership transfers, skipping nodes that are about to lose their vote and would transfer it back."""
         for seat in successors:
             if not self._is_due or Remove(seat.id) not in self._optimistic_plan.changes:
-                yield HandOver(seat.id), f"hands leadership to {seat.id}, because {why}"
+                yield HandOver(seat.id), f"transferring leadership to {seat.id}, because {why}"
 
     def _learner_changes(self) -> Iterator[Action]:
         settings = self.settings
@@ -405,23 +408,28 @@ class _Evaluation:
     def describe_waits(self) -> str:
         """Describe what the autopilot is waiting for, or return "" if the voters are at their target."""
         if self._regions.drill is not None:
-            return f"a drill of {region_display_name(self._regions.drill)} runs: no vote changes until it has ended"
+            return (
+                f"a drill of {region_display_name(self._regions.drill)} is running: the voters do not change "
+                "until it ends"
+            )
         texts = [describe_candidate(seat, self._memory, self._at, self.settings) for seat in self._voters]
         awaited = self._optimistic_plan.newcomers if self._is_due else []
         for seat in map(self._seats.__getitem__, self._to_learn):
             if seat.id in awaited and self._lacks_old_values(seat):
-                texts.append(f"the learner {seat.id} copies big values")
+                texts.append(f"the learner {seat.id} is copying large payloads")
             elif not self._may_vote_now(seat) and (seat.id in awaited or not self._is_viable(seat)):
                 texts.append(describe_candidate(seat, self._memory, self._at, self.settings))
         if self._is_due and not any(texts) and self._optimistic_plan.changes:
             waited_for = [] if self._optimistic_plan.is_needed else self._incomplete()
             texts += [
-                f"votes move when the voter {seat.id} has {'room on its disk' if seat.is_full else 'all of history'}"
+                f"the voters will change when the voter {seat.id} has "
+                f"{'free disk space' if seat.is_full else 'the full history'}"
                 for seat in waited_for
-            ] or ["votes are about to move"]
+            ] or ["the voters are about to change"]
         if self._leader.region in self._regions.drained:
             texts.append(
-                f"{region_display_name(self._leader.region)} is drained, and no voter elsewhere can lead yet"
+                f"{region_display_name(self._leader.region)} is drained, but no voter in another region can "
+                "be the leader yet"
             )
         texts += [self.describe_blocker(), self._nodes_short()]
         return "; ".join(text for text in texts if text)
@@ -451,21 +459,29 @@ class _Evaluation:
         )
         if short <= 0:
             return ""
-        more = "one more node has" if short == 1 else f"{short} more nodes have"
-        return f"{more} to join for {self._configured_voters} live voters: thaiyyal-node start --join … --region NAME"
+        more = "one more node must" if short == 1 else f"{short} more nodes must"
+        return (
+            f"{more} join to reach {self._configured_voters} live voters: thaiyyal-node start --join … "
+            "--region NAME"
+        )
 
     def plans(self) -> tuple[str, ...]:
         """Describe the changes that are waiting for their delay to pass."""
         texts = []
         if (since := self.waits.abroad_since) is not None:
             left_s = max(0.0, since + self._quiet_s - self._at)
-            texts.append(f"the leader returns to {self._regions.home} in {left_s:.0f} s if all stays well")
+            texts.append(
+                f"leadership returns to {self._regions.home} in {left_s:.0f} s if the cluster stays healthy"
+            )
         if (since := self.waits.better_since) is not None and not self._is_due:
             left_s = since + self._quiet_s - self._at
-            texts.append(f"votes move to where they stand better in {left_s:.0f} s if all stays well")
+            texts.append(
+                f"the voters move to a better placement in {left_s:.0f} s if the cluster stays healthy"
+            )
         if (since := self.waits.slow_since) is not None:
             left_s = max(0.0, since + self.settings.slow_after_s - self._at)
             texts.append(
-                f"{region_display_name(self._leader.region)} is slow: if it stays so, another leads in {left_s:.0f} s"
+                f"{region_display_name(self._leader.region)} is slow: if that continues, leadership moves to "
+                f"another region in {left_s:.0f} s"
             )
         return tuple(texts)

@@ -70,7 +70,10 @@ def describe_shortfall(
     if not fatal_now(now, memory):
         return []
     if voters == 1:
-        return ["with --voters 1 no loss is survived: start the nodes that may vote without it"]
+        return [
+            "with --voters 1, the cluster survives no failure: start the nodes that have the voter role "
+            "without that option"
+        ]
     return [*_advice(now, memory, regions), *_single_region_majority_warnings(now)]
 
 
@@ -80,9 +83,8 @@ def _single_region_majority_warnings(now: ClusterObservation) -> list[str]:
     if len({seat.region for seat in now.seats if seat.member}) < 2:
         return []
     return [
-        f"{region_display_name(region)} alone has a majority of the votes: "
-        "what was acknowledged last may be nowhere else, and "
-        "is gone if that region never returns"
+        f"{region_display_name(region)} alone has a majority of the votes: the latest acknowledged writes may "
+        "exist only there, and are lost if that region never comes back"
         for region, count in votes.items()
         if count >= majority(votes.total())
     ]
@@ -98,7 +100,7 @@ def _advice(now: ClusterObservation, memory: AutopilotMemory, regions: Collectio
     if silent:
         does, it = ("does", "it") if len(silent) == 1 else ("do", "them")
         texts.append(
-            f"of the voters, {join_names(silent, 'and')} {does} not answer or keep up: start {it} again"
+            f"of the voters, {join_names(silent, 'and')} {does} not respond or keep up: restart {it}"
         )
     if texts:
         return texts
@@ -107,10 +109,11 @@ def _advice(now: ClusterObservation, memory: AutopilotMemory, regions: Collectio
         down = {seat.region for seat in now.seats if is_eligible_voter(seat) and seat not in living}
         lacking = down - {seat.region for seat in living if not seat.is_witness} or down
         return [
-            f"nodes that could vote are down in {join_names(sorted(lacking), 'and')}: start them again, or others in "
-            "their place"
+            f"nodes with the voter role are down in {join_names(sorted(lacking), 'and')}: restart or replace them"
         ]
-    return ["the nodes are there, and votes are on their way to them: `thaiyyal-node status` says how far"]
+    return [
+        "the cluster has enough nodes, and is promoting them to voters: `thaiyyal-node status` shows the progress"
+    ]
 
 
 def _nodes_missing(seats: list[VoterCandidate], regions: Collection[str]) -> list[str]:
@@ -120,30 +123,29 @@ def _nodes_missing(seats: list[VoterCandidate], regions: Collection[str]) -> lis
     only_workers = sorted(set(regions) - {*voting, ""})
     witness = start_command(only_workers[0] if len(voting) == 2 and only_workers else "NAME", is_witness=True)
     if not leading:
-        return [f"no node is left that may lead: {start_command('NAME', is_witness=False)}"]
+        return [f"no remaining node can be the leader: {start_command('NAME', is_witness=False)}"]
     if len(voting) == 1:
         texts = [
-            f"all nodes that may vote stand in {region_display_name(voting[0])}. It takes one in a second region "
-            f"({start_command('NAME', is_witness=False)}), and a small witness in a third ({witness})"
+            f"all nodes with the voter role are in {region_display_name(voting[0])}. Add one in a second "
+            f"region ({start_command('NAME', is_witness=False)}), and a small witness in a third ({witness})"
         ]
     elif len(leading) == 1:
         where = "another region" if len(voting) > 2 else "a third region"
         texts = [
-            f"only nodes in {region_display_name(leading[0])} can lead, "
-            "and a witness cannot take their place. One node that is no "
-            f"witness in {where} is enough: {start_command('NAME', is_witness=False)}"
+            f"only nodes in {region_display_name(leading[0])} can be the leader, and a witness cannot replace "
+            f"them. Add one node that is not a witness in {where}: {start_command('NAME', is_witness=False)}"
         ]
     elif len(voting) == 2:
         texts = [
-            f"with {join_names(voting, 'and')} alone, no placing of voters survives the loss of either. One small "
-            f"witness anywhere else is enough: {witness}"
+            f"with only {join_names(voting, 'and')}, no placement of voters survives the loss of either "
+            f"region. Add one small witness in any other region: {witness}"
         ]
     else:
         return []
     if only_workers:
         has = "has" if len(only_workers) == 1 else "have"
         texts.append(
-            f"{join_names(only_workers, 'and')} {has} only nodes that cannot vote: workers, or draining"
+            f"{join_names(only_workers, 'and')} {has} only nodes that cannot vote (workers or draining nodes)"
         )
     return texts
 
@@ -153,27 +155,33 @@ def cost_of_stopping(now: ClusterObservation, memory: AutopilotMemory, node_id: 
     worse = sorted(set(fatal_now(now, memory, stopped=node_id)) - set(fatal_now(now, memory)))
     if not worse:
         return ""
-    return f"without {node_id} the cluster does not survive the loss of {join_names(worse)} until votes are placed anew"
+    return (
+        f"without {node_id}, the cluster cannot survive the loss of {join_names(worse)} until the voters are "
+        "rebalanced"
+    )
 
 
 def describe_remedy(helpers: Sequence[SuggestedNode], *, cost_of_stopping: str) -> str:
     """Explain which additional node would allow a safe change of voters, when none is possible now."""
-    text = "every order of changes would pass a moment in which the loss of one more region stops the cluster"
+    text = (
+        "the voters cannot be changed safely: in every sequence of changes, the loss of one more region "
+        "could stop the cluster"
+    )
     if helpers:
         first = min(helpers, key=lambda helper: (not helper.is_witness, not helper.region))
         places = [
-            "a further region" if helper.region == NEW_REGION else helper.region
+            "a new region" if helper.region == NEW_REGION else helper.region
             for helper in helpers
             if helper.is_witness or not first.is_witness
         ]
-        node = "node, if only a small witness," if first.is_witness else "node"
+        node = "node (a small witness is enough)" if first.is_witness else "node"
         command = start_command(first.region, is_witness=first.is_witness)
-        text += f". One more {node} in {join_names(places)} opens a safe one: {command}"
+        text += f". One more {node} in {join_names(places)} would make the change safe: {command}"
     else:
         text += (
-            ". A node beside the voter that is to go, and a small witness in a further region, open a safe one: "
-            + start_command(NEW_REGION, is_witness=True)
+            ". To make the change safe, add a node in the region of the outgoing voter, and a small witness "
+            "in a new region: " + start_command(NEW_REGION, is_witness=True)
         )
     if cost_of_stopping:
-        text += f". A draining voter that is stopped loses its vote at once, but {cost_of_stopping}"
+        text += f". If you stop a draining voter, it loses its vote immediately, but {cost_of_stopping}"
     return text

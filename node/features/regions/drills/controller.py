@@ -172,8 +172,8 @@ class _DrillSession:
         except ThaiyyalError:
             raise
         except Exception:  # A drill must not crash every leader in turn.
-            log.exception("a drill has failed", extra={"event": "drill.fault", "region": drill.region})
-            return give_up(drill, f"a fault of ours; the log of {self._node.node_id} has it")
+            log.exception("a drill failed", extra={"event": "drill.fault", "region": drill.region})
+            return give_up(drill, f"an internal error occurred; see the log of {self._node.node_id}")
 
     async def _observe(self, drill: Drill) -> DrillObservation:
         node, leader = self._node, self._leader
@@ -263,7 +263,7 @@ class _DrillSession:
         self._confirmed_at = at
         if moved.phase != drill.phase:
             fields = {"region": moved.region, "phase": moved.phase, "reason": moved.reason}
-            log.info("a drill moves on", extra={"event": "drill.moved", **fields})
+            log.info("a drill has advanced", extra={"event": "drill.moved", **fields})
         return True
 
     async def _confirm_leadership(self) -> None:
@@ -274,7 +274,7 @@ class _DrillSession:
         if (at := self._time()) - self._confirmed_at > RENEW_INTERVAL_S / 2:
             await self._leader.commands.read_barrier()
             if not self._leader.is_leading:  # A follower's barrier is confirmed by another leader.
-                raise Unavailable("this node does not lead any more")
+                raise Unavailable("this node is no longer the leader")
             self._confirmed_at = at
 
     def _send(self, kind: DrillMessageKind, drill: Drill | None = None) -> None:

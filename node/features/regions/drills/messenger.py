@@ -74,9 +74,9 @@ class DrillMessenger:
                 self.responses[id] = _decode(await self._transport(id, payload))
         except (TimeoutError, Unavailable, ValueError, msgspec.MsgspecError, RecursionError) as error:
             if self.responses.pop(id, None) is not None:
-                why = str(error) or f"no answer within {RESPONSE_TIMEOUT_S:g} s"
+                why = str(error) or f"no response within {RESPONSE_TIMEOUT_S:g} s"
                 fields = {"event": "drill.unheard", "peer": id, "error": why}
-                log.info("a node has not taken the word of a drill", extra=fields)
+                log.info("a node did not accept a drill message", extra=fields)
 
     async def finish(self) -> None:
         """Wait until every message in flight has a response or has timed out."""

@@ -43,19 +43,19 @@ class DrillParticipant:
         except (msgspec.MsgspecError, RecursionError) as error:
             raise ValueError(str(error)) from None
         if not message.is_within_bounds:
-            raise ValueError("its times are out of bounds")
+            raise ValueError("its times are out of range")
         if message.kind != "speak" and (not self._region or message.region != self._region):
             raise ValueError("it is for another region")
         lease = self._lease
         if message.kind == "be_silent" and not lease.is_silent and message.term < self._term():
             # The newer leader may be this node, with writes running.
-            raise ValueError("it is of an earlier leader")
+            raise ValueError("it is from an earlier leader")
         lease.receive(message, self._clock())
         self._check_lease()  # Set the timer first, so that the isolation ends even if starting it fails.
         if lease.is_silent and not self._silence.reason:
-            self._tasks = self._silence.begin(message.inside, f"is silent for a drill of {self._region}")
+            self._tasks = self._silence.begin(message.inside, f"is isolated for a drill of {self._region}")
             fields = {"event": "drill.silent", "region": self._region, "for_s": round(message.left_s)}
-            log.warning("this node falls silent for a drill of its region", extra=fields)
+            log.warning("this node is isolating itself for a drill of its region", extra=fields)
         tasks = self._tasks if message.wants_tasks else []
         response = DrillResponse(
             lease.is_silent,
@@ -77,7 +77,7 @@ class DrillParticipant:
             self._tasks = []
             self._silence.end()
             fields = {"event": "drill.speaks", "region": self._region, "why": lease.why_not}
-            log.warning("this node speaks again after a drill of its region", extra=fields)
+            log.warning("this node is reconnecting after a drill of its region", extra=fields)
 
     def close(self) -> None:
         """Cancel the lease timer."""

@@ -100,15 +100,17 @@ def _prepare(drill: Drill, observed: DrillObservation) -> DrillAction:
     if observed.faltering:
         return called_off(observed.faltering)
     if observed.voters != set(drill.voters_before):
-        return called_off("the voters have changed since it was asked for")
-    unready = f"an answer of {format_node_ids(sorted(observed.unheard))}" if observed.unheard else ""
+        return called_off("the voters have changed since the drill was requested")
+    unready = f"a response from {format_node_ids(sorted(observed.unheard))}" if observed.unheard else ""
     awaited = observed.write_there or observed.change or unready
     if drill.writes != "free":
         awaited = awaited or observed.write_anywhere
         if awaited and observed.now - drill.held_at > hold_s_max:
-            return called_off(f"it held all writes for {hold_s_max:g} s, and waited in vain for {awaited}")
+            return called_off(
+                f"it paused all writes for {hold_s_max:g} s, and timed out waiting for {awaited}"
+            )
     elif awaited and observed.now - drill.asked_at > prepare_s_max:
-        return called_off(f"it waited {prepare_s_max:g} s in vain for {awaited}")
+        return called_off(f"it timed out after {prepare_s_max:g} s waiting for {awaited}")
     if awaited:
         return DrillAction("get_ready", waits_for=awaited)
     if observed.is_inside and drill.writes != "ended":
@@ -131,19 +133,18 @@ def _keep_silent(drill: Drill, observed: DrillObservation) -> DrillAction:
     if observed.faltering:
         early = observed.faltering
     elif released:
-        early = f"the leader lost its majority, and told {format_node_ids(released)} to speak again"
+        early = f"the leader lost its majority, and told {format_node_ids(released)} to reconnect"
     elif expired:
-        early = (
-            f"no leader with a majority told {format_node_ids(expired)} to go on, so the region spoke again"
-        )
+        early = f"no leader with a majority told {format_node_ids(expired)} to stay isolated, so the region reconnected"
     elif observed.is_inside and is_new_leader:
-        early = f"{observed.leader} of {drill.region} was not silent, and was elected"
+        early = f"{observed.leader} of {drill.region} was not isolated, and was elected"
     elif observed.spoke or (has_polled and observed.now >= drill.silent_at + drill.for_s):
         return DrillAction(
-            "speak", EndRegionIsolation(drill.number, "completed", f"it lasted its {drill.for_s:g} s")
+            "speak",
+            EndRegionIsolation(drill.number, "completed", f"it ran for the planned {drill.for_s:g} s"),
         )
     elif unresponsive:
-        early = f"{format_node_ids(unresponsive)} did not fall silent"
+        early = f"{format_node_ids(unresponsive)} did not confirm the isolation"
     else:
         return DrillAction("be_silent", None if observed.is_inside else _report(drill, observed))
     # The message is sent first, because the commit may need the isolated nodes.
@@ -187,7 +188,7 @@ def _rejoin(drill: Drill, observed: DrillObservation) -> DrillAction:
         is_late = observed.now - drill.returned_at > return_s_max
         if observed.is_heir_ready and (is_late or not awaited):
             return DrillAction("speak", SetDrillWritePause(drill.number, "ending"))
-        awaited = awaited or f"{drill.leader_before} to have the log and its links"
+        awaited = awaited or f"{drill.leader_before} to catch up and reconnect to the workers"
     is_new = observed.now - min(observed.led_since, drill.held_at + hold_s_max) < NEW_LEADER_GRACE_S
     if awaited and (is_new or observed.now - drill.returned_at <= return_s_max):
         return DrillAction("speak", waits_for=awaited)
@@ -198,7 +199,7 @@ def _return_leadership(drill: Drill, observed: DrillObservation) -> DrillAction:
     """Return the next action to restore the previous leader. Writes are paused for this only once per drill."""
     if observed.leader == drill.leader_before or not observed.may_lead_again:
         return DrillAction("speak", SetDrillWritePause(drill.number, "free"))
-    awaited = observed.write_anywhere or f"{drill.leader_before} to lead again"
+    awaited = observed.write_anywhere or f"{drill.leader_before} to be the leader again"
     if observed.now - drill.held_at > hold_s_max:
         return DrillAction("speak", EndDrill(drill.number, _remaining_differences(drill, observed, awaited)))
     if drill.writes == "ending" and not observed.write_anywhere:
@@ -209,12 +210,12 @@ def _return_leadership(drill: Drill, observed: DrillObservation) -> DrillAction:
 def _remaining_differences(drill: Drill, observed: DrillObservation, waited_for: str = "") -> tuple[str, ...]:
     found = []
     if observed.away:
-        found.append(f"not up again: {format_node_ids(observed.away)}")
+        found.append(f"still down: {format_node_ids(observed.away)}")
     if observed.voters != set(drill.voters_before):
         found.append(f"the voters are {format_node_ids(sorted(observed.voters))}")
     if observed.leader != drill.leader_before:
-        why = f": the drill waited in vain for {waited_for}" if waited_for else ""
-        found.append(f"{observed.leader} leads in place of {drill.leader_before}{why}")
+        why = f": the drill timed out waiting for {waited_for}" if waited_for else ""
+        found.append(f"{observed.leader} is the leader instead of {drill.leader_before}{why}")
     if observed.faltering:
         found.append(observed.faltering)
     return tuple(found)

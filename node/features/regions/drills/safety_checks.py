@@ -33,13 +33,13 @@ def why_not_survived(
     left, needed = sum(vote.is_working for vote in elsewhere.values()), len(votes) // 2 + 1
     failing = sorted(id for id, vote in elsewhere.items() if not vote.is_working)
     if left >= needed:
-        text = "only witnesses would be left, and they do not lead"
+        text = "only witnesses would remain, and they cannot be the leader"
     else:
-        text = f"{left} of {len(votes)} voters would be left, and {needed} are needed"
+        text = f"{left} of {len(votes)} voters would remain, but {needed} are needed"
     remedy = (
-        f"Bring {format_node_ids(failing)} back first"
+        f"Restart {format_node_ids(failing)} first"
         if failing
-        else "`thaiyyal-node cluster regions list` says what is missing"
+        else "`thaiyyal-node cluster regions list` shows what is missing"
     )
     return f"{text}. {remedy}"
 
@@ -66,7 +66,7 @@ def pending_cluster_change(state: State) -> str:
     trust = state.membership.trust
     for what, ring in (("the CA", trust.authority), ("gossip's keys", trust.gossip)):
         if ring.next or ring.before:
-            return f"the end of the replacement of {what}"
+            return f"the rotation of {what} to finish"
     return ""
 
 
@@ -79,7 +79,7 @@ def pending_write(node: Coordinator, among: Collection[str] | None = None) -> st
     """
     leader = node.leader
     if leader.recovery.takeover is not None:
-        return "the reports of all workers to the new leader"
+        return "all workers to report to the new leader"
     for worker, key, ready in leader.scheduler.assignments.all_running():
         if ready.program.writes[key[1]] and (among is None or worker.id in among):
             return f"{_describe_step(node.state, key)} on {worker.id}"

@@ -87,12 +87,12 @@ class SimulatedPartition:
 
     async def _handle_request(self, request: web.Request) -> web.Response:
         if not self._mesh.is_from_voter(request):
-            raise web.HTTPForbidden(text="only a node that may vote leads a drill")
+            raise web.HTTPForbidden(text="only a node with the voter role can run a drill")
         size = request.content_length
         if self._handler is None or size is None or size > drill_message_bytes_max:
-            raise web.HTTPBadRequest(text="this node takes no such word")
+            raise web.HTTPBadRequest(text="this node does not accept drill messages")
         try:
             response = await self._handler(await request.read())
         except ValueError as error:
-            raise web.HTTPBadRequest(text=f"the word cannot be read: {error}"[:200]) from None
+            raise web.HTTPBadRequest(text=f"the drill message is malformed: {error}"[:200]) from None
         return web.Response(body=response, content_type="application/octet-stream")

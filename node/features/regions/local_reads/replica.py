@@ -103,7 +103,7 @@ class LocalReadServer:
             }
         with contextlib.suppress(KeyError, msgspec.MsgspecError, UnicodeDecodeError):
             return self._readers[call.method](call.payload)
-        raise RequestInvalid(f"only the leader answers this question of {call.method[:100]}")
+        raise RequestInvalid(f"only the leader can serve this {call.method[:100]} query")
 
     async def _with_running(self, work: Callable[[], Awaitable[bytes]], *, is_cut_off: bool) -> bytes:
         """Run a read using the leader's last report of running attempts, which the log does not record."""
@@ -121,7 +121,7 @@ class LocalReadServer:
                 if await self._lag_monitor.refresh_running():
                     answer = await work()
                 if self._lag_monitor.running is None:
-                    raise Unavailable("only the leader knows which attempts run")
+                    raise Unavailable("only the leader knows which attempts are running")
             return answer
         finally:
             running_per_leader.reset(before)
@@ -133,7 +133,7 @@ class LocalReadServer:
         if not is_cut_off:
             await self._lag_monitor.while_current(self._local_execution(get.execution_id, wait_s=get.wait_s))
         elif (await self._local_execution(get.execution_id)).status not in TERMINAL:
-            raise Unavailable("its end cannot be seen here")
+            raise Unavailable("this replica cannot observe the end of the execution")
 
     async def _get(self, get: engine_wire.GetCall) -> bytes:
         coordinator = self._coordinator

@@ -225,17 +225,17 @@ class RegionTopology(Topology):
         if running_s < self.settings.leaderless_s:  # still connecting after startup
             return ""
         who = f"region {self.region}" if self.region else "this node"
-        since = f"it has heard no leader for {min(unconfirmed_s, running_s):.0f} s"
+        since = f"it has had no contact with a leader for {min(unconfirmed_s, running_s):.0f} s"
         voters = self.voters()
         if self.node_id in voters:
             if (reached := sum(map(self.reaches, voters))) <= len(voters) // 2:
-                return f"{who} is cut off: {since}, and reaches {reached} of {len(voters)} voters"
+                return f"{who} is cut off: {since}, and can reach {reached} of {len(voters)} voters"
         else:
             outside = [
                 id for id, location in self.eligible_voters().items() if location.region != self.region
             ]
             if outside and not any(map(self.reaches, outside)):
-                return f"{who} is cut off: {since}, and reaches no voter of another region"
+                return f"{who} is cut off: {since}, and cannot reach a voter in another region"
         if unconfirmed_s >= self.settings.leaderless_s and not self.reaches_leader():
             return f"{who} is cut off: {since}"
         return ""
@@ -271,14 +271,14 @@ class RegionTopology(Topology):
         result = Unavailable(text) if error.definite else OutcomeUnknown(text)
         caller, elsewhere = current_caller(), self.failover_region()
         if elsewhere is not None:
-            key_advice = "" if error.definite else ", under the same idempotency key"
+            key_advice = "" if error.definite else ", with the same idempotency key"
             advice = (
                 f"Send it to region {elsewhere.region}" if elsewhere.region else "Send it to another node"
             )
             if caller is not None and caller.subject != "anonymous":
                 advice += f" ({', '.join(elsewhere.addresses[:2])})"
                 vars(result)["elsewhere"] = elsewhere._asdict()
-            vars(result)["what_to_do"] = f"{advice}{key_advice}, or repeat it here when the region is back."
+            vars(result)["what_to_do"] = f"{advice}{key_advice}, or retry here when the region is back."
         return result
 
     async def wait_leader(self, timeout_s: float) -> None:
@@ -296,7 +296,7 @@ class RegionTopology(Topology):
                     self._schedule_check()
                     await self._news.wait()
         except TimeoutError:
-            reason = "no leader is reached from this node; nothing was accepted"
+            reason = "this node cannot reach a leader; the request was not accepted"
         raise Unavailable(reason)
 
     async def unless_cut_off(self, work: Awaitable[T]) -> T:
@@ -312,7 +312,7 @@ class RegionTopology(Topology):
         except TimeoutError:
             if not broken.expired():
                 raise
-            raise OutcomeUnknown(self.cut_off() or "the leader was out of reach") from None
+            raise OutcomeUnknown(self.cut_off() or "the leader was unreachable") from None
 
     def _schedule_check(self) -> None:
         if self._timer is None:

@@ -94,7 +94,7 @@ class RegionCollector:
         await leader.commands.read_barrier()
         table = await distances.table()
         if not leader.is_leading:
-            raise NotLeader(f"{self.node_id} does not lead any more")
+            raise NotLeader(f"{self.node_id} is no longer the leader")
         observed = replace(
             _stored_observations(leader),
             leader_id=self.node_id,

@@ -30,19 +30,29 @@ class RoundTrip(Struct, frozen=True):
 class RegionResponse(Struct, frozen=True):
     """The status of one region."""
 
-    name: Annotated[str, Doc("Empty: the nodes that name none.")]
-    status: Annotated[RegionStatus, Doc("Of its nodes; silent: in a drill.")]
+    name: Annotated[str, Doc("The region's name. Empty for the nodes that have no region.")]
+    status: Annotated[
+        RegionStatus, Doc("The status of the region's nodes. `silent` means isolated by a drill.")
+    ]
     nodes: Count
     nodes_up: Count
-    voters: Annotated[Count | None, Doc("null, as below: a worker was asked that reaches no voter.")]
-    voters_up: Count | None
-    witnesses: Annotated[Count | None, Doc("Among the voters.")]
-    leads: bool
-    home: Annotated[bool, Doc("The leader stands here when it can.")]
-    tasks_per_s: Annotated[
-        float | None, Rounded(3), Doc("Handed to its nodes, in about the last ten seconds.")
+    voters: Annotated[
+        Count | None,
+        Doc(
+            "The number of voters. This count and those below are null if the responding node is a worker that "
+            "cannot reach a voter."
+        ),
     ]
-    round_trips: Annotated[list[RoundTrip], Doc("To the other regions, as far as they are measured.")]
+    voters_up: Count | None
+    witnesses: Annotated[Count | None, Doc("The number of voters that are witnesses.")]
+    leads: bool
+    home: Annotated[bool, Doc("Whether this is the home region, where the leader runs when possible.")]
+    tasks_per_s: Annotated[
+        float | None,
+        Rounded(3),
+        Doc("The rate of tasks sent to the region's nodes over about the last ten seconds."),
+    ]
+    round_trips: Annotated[list[RoundTrip], Doc("The measured round-trip times to the other regions.")]
     drain: RegionDrainView | None
 
     @classmethod
@@ -55,20 +65,41 @@ class RegionResponse(Struct, frozen=True):
 class RegionsResponse(Struct, frozen=True):
     """All regions, with the cluster's fault tolerance and its recent drills."""
 
-    regions: Annotated[list[RegionResponse], Doc("Those with most voters first; none if no node names one.")]
-    leader_id: Annotated[
-        str | None, Doc("null: none answers, and all is as the node that was asked sees it.")
+    regions: Annotated[
+        list[RegionResponse],
+        Doc("The regions, ordered by number of voters, descending. Empty if no node has a region."),
     ]
-    survives_any_loss: Annotated[bool | None, Doc("Of a region, now. null: no leader answers.")]
+    leader_id: Annotated[
+        str | None,
+        Doc(
+            "The leader. Null if no leader responds; the response then shows the responding node's own view."
+        ),
+    ]
+    survives_any_loss: Annotated[
+        bool | None,
+        Doc("Whether the cluster would now survive the loss of any one region. Null if no leader responds."),
+    ]
     fatal: Annotated[Sequence[str], Doc("Regions whose loss would stop the cluster.")]
-    verdict: Annotated[str, Doc("The same in words.")]
-    missing: Annotated[Sequence[str], Doc("What it takes until any loss is survived.")]
+    verdict: Annotated[str, Doc("A human-readable summary.")]
+    missing: Annotated[
+        Sequence[str], Doc("What the cluster needs in order to survive the loss of any region.")
+    ]
     warnings: Annotated[Sequence[str], Doc("About `--home`.")]
-    plans: Annotated[Sequence[str], Doc("What is done about votes and the leader once it has been quiet.")]
-    commit_ms: Annotated[float | None, Doc("The leader's way to a majority and back, and a disk's sync.")]
-    drills: Annotated[Sequence[DrillView], Doc("The last ones, newest first; only the first may run.")]
-    silent: Annotated[bool, Doc("The node that was asked is silent in a drill.")]
-    answered_by: Annotated[str, Doc("The id of the node that was asked.")]
+    plans: Annotated[
+        Sequence[str],
+        Doc(
+            "The planned changes of voters and leader, which start once the cluster has been stable for a while."
+        ),
+    ]
+    commit_ms: Annotated[
+        float | None,
+        Doc("The estimated commit latency: the leader's round trip to a majority, plus a disk sync."),
+    ]
+    drills: Annotated[
+        Sequence[DrillView], Doc("The most recent drills, newest first. Only the first can still be running.")
+    ]
+    silent: Annotated[bool, Doc("Whether the responding node is isolated by a drill.")]
+    answered_by: Annotated[str, Doc("The id of the node that responded.")]
     answered_in: Annotated[str, Doc("Its region.")]
     time: Annotated[Timestamp, Doc("Its clock.")]
 

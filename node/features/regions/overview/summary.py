@@ -90,9 +90,7 @@ def build_overview(
     ]
     rows.sort(key=lambda row: (-(row.voters or 0), row.witnesses or 0, not row.name, row.name))
     if not any(names):
-        return RegionsOverview(
-            [], None if observed.leader_id is None else False, [], "no node names a region"
-        )
+        return RegionsOverview([], None if observed.leader_id is None else False, [], "no node has a region")
     if observed.leader_id is None:
         return RegionsOverview(rows, None, [], _without_leader(rows, observed, here))
     if outlook is None:
@@ -140,20 +138,20 @@ def _verdict(fatal: Sequence[str], observed: RegionObservations) -> str:
     if not fatal:
         return "survives the loss of any region"
     drill = observed.drill
-    during = f" while the drill of {drill.region} runs" if drill and drill.phase != "preparing" else ""
+    during = f" during the drill of {drill.region}" if drill and drill.phase != "preparing" else ""
     return f"does not survive the loss of {_join_regions(fatal, 'or')}{during}"
 
 
 def _without_leader(rows: Sequence[RegionSummary], observed: RegionObservations, here: str) -> str:
-    text = f"no leader answers: this is what a node {f'in {here}' if here else 'without a region'} sees"
+    text = f"no leader responds: this is the view of a node {f'in {here}' if here else 'without a region'}"
     if observed.is_silent:
-        return f"{text}, which is silent in a drill"
+        return f"{text}, which is isolated by a drill"
     unreachable = [row.name for row in rows if not row.nodes_up]
     if not unreachable:
         return text
     alone = len(unreachable) == len(rows) - 1
-    why = f"; either {here or 'it'} is cut off, or all others are lost" if alone else ""
-    return f"{text}, and it reaches no node of {_join_regions(unreachable, 'or')}{why}"
+    why = f"; either {here or 'it'} is cut off, or all other regions are down" if alone else ""
+    return f"{text}, and it cannot reach any node in {_join_regions(unreachable, 'or')}{why}"
 
 
 def _join_regions(regions: Sequence[str], conjunction: str) -> str:

@@ -83,7 +83,7 @@ class ChunkRelay(PayloadRouter):
     async def _on_relay(self, caller: str, payload: bytes) -> bytes:
         call = wire.decoded(wire.decode_relay, payload)
         if len(call.chunk) != HASH_BYTES or len(call.voters) > _RELAY_VOTERS_MAX:
-            raise RequestInvalid("this is no chunk of a payload, or these are not its voters")
+            raise RequestInvalid("the request has an invalid payload chunk or list of voters")
         return await self.as_relay(call)
 
     async def as_relay(self, call: wire.RelayCall) -> bytes:

@@ -12,7 +12,9 @@ from node.features.regions.rows import RegionTables, members_in
 from node.language.policies.regions import REGION
 from node.sites import no_such_region, regions_of, site_of
 
-PREFER_REGION_HINT: Final = 'with "prefer" in place of "region", steps run elsewhere meanwhile'
+PREFER_REGION_HINT: Final = (
+    'with "prefer" instead of "region", steps can run in another region in the meantime'
+)
 
 
 def why_region_blocks(
@@ -31,7 +33,7 @@ def why_region_blocks(
         # Prefer the one that ends soonest.
         reason = min(filter(None, reasons), key=lambda each: bool(each.detail))
         return (
-            reason._replace(text=f"{reason.text}; no node elsewhere would take it")
+            reason._replace(text=f"{reason.text}; no node in another region can run it")
             if reason.detail
             else reason
         )
@@ -50,16 +52,18 @@ def why_region_blocks(
             if all(site_of(each.labels).is_witness for each in region_members)
             else "no node with slots"
         )
-        text = f"region {region} has {what}, and nothing runs there"
+        text = f"region {region} has {what}, so no steps can run there"
         return UnschedulableReason("no_worker", text, f"start a worker: {start}", detail)
     if (closed := _drain_or_drill_reason(state, region, writes=writes)) is not None:
         return closed._replace(to_change=closed.to_change and f"{closed.to_change}; {PREFER_REGION_HINT}")
     if not any(member.up for member in region_members):
         nodes = "its only node is" if len(region_members) == 1 else f"all its {len(region_members)} nodes are"
         change = (
-            f"it goes on when the region is back (thaiyyal-node cluster regions list); {PREFER_REGION_HINT}"
+            f"it continues when the region is back (thaiyyal-node cluster regions list); {PREFER_REGION_HINT}"
         )
-        return UnschedulableReason("region_away", f"region {region} is away: {nodes} down", change, detail)
+        return UnschedulableReason(
+            "region_away", f"region {region} is unavailable: {nodes} down", change, detail
+        )
     return None
 
 
@@ -72,15 +76,13 @@ def _drain_or_drill_reason(state: State, region: str, *, writes: bool) -> Unsche
         )
     drill = regions.drill
     if drill is not None and drill.region != region and writes and not regions.takes_writes(region):
-        text = (
-            f"the drill of region {drill.region} holds all writes for a moment, so that none is left in doubt"
-        )
+        text = f"the drill of region {drill.region} briefly pauses all writes, so that none is left in doubt"
         return UnschedulableReason("region_drill", text, "", {})
     if drill is None or drill.region != region or (not writes and drill.phase == "preparing"):
         return None
     left = "" if drill.until is None or drill.phase != "silent" else f" of {drill.for_s:g} s"
     text = f"region {region} is in a drill{left}" + (", and gets no writes until it ends" if writes else "")
     change = (
-        f"it goes on when the drill ends; to end it now: thaiyyal-node cluster regions drill {region} --end"
+        f"it continues when the drill ends; to end it now: thaiyyal-node cluster regions drill {region} --end"
     )
     return UnschedulableReason("region_drill", text, change, detail)

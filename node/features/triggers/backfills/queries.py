@@ -54,7 +54,8 @@ class PlanBackfill(Query[BackfillView], frozen=True, tag=7):
         definition = timetable.definition
         if definition.rule is None:
             raise invalid_field(
-                "from", f"{self.name!r} has no due times: events, a hook or messages start it"
+                "from",
+                f"{self.name!r} has no scheduled times: it is started by events, a webhook or messages",
             )
         last = min(self.last, leader.consensus_wall_time())
         completed = frozenset() if self.again else await completed_times(leader, key, self.first, last)
@@ -71,7 +72,9 @@ class PlanBackfill(Query[BackfillView], frozen=True, tag=7):
             else:
                 times.append(due.time)
             if len(times) + skipped > _BACKFILL_MAX:
-                raise invalid_field("to", f"more than {_BACKFILL_MAX} due times; take a shorter part")
+                raise invalid_field(
+                    "to", f"the range has more than {_BACKFILL_MAX} scheduled times; choose a shorter range"
+                )
             scanned += 1
             if scanned % 200 == 0:
                 await asyncio.sleep(0)

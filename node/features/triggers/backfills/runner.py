@@ -72,7 +72,7 @@ class BackfillRunner:
                 except Exception as error:  # Includes definitions that only a newer release can read.
                     self._retry_at[id] = now + RETRY_S
                     log.warning(
-                        "a backfill cannot go on now; it will be tried again",
+                        "a backfill cannot continue now; retrying later",
                         extra={
                             "event": "schedules.backfill_held",
                             "schedule": id[1],

@@ -57,7 +57,7 @@ class GetWebhook(Query[WebhookView], frozen=True, tag=9):
         key = self.tenant, self.name
         schedule = get_authorized_schedule(leader, key)
         if not schedule.hook:
-            raise NotFound(f"{self.name!r} has no hook")
+            raise NotFound(f"{self.name!r} has no webhook")
         progress = SCHEDULE_PROGRESS.of(leader.state)[key]
         now = leader.consensus_wall_time()
         return WebhookView(
@@ -111,7 +111,7 @@ class FindSchedulesByEvent(Query[list[EventMatch]], frozen=True, tag=10):
                         EventMatch(number, name, schedule.definition, inputs, since, now, is_visible)
                     )
             if len(found) > _STARTED_MAX:
-                text = f"these events start more than {_STARTED_MAX} runs; send fewer at once"
+                text = f"these events would start more than {_STARTED_MAX} runs; send fewer at a time"
                 raise TooLarge(f"{text} (limit: started_max)")
         return found
 
@@ -130,12 +130,15 @@ class GetDelivery(Query[Value], frozen=True, tag=11):
         row = DELIVERIES.of(leader.state).get((self.tenant, self.name, self.id))
         if row is None or not row.event:
             retained = leader.state.limits.schedules.deliveries_kept
-            text = f"what {self.name!r} was sent as {self.id!r} is not kept"
+            text = f"the delivery {self.id!r} of {self.name!r} is not stored"
             if _starts_classified_workflow(leader, self.tenant, self.name):
                 raise NotFound(
-                    f"{text}, since its workflow is marked: retry or fork the run, or have it sent again"
+                    f"{text}, because its workflow has personal data: retry or fork the run, or have the "
+                    "delivery sent again"
                 )
-            raise NotFound(f"{text}: the last {retained} are, of up to {INPUTS_BYTES_MAX} bytes each")
+            raise NotFound(
+                f"{text}: only the last {retained} deliveries are stored, up to {INPUTS_BYTES_MAX} bytes each"
+            )
         return row.event
 
 
@@ -167,7 +170,7 @@ class RecordRejectedDelivery(Mutation[None], frozen=True, tag=131):
             row = WebhookDelivery(
                 row.at,
                 b"",
-                f"{what}: the sender was told why"
+                f"{what}: the details were returned only to the sender"
                 if what.startswith(_QUOTING_ERROR_PREFIXES)
                 else row.reason,
             )

@@ -13,9 +13,16 @@ from node.json_fields import Doc, Envelope, OmitIfNone, schema_name
 class AcceptedDelivery(Struct, frozen=True):
     """A webhook delivery that is durably accepted."""
 
-    delivery: Annotated[str | None, Doc("Its id in the log of the schedule.")]
-    execution_id: Annotated[str | None, Doc("null: it was skipped, as the log says.")]
-    repeated: Annotated[bool, Doc("It was taken before, and starts nothing more.")]
+    delivery: Annotated[str | None, Doc("The delivery's id in the schedule's log.")]
+    execution_id: Annotated[
+        str | None,
+        Doc(
+            "The execution that was started. Null if the run was skipped; the schedule's log gives the reason."
+        ),
+    ]
+    repeated: Annotated[
+        bool, Doc("Whether this is a duplicate of an earlier delivery. A duplicate starts no new execution.")
+    ]
 
 
 class EventOutcome(Struct, frozen=True):
@@ -24,7 +31,7 @@ class EventOutcome(Struct, frozen=True):
     name: str
     execution_id: str | None
     repeated: OmitIfNone[bool] = None
-    reason: Annotated[OmitIfNone[str], Doc("Why it did not start.")] = None
+    reason: Annotated[OmitIfNone[str], Doc("Why no execution was started.")] = None
 
 
 class AcceptedEvent(Struct, frozen=True):

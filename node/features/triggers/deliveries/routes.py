@@ -404,12 +404,12 @@ async def _authenticate_webhook(call: Call, tenant: str, name: str) -> WebhookVi
             return webhook
     except NotFound:
         pass
-    rate_key = f"wrong addresses of hooks from {call.caller.address}"
+    rate_key = f"requests to unknown webhook URLs from {call.caller.address}"
     call.server.rate_limiter.take(rate_key, WRONG_PER_S_MAX, limit="wrong_per_s_max")
     raise ApiError(
         "not_found",
-        "there is no hook at this address",
-        what_to_do="Copy the address anew: `thaiyyal-node schedules show NAME`.",
+        "there is no webhook at this URL",
+        what_to_do="Copy the URL again from `thaiyyal-node schedules show NAME`.",
     )
 
 
@@ -444,7 +444,7 @@ def _verify_with_secrets(
     if incoming.method != "POST":
         if incoming.method in ("GET", "HEAD") and not incoming.query:  # A person or sender tests the URL.
             return Reply(b"This address is right. Send to it by POST.\n", content_type=_TEXT)
-        raise ApiError("method_not_allowed", "send it by POST", headers={"Allow": "POST"})
+        raise ApiError("method_not_allowed", "send the request with POST", headers={"Allow": "POST"})
     if scheme is not None:
         verify_signature(scheme, secrets, incoming.headers, incoming.body, now)
     return None
@@ -460,7 +460,9 @@ async def _signing_secrets(call: Call, tenant: str, when: dict[str, Any]) -> lis
         await vault.catch_up(tenant)
         found = vault.secrets(tenant, names)
     if not found:
-        text = f"there is no secret {names[0]!r} any more: thaiyyal-node secrets set {names[0]}"
+        text = (
+            f"the secret {names[0]!r} no longer exists; create it with: thaiyyal-node secrets set {names[0]}"
+        )
         raise ApiError("unavailable", text)
     return [found[name] for name in names if name in found]
 
@@ -478,11 +480,12 @@ async def check_secrets(call: Call, when: dict[str, Any]) -> None:
     for name in names:
         if name in vault.links(tenant):
             text = (
-                f"the secret {name!r} is linked, and only steps read those: thaiyyal-node secrets set {name}"
+                f"the secret {name!r} is linked to an external store, so only steps can read it; store its "
+                f"value with: thaiyyal-node secrets set {name}"
             )
             raise invalid_value("when.secret", text)
         if name not in found:
-            text = f"there is no secret {name!r}; keep it first: thaiyyal-node secrets set {name}"
+            text = f"there is no secret {name!r}; create it first: thaiyyal-node secrets set {name}"
             raise invalid_value("when.secret", text)
     try:
         check_scheme(when["signed"], list(found.values()))
@@ -557,7 +560,7 @@ _SANDBOX: Final = header_lines({"Content-Security-Policy": "sandbox"})
 def _result_reply(call: Call, view: ExecutionView) -> Reply:
     """Return a workflow's result: a string as text, a file with its media type, and anything else as JSON."""
     if view.status != "completed":
-        error = ApiError("workflow_failed", f"execution {view.id} has ended: {view.status}")
+        error = ApiError("workflow_failed", f"execution {view.id} ended with the status {view.status}")
         return error_reply(error, call.request.request_id)
     encoded = view.final_output or codec.encode(None)
     value: Value = codec.decode(with_json_references(encoded))
@@ -576,7 +579,7 @@ async def _record_rejected(call: Call, tenant: str, name: str, why: str, event: 
     """Log and store a rejected delivery, so that the schedule's owner can see and replay it."""
     try:
         call.server.rate_limiter.take(
-            f"refused to {tenant}/{name}", REFUSED_PER_S_MAX, limit="refused_per_s_max"
+            f"rejected deliveries to {tenant}/{name}", REFUSED_PER_S_MAX, limit="refused_per_s_max"
         )
         stored: bytes | None = None
         with contextlib.suppress(TooManyFormFields, codec.CodecError):

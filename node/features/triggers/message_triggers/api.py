@@ -38,7 +38,7 @@ from node.language import codec
 from thaiyyal.contract.triggers import position_bytes_max
 
 StartingPoint = Annotated[str, Meta(min_length=1, max_length=200, examples=["earliest", "latest"])]
-_CLASSIFIED_REASON: Final = "its workflow is marked"
+_CLASSIFIED_REASON: Final = "its workflow has personal data"
 
 
 class BeginBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -74,15 +74,15 @@ class DryRunStart(Struct, frozen=True):
     position: str | None
     event: Annotated[Any, Doc("`schedule.event`")] = None
     inputs: Json | None = None
-    refused: Annotated[str, Doc("Why it would become a failed execution.")] = ""
+    refused: Annotated[str, Doc("Why the message would become a failed execution.")] = ""
     withheld: Annotated[str, Doc("Why `event` and `inputs` are not shown.")] = ""
 
 
 class TriggerDryRun(Struct, frozen=True):
     """The executions that a trigger's next messages would start."""
 
-    node: Annotated[str, Doc("Which has read them.")]
-    items: Annotated[list[DryRunStart], Doc("One for each execution.")]
+    node: Annotated[str, Doc("The node that read the messages.")]
+    items: Annotated[list[DryRunStart], Doc("One item for each execution that would start.")]
 
 
 @Route(
@@ -96,7 +96,7 @@ class TriggerDryRun(Struct, frozen=True):
 async def seek_trigger(call: Call, body: BeginBody) -> ScheduleResponse:
     """Move a trigger to another position, to replay or skip messages."""
     if (body.at is None) == (body.position is None):
-        raise invalid_value("at", "give this (earliest, latest, …) or `position`, one of the two")
+        raise invalid_value("at", "give either `at` (earliest, latest, …) or `position`")
     if len((body.position or "").encode()) > position_bytes_max:
         raise invalid_value("position", f"has more than {position_bytes_max} bytes")
     key, idempotency_key = (
@@ -126,7 +126,7 @@ async def dry_run(call: Call, body: DryRunBody) -> TriggerDryRun:
     key = (call.caller.tenant, call.parameters["name"])
     if body.definition is not None:
         if not any("." in name for name in body.definition.when):
-            raise invalid_value("when", "names no trigger: only messages can be tried")
+            raise invalid_value("when", "has no message trigger; only message triggers support a dry run")
         text, inputs = await validate_schedule(call, key[1], body.definition)
     else:
         view = await call.call_leader(GetSchedule(*key))
@@ -143,7 +143,7 @@ async def dry_run(call: Call, body: DryRunBody) -> TriggerDryRun:
         for at in range(0, len(messages), size):
             item = await _dry_run_item(call, definition, builder, messages[at : at + size])
             if found.is_marked:
-                refused = item.refused and "its inputs do not fit"
+                refused = item.refused and "its inputs are not valid"
                 item = DryRunStart(
                     item.partition, item.position, refused=refused, withheld=_CLASSIFIED_REASON
                 )
@@ -157,7 +157,7 @@ async def _dry_run_item(
     last, body = messages[-1], definition.body
     item = DryRunStart(last.partition, last.position)
     if not last.value:
-        return replace(item, refused=last.problem, withheld=last.problem or "it is too big to be tried")
+        return replace(item, refused=last.problem, withheld=last.problem or "it is too large for a dry run")
     event = builder.event_of([codec.decode(each.value) for each in messages])
     item = replace(item, event=to_json_data(event))
     try:
@@ -178,7 +178,7 @@ async def build_replay_request(call: Call, plan: ManualRunPlan, execution_id: st
     )
     if event is None:
         raise ApiError(
-            "not_found", f"execution {execution_id} could not keep its message: its error says why"
+            "not_found", f"execution {execution_id} could not store its message; see its error for the reason"
         )
     builder = MessageStartBuilder(key, definition_of(plan.definition), plan.inputs)
     builder.set_time(plan.time)

@@ -124,11 +124,12 @@ class AssignmentTask:
                 self._record_failure(error)
         except Exception:  # One trigger must not crash the node.
             log.exception(
-                "a trigger cannot be read", extra={"event": "triggers.crashed", **self._log_fields()}
+                "cannot read the messages of a trigger",
+                extra={"event": "triggers.crashed", **self._log_fields()},
             )
             self._failures += 1
             self._record_failure(
-                ThaiyyalError(f"an error of the node: see the log of {self._consumer_context.node_id}")
+                ThaiyyalError(f"an internal error occurred; see the log of {self._consumer_context.node_id}")
             )
 
     def stop(self) -> None:
@@ -159,7 +160,7 @@ class AssignmentTask:
     def _record_failure(self, error: ThaiyyalError) -> None:
         if self._state != "failing":
             extra = {"event": "triggers.failing", "code": error.code, **self._log_fields()}
-            log.warning("a trigger fails, and is tried again", extra=extra)
+            log.warning("a trigger failed; retrying", extra=extra)
         self._state, self._why = "failing", error.message[:_MESSAGE_CHARS_MAX]
         self._failure = AssignmentFailure(
             self._consumer_context.cluster_time(), error.code, self._why, self._consumer_context.node_id
@@ -172,7 +173,7 @@ class AssignmentTask:
         if text not in self._warnings:
             self._warnings = (text, *self._warnings)[:WARNINGS_MAX]
             extra = {"event": "triggers.warning", "warning": text, **self._log_fields()}
-            log.warning("a trigger reports a warning", extra=extra)
+            log.warning("a trigger reported a warning", extra=extra)
 
     def _log_fields(self) -> dict[str, str | None]:
         return dict(zip(("tenant", "schedule", "partition"), self._assignment, strict=True))
@@ -205,7 +206,7 @@ class PartitionLister(AssignmentTask):
         while not self._is_stopping:
             names = sorted(set(await consumer_context.sources.partitions(source)))
             if any(len(name) > _NAME_CHARS_MAX for name in names):
-                raise HostFailed(f"the name of a partition has more than {_NAME_CHARS_MAX} characters")
+                raise HostFailed(f"a partition name has more than {_NAME_CHARS_MAX} characters")
             if names != known:
                 await consumer_context.call_leader(UpdatePartitions(*key, self.stamp, names))
             known, self._failures = names, 0

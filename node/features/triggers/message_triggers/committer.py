@@ -177,7 +177,10 @@ class LedgerCommitter:
         if isinstance(error, RequestInvalid) and not error.problems and ":" in error.message:
             is_encrypted = await self._consumer_context.encryptor_for_new(self._key[0]) is not None
             if is_encrypted or await self._get_classification() is not None:
-                return f"{error.message.partition(':')[0]}: the rest is left out, as it may quote the message"
+                return (
+                    f"{error.message.partition(':')[0]}: the details are omitted, because they may quote the "
+                    "message"
+                )
         return error.message
 
     async def _get_classification(self) -> WorkflowClassification | None:
@@ -212,7 +215,7 @@ class LedgerCommitter:
         claim = RunClaim(None, None, step=step)
         if first.problem:
             location = f" at {first.position[:100]}" if first.position else ""
-            storage_note = "not kept" if first.value is None else "kept as JSON text"
+            storage_note = "not stored" if first.value is None else "stored as JSON text"
             why = f"the message{location} is {storage_note}: {first.problem.removeprefix('the message: ')}"
             self._refused.setdefault(step.number, (why, True))
         elif step.number not in self._refused:

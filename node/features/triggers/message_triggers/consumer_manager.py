@@ -57,7 +57,7 @@ class ConsumerManager:
         """Apply an `AssignmentRequest`, wait for revoked assignments to stop, and return the changed reports."""
         request = _decode_request(payload)
         if self._group is None:
-            raise Unavailable("the node starts or stops")
+            raise Unavailable("the node is starting or stopping")
         version = request.term, request.version
         if version < self._applied_version or (
             request.duties is None and (version != self._applied_version or not self._assignments)

@@ -37,7 +37,7 @@ class MessagePeeker:
     async def peek(self, caller: str, payload: bytes) -> bytes:
         """Return the next messages, encoded. Raises `Conflict` with the trigger's error, or `Overloaded`."""
         if self._slots.locked():
-            raise Overloaded(f"{DRY_RUNS_MAX} dry runs are under way", limit="dry_runs_max")
+            raise Overloaded(f"{DRY_RUNS_MAX} dry runs are already running", limit="dry_runs_max")
         peek = _decode_peek(payload)
         source = source_of(peek.tenant, definition_of(peek.definition), peek.pin)
         found: list[PeekedMessage] = []
@@ -51,7 +51,7 @@ class MessagePeeker:
                 for _ in names[:_PARTITIONS_AT_ONCE]:
                     group.create_task(self._read_partitions(source, peek, names, found), name="triggers.peek")
         except* TimeoutError:
-            failure = None if found else Conflict(f"nothing has come within {PEEK_TIMEOUT_S:g} s")
+            failure = None if found else Conflict(f"no message arrived within {PEEK_TIMEOUT_S:g} s")
         except* ThaiyyalError as errors:
             failure = errors.exceptions[0]
         if failure is not None:

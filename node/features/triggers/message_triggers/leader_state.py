@@ -85,13 +85,13 @@ def explain_no_node(leader: Coordinator, requirements: ConsumerRequirements) -> 
         if why := worker.why_lacks_package(requirements.pin):
             texts.append(f"{id} lacks {requirements.pin}: {why}")
         elif _needs_sandbox(leader, requirements) and not worker.has_sandbox:
-            texts.append(f"{id} has no walls, which `connect` rules need: {worker.why_no_sandbox}")
+            texts.append(f"{id} has no sandbox, which `connect` rules require: {worker.why_no_sandbox}")
         elif worker.is_drained:
-            texts.append(f"{id} stands in region {site_of(worker.labels).region}, which is drained")
+            texts.append(f"{id} is in region {site_of(worker.labels).region}, which is drained")
         else:
-            texts.append(f"{id} is paused, drains or does not answer")
+            texts.append(f"{id} is paused, draining or not responding")
     labels = "".join(f" and has the label {name}={value}" for name, value in requirements.required)
-    return "; ".join(texts[:3]) or f"no node takes the queue {requirements.queue!r}{labels}"
+    return "; ".join(texts[:3]) or f"no node serves the queue {requirements.queue!r}{labels}"
 
 
 def _needs_sandbox(leader: Coordinator, requirements: ConsumerRequirements) -> bool:

@@ -63,7 +63,7 @@ class GetConsumerConfig(Query[ConsumerConfig], frozen=True, tag=1):
     async def execute(self, leader: Coordinator) -> ConsumerConfig:
         trigger = TRIGGERS.of(leader.state).get((self.tenant, self.name))
         if trigger is None or trigger.stamp != self.stamp:
-            raise Conflict("the schedule has changed meanwhile")
+            raise Conflict("the schedule was changed in the meantime")
         schedule = SCHEDULES.of(leader.state)[self.tenant, self.name]
         return ConsumerConfig(trigger, schedule.definition, schedule.inputs or None)
 
@@ -107,7 +107,7 @@ class GetReadSessionProgress(Query[ReadSessionProgress | None], frozen=True, tag
         definition = definition_of(SCHEDULES.of(state)[key].definition)
         concurrency = definition.body.concurrency
         waiting = count_waiting_runs(state, key, concurrency.max if concurrency.key is None else None)
-        why = f"{waiting_max} runs wait for their turn (concurrency.max: {concurrency.max})"
+        why = f"{waiting_max} runs are already queued (concurrency.max: {concurrency.max})"
         capacity = max(waiting_max - waiting, 0)
         if needs_flow_control(definition.subscription):
             free = workflow_capacity(state, self.tenant, definition, is_connecting=not steps)
@@ -133,7 +133,7 @@ class OpenReadSession(Mutation[tuple[PartitionLedger, str]], frozen=True, tag=35
     async def execute(self, leader: Coordinator, in_doubt: bool) -> tuple[PartitionLedger, str]:
         key = self.tenant, self.name, self.partition
         if registry_of(leader).holders.get(key) != self.node:
-            raise Conflict(f"{self.node} does not hold it")
+            raise Conflict(f"the partition is not assigned to {self.node}")
         opened: tuple[PartitionLedger, str] = await leader.commands.propose(
             commands.OpenReadSessionCommand(*key, self.stamp, self.node)
         )
@@ -225,7 +225,7 @@ class SeekTrigger(Mutation[ScheduleView], frozen=True, tag=354):
         try:
             await _peek_on_node(leader, self.name, trigger, peek)
         except Conflict as error:
-            raise Conflict(f"it stays where it is, since {error.message}") from None
+            raise Conflict(f"the position was not changed, because {error.message}") from None
 
 
 class PeekResult(Struct, frozen=True, array_like=True):
@@ -255,7 +255,9 @@ class PeekMessages(Query[PeekResult], frozen=True, tag=3):
         state, key, definition = leader.state, (self.tenant, self.name), definition_of(self.definition)
         subscription, body = definition.subscription, definition.body
         if subscription is None:
-            raise Conflict(f"no trigger starts {self.name!r}; `schedules next` shows due times")
+            raise Conflict(
+                f"{self.name!r} has no message trigger; `schedules next` shows its scheduled times"
+            )
         leader.authorizer.check_workflow(body.workflow)
         leader.authorizer.check_workflow(body.workflow, also=Permission.START)
         leader.workflows.version_for_start(self.tenant, body.workflow, body.version)
@@ -309,9 +311,9 @@ class GetRejectedMessage(Query[BigValue], frozen=True, tag=5):
         x, _ = await leader.executions.live_or_ended(self.id)
         is_own_run = x.tenant == self.tenant and x.starter is not None and x.starter.name == self.name
         if not is_own_run or x.error is None or x.error.code != MESSAGE_REFUSED or x.context is None:
-            raise NotFound(f"execution {self.id} is no message that {self.name!r} has refused")
+            raise NotFound(f"execution {self.id} is not from a message that {self.name!r} rejected")
         if x.key_rows:
-            raise Conflict(f"its message is marked: fork execution {self.id} with the right inputs")
+            raise Conflict(f"its message has personal data: fork execution {self.id} with the correct inputs")
         return x.context
 
 
@@ -325,11 +327,11 @@ async def _peek_on_node(
     requirements, registry = consumer_requirements(peek.tenant, trigger), registry_of(leader)
     nodes = eligible_nodes(leader, requirements)
     if not nodes or registry.calls is None:
-        raise Conflict(f"no node can read it: {explain_no_node(leader, requirements)}")
+        raise Conflict(f"no node can read the messages: {explain_no_node(leader, requirements)}")
     holders = [registry.holders.get((peek.tenant, name, each), "") for each in peek.places]
     node = next((each for each in holders if each in nodes), nodes[0])
     try:
         response = await registry.calls.call(node, PEEK_METHOD, encode(peek), timeout_s=PEEK_TIMEOUT_S + 2.0)
     except (OutcomeUnknown, Unavailable) as error:  # These would make the caller look for another leader.
-        raise Conflict(f"{node} has not read it: {error.message}") from None
+        raise Conflict(f"{node} could not read the messages: {error.message}") from None
     return node, msgspec.msgpack.decode(response, type=list[PeekedMessage])

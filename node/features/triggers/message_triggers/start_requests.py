@@ -104,7 +104,7 @@ class MessageStartBuilder:
             scope.work_left = WORK_MAX
             return codec.encode(self._template.fill(scope))
         except (ExpressionError, codec.CodecError) as error:
-            raise RequestInvalid(f"the inputs of the schedule cannot be filled in: {error}") from None
+            raise RequestInvalid(f"the inputs of the schedule cannot be evaluated: {error}") from None
 
 
 def without_inputs(refusal: StartRequest, event: Value) -> StartRequest:

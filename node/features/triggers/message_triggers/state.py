@@ -24,7 +24,7 @@ from node.features.triggers.message_triggers.rows import (
 )
 from node.features.triggers.rows import Key, log_number_at
 
-_CHANGED: Final = "the schedule has changed meanwhile"
+_CHANGED: Final = "the schedule was changed in the meantime"
 
 
 def check_trigger(state: State, key: Key, trigger: MessageTrigger) -> None:
@@ -130,7 +130,7 @@ class AdvanceLedgerCommand(InternalCommand, frozen=True, tag=351):
 
     def apply(self, t: Transition) -> None:
         if not is_next_step(t.state, (self.tenant, self.name), self.step):
-            raise Refusal("conflict", "it is not the next step")
+            raise Refusal("conflict", "the partition update is out of order")
         apply_ledger_step(t, (self.tenant, self.name), self.step)
 
 
@@ -152,7 +152,7 @@ class ReleaseMessagesCommand(InternalCommand, frozen=True, tag=352):
         if key not in partitions:
             return
         if partitions[key].ledger.reading != self.reading:
-            raise Refusal("conflict", "another reading has been opened")
+            raise Refusal("conflict", "another reader has opened the partition")
         partitions.for_update(key).ledger.release(self.released)
 
 
@@ -207,17 +207,25 @@ class SeekTriggerCommand(Command, frozen=True, tag=354):
         key, rows = (self.tenant, self.name), PARTITIONS.of(t.state)
         trigger, names = TRIGGERS.of(t.state).get(key), rows.keys_for(key)
         if trigger is None:
-            raise Refusal("conflict", f"no trigger starts {self.name!r}; due times of the past: `backfill`")
+            raise Refusal(
+                "conflict",
+                f"{self.name!r} has no message trigger; to run past scheduled times, use `schedules backfills "
+                "create`",
+            )
         if trigger.moved_by == self.once:
             return
         if not trigger.has_positions:
-            raise Refusal("conflict", f"{trigger.type} has no positions: its server says what comes next")
+            raise Refusal(
+                "conflict", f"{trigger.type} has no positions: its server decides which message comes next"
+            )
         if not names:
             raise Refusal("conflict", "its partitions are not known yet: change `when.begin` instead")
         if self.partition is not None and self.partition not in names:
             raise Refusal("not_found", f"it has no partition {self.partition!r}: `schedules show` lists them")
         if self.partition is None and self.position is not None and len(names) > 1:
-            raise Refusal("conflict", f"a position is of one partition: name one of its {len(names)}")
+            raise Refusal(
+                "conflict", f"a position applies to one partition: specify one of the {len(names)} partitions"
+            )
         for name in names if self.partition is None else [self.partition]:
             row = rows.for_update((*key, name))
             row.begin, row.ledger.position = self.at or row.begin, self.position

@@ -70,7 +70,10 @@ def parse_subscription(when: Mapping[str, Any], name: str) -> TriggerSubscriptio
     """Parse `when`, in which the key `name` is the trigger type. Raises `WhenInvalid`."""
     for other in when:
         if other != name and other not in _COMMON_OPTIONS:
-            text = f"beside a trigger there are {', '.join(_COMMON_OPTIONS)}; its own fields go into `{name}`"
+            text = (
+                f"the options next to a trigger are {', '.join(_COMMON_OPTIONS)}; put the trigger's own "
+                f"fields into `{name}`"
+            )
             raise WhenInvalid(f"when.{other}", text)
     fields = when[name]
     if not isinstance(fields, dict):
@@ -83,13 +86,16 @@ def parse_subscription(when: Mapping[str, Any], name: str) -> TriggerSubscriptio
         or len(labels) > _LABELS_MAX
         or not all(map(_is_text, [*labels, *labels.values()]))
     ):
-        raise WhenInvalid("when.node_labels", f'must be up to {_LABELS_MAX} texts by name: {{"zone": "a"}}')
+        raise WhenInvalid(
+            "when.node_labels",
+            f'must be an object with up to {_LABELS_MAX} string values, such as {{"zone": "a"}}',
+        )
     batch = _count(when, "batch", 0)
     prefetch = _count(when, "prefetch", min(max(2 * batch, 256), PREFETCH_MAX))
     if prefetch < batch:
         raise WhenInvalid("when.prefetch", f"must be at least `batch`, {batch}")
     if type(when.get("equal_messages", False)) is not bool:
-        raise WhenInvalid("when.equal_messages", "must be true or false, or left out")
+        raise WhenInvalid("when.equal_messages", "must be true, false or omitted")
     return TriggerSubscription(
         type=name,
         fields=fields,
@@ -110,7 +116,7 @@ def _is_text(value: object) -> bool:
 
 def _text(when: Mapping[str, Any], name: str, default: str) -> str:
     if name in when and not _is_text(when[name]):
-        raise WhenInvalid(f"when.{name}", f"must be a text of 1 to {_TEXT_CHARS_MAX} characters")
+        raise WhenInvalid(f"when.{name}", f"must be a string of 1 to {_TEXT_CHARS_MAX} characters")
     return str(when.get(name, default))
 
 
@@ -122,7 +128,7 @@ def _count(when: Mapping[str, Any], name: str, default: int) -> int:
 
 def _batch_within_s(when: Mapping[str, Any]) -> float:
     if "batch_within" in when and "batch" not in when:
-        raise WhenInvalid("when.batch_within", "needs `batch`: how many messages at most")
+        raise WhenInvalid("when.batch_within", "requires `batch`, the maximum number of messages")
     try:
         seconds = parse_duration_or_days(_text(when, "batch_within", "1s")) / 1e9
     except DurationInvalid as error:

@@ -38,7 +38,10 @@ def build_trigger(leader: Coordinator, tenant: str, subscription: TriggerSubscri
             text = f"there is no connection {name!r}: {advice}"
             raise _invalid(Problem(f"{path}.connection", text))
         if row.type != described.connection:
-            text = f"{name!r} is of type {row.type}, and this takes one of type {described.connection}"
+            text = (
+                f"{name!r} is of type {row.type}, but this trigger needs a connection of type "
+                f"{described.connection}"
+            )
             raise _invalid(Problem(f"{path}.connection", text))
     return MessageTrigger(
         type=subscription.type,
@@ -59,7 +62,7 @@ def _find_package(catalog: PackageCatalog, subscription: TriggerSubscription) ->
         advice = (
             f"did you mean {matches[0]!r}?"
             if matches
-            else "add its package: thaiyyal-node integrations add NAME"
+            else "add its integration: thaiyyal-node integrations add NAME"
         )
         raise _invalid(Problem(f"when.{name}", f"there is no such trigger; {advice}"))
     versions = {each.version: each for each in catalog.versions(known[name].name) if name in each.triggers}
@@ -98,8 +101,8 @@ def should_reset_positions(
     if policy or all(rows[(*key, name)].ledger.position is None for name in rows.keys_for(key)):
         return policy != "keep"
     raise Conflict(
-        f"{', '.join(changed)} of {trigger.type} would change. If it reads the same messages as before, say "
-        f"positions=keep; else positions=forget, and it begins at {subscription.begin!r}"
+        f"{', '.join(changed)} of {trigger.type} would change. If it still reads the same messages, say "
+        f"positions=keep. Otherwise say positions=forget, and it starts at {subscription.begin!r}"
     )
 
 

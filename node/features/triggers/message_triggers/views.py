@@ -34,10 +34,10 @@ if TYPE_CHECKING:
 _WORST_FIRST: Final = get_args(TriggerStatus)
 
 
-_Reason = Annotated[str, Doc("What it fails for, or is held back by.")]
-_Rate = Annotated[float, Doc("Messages, in the last ten seconds or so.")]
-_Lag = Annotated[int | None, Doc("Messages that wait, if its server says that.")]
-_MessageCount = Annotated[Count, Doc("Taken so far.")]
+_Reason = Annotated[str, Doc("Why reading is failing or blocked.")]
+_Rate = Annotated[float, Doc("The message rate over about the last ten seconds.")]
+_Lag = Annotated[int | None, Doc("The number of waiting messages, if the broker reports it.")]
+_MessageCount = Annotated[Count, Doc("The number of messages consumed so far.")]
 
 
 class PartitionView(Struct, frozen=True, array_like=True):
@@ -65,11 +65,16 @@ class TriggerView(Struct, frozen=True, array_like=True, kw_only=True):
     rate_per_s: _Rate
     behind: _Lag
     messages: _MessageCount
-    refused: Annotated[Count, Doc("Of these, those that became failed executions at once.")]
-    repeated: Annotated[Count, Doc("Delivered again, and recognised.")]
+    refused: Annotated[
+        Count, Doc("The number of consumed messages that were rejected and became failed executions.")
+    ]
+    repeated: Annotated[Count, Doc("The number of redelivered messages that were recognized as duplicates.")]
     last_error: AssignmentFailure | None
-    last_refused: Annotated[list[RejectedMessage], Doc("Newest first. Empty in lists.")]
-    partitions: Annotated[list[PartitionView], Doc("Empty in lists.")]
+    last_refused: Annotated[
+        list[RejectedMessage],
+        Doc("The most recently rejected messages, newest first. Empty in list responses."),
+    ]
+    partitions: Annotated[list[PartitionView], Doc("The trigger's partitions. Empty in list responses.")]
     warnings: Annotated[
         tuple[str, ...], Doc("Conditions under which the server has lost messages, or can lose them.")
     ] = ()

@@ -93,9 +93,9 @@ def parse_calendar(data: Any) -> BusinessCalendar:
     _check_keys(data, "", ("open", "closed", "until"))
     closed = data.get("closed", ())
     if not isinstance(closed, list | tuple):
-        raise WhenInvalid("closed", "is a list of days and times")
+        raise WhenInvalid("closed", "must be a list of days and times")
     if len(closed) > CLOSED_MAX:
-        raise WhenInvalid("closed", f"has {len(closed)} entries; closed_max is {CLOSED_MAX}")
+        raise WhenInvalid("closed", f"has {len(closed)} entries, but the limit (closed_max) is {CLOSED_MAX}")
     until = data.get("until")
     in_order = tuple(
         _sorted_closures([_parse_closure(entry, f"closed[{index}]") for index, entry in enumerate(closed)])
@@ -118,7 +118,7 @@ def _parse_weekdays(given: Any) -> frozenset[int]:
     if given is None:
         return frozenset(range(7))
     if not isinstance(given, list | tuple):
-        raise WhenInvalid("open", 'is a list of weekdays: ["MON", "TUE"]')
+        raise WhenInvalid("open", 'must be a list of weekdays, such as ["MON", "TUE"]')
     if not given:
         raise WhenInvalid("open", "needs at least one weekday")
     numbers = (
@@ -133,14 +133,14 @@ def _parse_closure(entry: Any, path: str) -> CalendarClosure:
     why = normalize_text(entry["why"], f"{path}.why", WHY_CHARS_MAX) if entry.get("why") else "closed"
     if "on" in entry:
         if "from" in entry or "to" in entry:
-            raise WhenInvalid(path, 'has either "on", or "from" and "to"')
+            raise WhenInvalid(path, 'must have either "on", or "from" and "to"')
         start = _parse_local_time(entry["on"], f"{path}.on")
         if start.time() != time.min:
-            raise WhenInvalid(f"{path}.on", 'is a day; write "from" and "to" for a part of it')
+            raise WhenInvalid(f"{path}.on", 'must be a whole day; use "from" and "to" for part of a day')
         return CalendarClosure(start, start + _DAY, why)
     for name in ("from", "to"):
         if name not in entry:
-            raise WhenInvalid(f"{path}.{name}", 'is missing: an entry has "on", or "from" and "to"')
+            raise WhenInvalid(f"{path}.{name}", 'is missing: an entry needs "on", or "from" and "to"')
     start, end = (
         _parse_local_time(entry["from"], f"{path}.from"),
         _parse_local_time(entry["to"], f"{path}.to"),
@@ -164,17 +164,17 @@ def _sorted_closures(closed: list[CalendarClosure]) -> Iterator[CalendarClosure]
 def _parse_local_time(given: Any, path: str) -> datetime:
     local = read_time(given, path)
     if local.tzinfo is not None:
-        raise WhenInvalid(path, "counts on the clocks of each schedule's zone: leave out the offset")
+        raise WhenInvalid(path, "is read in each schedule's own time zone; remove the offset")
     return local.replace(second=0)
 
 
 def _check_keys(data: Any, path: str, known: tuple[str, ...]) -> None:
     if not isinstance(data, Mapping):
-        raise WhenInvalid(path, f"is an object with {', '.join(known)}")
+        raise WhenInvalid(path, f"must be an object with {', '.join(known)}")
     for name in data:
         if name not in known:
             field_path = f"{path}.{name}" if path else str(name)
-            raise WhenInvalid(field_path, f"is unknown; there are {', '.join(known)}")
+            raise WhenInvalid(field_path, f"is not a known field; the known fields are {', '.join(known)}")
 
 
 def _weekday_name(local: datetime) -> str:

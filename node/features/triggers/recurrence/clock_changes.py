@@ -104,11 +104,11 @@ def clock_change_note(local: datetime, zone: ZoneInfo, *, again: bool = False, b
     if resolved.kind is LocalTimeKind.ONCE:
         return ""
     if resolved.kind is LocalTimeKind.TWICE:
-        due = f"this is the {'second' if again else 'first'} time" if both else "due once"
-        return f"{local:%H:%M} comes twice on this day: {due}"
+        due = f"this is the {'second' if again else 'first'} occurrence" if both else "it runs once"
+        return f"{local:%H:%M} occurs twice on this day: {due}"
     if resolved.until.date() == local.date():
-        return f"{local:%H:%M} does not exist on this day: {resolved.until:%H:%M}"
-    return f"{local:%Y-%m-%d %H:%M} does not exist: {resolved.until:%Y-%m-%d %H:%M}"
+        return f"{local:%H:%M} does not exist on this day: moved to {resolved.until:%H:%M}"
+    return f"{local:%Y-%m-%d %H:%M} does not exist: moved to {resolved.until:%Y-%m-%d %H:%M}"
 
 
 def _before(end: datetime, local: datetime | None) -> datetime | None:

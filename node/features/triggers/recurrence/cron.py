@@ -57,7 +57,7 @@ def _parse(raw: str) -> CronExpression:
     try:
         CronSim(numbers, EPOCH)
     except CronSimError:  # all else has been checked
-        raise WhenInvalid(PATH, f"never comes: the month {fields[3]} has no day {fields[2]}") from None
+        raise WhenInvalid(PATH, f"never matches: the month {fields[3]} has no day {fields[2]}") from None
     return CronExpression(
         " ".join(fields).upper(), numbers, any(sign in fields[0] + fields[1] for sign in "*-/")
     )
@@ -76,15 +76,17 @@ def _unwrap(text: str) -> str:
     if found := re.fullmatch(r"cron ?\((.*)\)", text, re.IGNORECASE):
         return found[1]
     if found := re.match(r"(?:CRON_)?TZ ?= ?(\S+)", text, re.IGNORECASE):
-        raise WhenInvalid(PATH, f'the zone has a place of its own: {{"cron": "…", "zone": "{found[1]}"}}')
+        raise WhenInvalid(PATH, f'put the time zone in its own field: {{"cron": "…", "zone": "{found[1]}"}}')
     if (found := re.fullmatch(r"(?:@?every |rate ?\()([^()]+)\)?", text, re.IGNORECASE)) and _is_interval(
         found[1]
     ):
         raise WhenInvalid(PATH, f'write {{"every": "{found[1]}"}}')
     if text.lower() == "@reboot":
-        raise WhenInvalid(PATH, "@reboot has no time: a cluster goes on while its machines start again")
+        raise WhenInvalid(
+            PATH, "@reboot is not supported, because a cluster continues to run while its machines restart"
+        )
     if text.startswith("@"):
-        raise WhenInvalid(PATH, f"{text[:40]} is unknown; there are {', '.join(MACROS)}")
+        raise WhenInvalid(PATH, f"{text[:40]} is unknown; the macros are {', '.join(MACROS)}")
     return text
 
 

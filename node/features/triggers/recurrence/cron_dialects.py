@@ -34,18 +34,24 @@ def explain_unsupported_cron(given: Sequence[str], path: str) -> str:
     year = fields.pop() if has_year else "*"
     seconds = fields.pop(0) if len(fields) == 6 else "0"
     if year not in _ANY:
-        return f'{_FIVE}. A year, here {year}, cannot be said; single times go into {{"at": ["2027-01-04T08:00"]}}'
+        return f'{_FIVE}. A year ({year}) is not supported; for one-time runs, use {{"at": ["2027-01-04T08:00"]}}'
     if fields[2] not in _ANY and fields[4] not in _ANY:
         both = f"{fields[2]} and {fields[4]}"
-        return f"{_FIVE}. Crontab starts on either day, {both}, and other tools where both fit: that cannot be said"
+        return (
+            f"{_FIVE}. Setting both a day and a weekday ({both}) is ambiguous here: crontab runs when either "
+            "matches, and other tools when both match"
+        )
     sundays = (1,) if has_year else (1, 0) if "?" in fields else (0,)
     try:
         write = _translate(fields, sundays, path)
     except WhenInvalid as error:
         return f"{_FIVE}; {error}"
     if seconds.strip("0"):
-        return f"{_FIVE}. Seconds, here {seconds}, cannot be said: at most one start a minute. The nearest is {write}"
-    return f"is in the form of another tool: write {write}"
+        return (
+            f"{_FIVE}. Seconds ({seconds}) are not supported: a schedule starts at most once a minute. The "
+            f"closest expression is {write}"
+        )
+    return f"uses the syntax of another tool: write {write}"
 
 
 def _translate(fields: Sequence[str], sundays: Sequence[int], path: str) -> str:

@@ -72,30 +72,35 @@ def _normalize_term(field: CronField, text: str, path: str) -> str:
 def _normalize_special(field: CronField, text: str, path: str) -> str | None:
     """Normalize terms such as `L`, `LW`, `5L` and `FRI#2`. Return None for an ordinary term."""
     if _JENKINS.fullmatch(text):
-        advice = f'"{text}" is of Jenkins: write a number; "spread" keeps schedules from starting all at once'
+        advice = (
+            f'"{text}" is Jenkins syntax: write a number, and use "spread" to stop schedules from all '
+            "starting at once"
+        )
         raise WhenInvalid(path, advice)
     if field is WEEKDAY and (found := re.fullmatch(r"(.+)#([1-5])", text)):
         return f"{parse_field_value(field, found[1], path)}#{found[2]}"
     if field is WEEKDAY and text.endswith("L"):
         if text == "L":
-            raise WhenInvalid(path, 'the weekday "L" does not say which: FRIL is the last Friday of a month')
+            raise WhenInvalid(
+                path, 'the weekday "L" needs a day: for example, FRIL is the last Friday of the month'
+            )
         return f"{parse_field_value(field, text[:-1], path)}L"
     if field is DAY and text in ("L", "LW"):
         return text
     if field is DAY and re.fullmatch(r"L-\d+|\d+W", text):
-        known = "L is the last day of a month, and LW the last from Monday to Friday"
-        raise WhenInvalid(path, f'the day "{text}" cannot be given; {known}')
+        known = "L is the last day of the month, and LW is its last weekday (Monday to Friday)"
+        raise WhenInvalid(path, f'the day "{text}" is not supported; {known}')
     return None
 
 
 def _parse_step(field: CronField, text: str, path: str) -> int:
     if not (text.isascii() and text.isdigit() and int(text[:9])):
-        raise WhenInvalid(path, f'write a number from 1 behind the "/" of the {field.name}, not "{text}"')
+        raise WhenInvalid(path, f'the {field.name} needs a number of at least 1 after the "/", not "{text}"')
     step = int(text[:9])
     if step > field.size:
-        instead = f'; {{"every": "{step}{_EVERY[field]}"}} does it'
+        instead = f'; use {{"every": "{step}{_EVERY[field]}"}} instead'
         raise WhenInvalid(
-            path, f"steps of {step} do not fit into the {field.size} of the {field.name}{instead}"
+            path, f"a step of {step} does not fit into the {field.size} values of the {field.name}{instead}"
         )
     return step
 
@@ -109,5 +114,5 @@ def parse_field_value(field: CronField, text: str, path: str) -> int:
     names = f", or {field.names[0][:3]} to {field.names[-1][:3]}" if field.names else ""
     midnight = "; midnight is 0" if field is HOUR and text == "24" else ""
     raise WhenInvalid(
-        path, f'the {field.name} is {field.first} to {field.last}{names}, not "{text}"{midnight}'
+        path, f'the {field.name} must be {field.first} to {field.last}{names}, not "{text}"{midnight}'
     )

@@ -49,10 +49,10 @@ def parse_interval(raw: Any) -> RecurrenceInterval:
         *(sum(int(count or 1) * _UNITS[unit][kind] for count, unit in parts) for kind in range(3))
     )
     if sum(map(bool, sums)) > 1:
-        rest = "hours or less count time that passes, days and months go by the calendar"
-        raise WhenInvalid(PATH, f'"{text}" mixes what does not go together: {rest}')
+        rest = "hours and smaller units measure elapsed time, while days and months follow the calendar"
+        raise WhenInvalid(PATH, f'"{text}" mixes incompatible units: {rest}')
     if not any(sums) or sums.seconds % 60:
-        raise WhenInvalid(PATH, f'"{text}" is not in whole minutes; the least is 1m')
+        raise WhenInvalid(PATH, f'"{text}" is not a whole number of minutes; the minimum is 1m')
     if any(size > limit for size, limit in zip(sums, _MAX, strict=True)):
         raise WhenInvalid(PATH, f'"{text}" is longer than ten years')
     return sums

@@ -80,7 +80,9 @@ class FixedIntervalRule:
         zone = zone_of(self.zone)
         changed = offset_at(moment, zone) - offset_at(moment - self.seconds, zone)
         note = (
-            f"the clocks went {'forward' if changed > 0 else 'back'} since the last time" if changed else ""
+            f"the clocks went {'forward' if changed > 0 else 'back'} since the previous run"
+            if changed
+            else ""
         )
         return utc_watermark(moment), float(moment), note
 
@@ -114,7 +116,7 @@ class MonthIntervalRule:
         if found is None or int(found[0].local[8:10]) == self.first.day:
             return found
         month = MONTHS[int(found[0].local[5:7]) - 1].capitalize()
-        short = f"{month} has no day {self.first.day}: the last one"
+        short = f"{month} has no day {self.first.day}, so its last day is used"
         return found[0], found[1], "; ".join(filter(None, (short, found[2])))
 
     def _following(self, local: datetime) -> datetime:
@@ -162,7 +164,8 @@ def parse_rule(when: Mapping[str, Any]) -> RecurrenceRule:
     for name in when:
         if name not in _KEYS[kind]:
             raise WhenInvalid(
-                f"when.{name}", f"does not go with {kind!r}: there are {', '.join(_KEYS[kind])}"
+                f"when.{name}",
+                f"cannot be combined with {kind!r}; the allowed fields are {', '.join(_KEYS[kind])}",
             )
     zone = read_zone(when.get("zone", "UTC"))
     if kind == "cron":
@@ -174,15 +177,15 @@ def check_has_future_time(rule: RecurrenceRule, now: float) -> None:
     """Raise `WhenInvalid` if the rule has no scheduled time in the ten years after the Unix time `now`."""
     found = rule.after(watermark_at(now, rule.zone))
     if found is None and isinstance(rule, TimeListRule):
-        raise WhenInvalid("when.at", "has no time that is still to come")
+        raise WhenInvalid("when.at", "has no time in the future")
     if found is None or found[1] > now + TEN_YEARS_S:
-        raise WhenInvalid("when", "is not due within the next ten years")
+        raise WhenInvalid("when", "has no scheduled time within the next ten years")
 
 
 def _parse_every(when: Mapping[str, Any], zone: ZoneInfo) -> RecurrenceRule:
     interval = parse_interval(when["every"])
     if "from" not in when:
-        raise WhenInvalid("when.from", "is missing: the time from which it counts")
+        raise WhenInvalid("when.from", "is missing: give the time from which the interval is counted")
     first = read_time(when["from"], "when.from").replace(second=0)
     if interval.seconds:
         return FixedIntervalRule(zone.key, _to_timestamp(first, zone), interval.seconds)
@@ -198,9 +201,9 @@ def _parse_at(given: Any, zone: ZoneInfo) -> RecurrenceRule:
     if isinstance(given, str):
         given = [given]
     if not isinstance(given, list | tuple) or not given:
-        raise WhenInvalid("when.at", 'is a list of times: ["2027-01-04T08:00"]')
+        raise WhenInvalid("when.at", 'must be a list of times, such as ["2027-01-04T08:00"]')
     if len(given) > AT_MAX:
-        raise WhenInvalid("when.at", f"has {len(given)} times; at_max is {AT_MAX}")
+        raise WhenInvalid("when.at", f"has {len(given)} times, but the limit (at_max) is {AT_MAX}")
     moments: dict[int, bool] = {}
     notes: dict[int, str] = {}
     for index, each in enumerate(given):
@@ -212,7 +215,8 @@ def _parse_at(given: Any, zone: ZoneInfo) -> RecurrenceRule:
     for before, moment in pairwise(sorted(moments)):
         if before // 60 == moment // 60:
             raise WhenInvalid(
-                "when.at", f"has two times in the minute of {local_time_at(moment, zone)[0]:%Y-%m-%dT%H:%M}"
+                "when.at",
+                f"has two times in the same minute, {local_time_at(moment, zone)[0]:%Y-%m-%dT%H:%M}",
             )
     return TimeListRule(
         zone.key, tuple(sorted(moments)), frozenset(each for each, fixed in moments.items() if fixed), notes

@@ -52,7 +52,7 @@ def next_scheduled_time(
     zone = zone_of(rule.zone)
     local, _ = local_time_at(time, zone)
     if calendar.until is not None and local.date() > calendar.until:
-        note = "; ".join(filter(None, (note, f"closed days are known until {calendar.until} only")))
+        note = "; ".join(filter(None, (note, f"the calendar lists closed days only until {calendar.until}")))
     why = calendar.why_closed(local)
     if not why:
         return ScheduledTime(next_watermark, time, _apply_spread(time, spread_s, calendar, zone), note=note)
@@ -75,9 +75,9 @@ def _superseded_reason(
     """Return why a run that was moved to `start` is skipped, or "" if it should start."""
     if on_closed == "next_open":
         following = rule.after(next_watermark)
-        return "the next due time covers it" if following is not None and following[1] <= start else ""
+        return "the next scheduled run covers it" if following is not None and following[1] <= start else ""
     return (
-        "the last open time before it had passed"
+        "the previous open time had already passed"
         if start <= watermark_timestamp(watermark, rule.zone)
         else ""
     )

@@ -24,10 +24,10 @@ def normalize_text(raw: Any, path: str, chars_max: int) -> str:
     Raises `WhenInvalid` if the value is not a string, is empty or is too long.
     """
     if not isinstance(raw, str):
-        raise WhenInvalid(path, f"write text in quotes, not {str(raw)[:40]}")
+        raise WhenInvalid(path, f"must be a quoted string, not {str(raw)[:40]}")
     text: str = raw
     if len(text) > chars_max:
-        raise WhenInvalid(path, f"has {len(text)} characters; at most {chars_max} are read")
+        raise WhenInvalid(path, f"has {len(text)} characters, but the limit is {chars_max}")
     if not text.isascii():
         text = unicodedata.normalize("NFKC", text).translate(_ASCII_EQUIVALENTS)
         text = "".join(each for each in text if unicodedata.category(each) != "Cf")
@@ -45,12 +45,12 @@ def read_time(raw: Any, path: str) -> datetime:
     if isinstance(raw, str) and _TIME.fullmatch(raw):
         text = raw
     elif _TIME.fullmatch(text := normalize_text(raw, path, 60).upper()) is None:
-        raise WhenInvalid(path, f'write a time as 2027-01-04T08:00, not "{text}"')
+        raise WhenInvalid(path, f'must be a time such as 2027-01-04T08:00, not "{text}"')
     days = 1 if text[11:16] == "24:00" else 0
     try:
         time = datetime.fromisoformat(text[:11] + "00:00" + text[16:] if days else text) + timedelta(days)
     except (ValueError, OverflowError):
-        raise WhenInvalid(path, f'"{text}" is on no calendar or clock') from None
+        raise WhenInvalid(path, f'"{text}" is not a valid date or time') from None
     if time.year not in YEARS:
-        raise WhenInvalid(path, f'the year of "{text}" is not from {YEARS[0]} to {YEARS[-1]}')
+        raise WhenInvalid(path, f'the year of "{text}" must be from {YEARS[0]} to {YEARS[-1]}')
     return time

@@ -53,11 +53,11 @@ def _read(raw: str) -> ZoneInfo:
 
 def _hint(text: str) -> str:
     if zone_name := _ABBREVIATIONS.get(text.upper()) or _by_city().get(text.lower().replace(" ", "_")):
-        return f'write a place, such as "{zone_name}"'
+        return f'use a zone name such as "{zone_name}"'
     if offset := _OFFSET.fullmatch(text.upper()):
         fixed = f"Etc/GMT{'-' if offset[1] == '+' else '+'}{offset[2]}"
         if fixed in zone_names():  # Etc/GMT zones have the opposite sign.
-            return f'write a place, such as "Europe/Berlin", or "{fixed}" for {text} all the year'
+            return f'use a zone name such as "Europe/Berlin", or "{fixed}" for {text} all year round'
     return ""
 
 

@@ -144,7 +144,7 @@ async def test_an_issuer_without_the_device_flow_gives_an_error_with_a_hint(tena
                 501,
                 transcribed(address),
             )
-            assert "access create NAME" in answer["what_to_do"]
+            assert "access tokens create NAME" in answer["what_to_do"]
 
 
 async def test_a_refused_client_is_reported_with_the_error_of_the_issuer(tenant: Tenant) -> None:

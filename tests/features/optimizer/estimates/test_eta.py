@@ -199,7 +199,7 @@ async def test_why_reports_a_step_that_is_slower_than_others_with_a_similar_inpu
         assert (reason.code, reason.detail["longer_than"]) == ("running", 0.99)
         assert "longer" not in (await explain_execution(t.leader, big)).reasons[0].text
         await asyncio.sleep(3)
-        assert (await explain_execution(t.leader, big)).reasons[0].text.endswith("95 of 100 did"), (
+        assert (await explain_execution(t.leader, big)).reasons[0].text.endswith("95% of its earlier runs"), (
             "20 cannot tell of 1 in 100"
         )
 

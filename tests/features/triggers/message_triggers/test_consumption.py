@@ -220,7 +220,7 @@ async def test_an_invalid_when_is_rejected_with_its_path(tmp_path):
     async with world(tmp_path) as w:
         for when, said in [
             ({"acme.topik": {}}, transcribed("when.acme.topik", "acme.topic")),
-            ({"kafka.messages": {}}, transcribed("packages add")),
+            ({"kafka.messages": {}}, transcribed("integrations add")),
             ({"acme.topic": {"poll_s": "often"}}, transcribed("when.acme.topic.poll_s")),
             ({"acme.topic": {"topic": "x" * 20_000}}, transcribed(16384)),
             ({"acme.topic": []}, transcribed()),

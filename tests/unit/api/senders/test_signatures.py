@@ -122,7 +122,7 @@ def test_verification_fails_with_a_wrong_empty_or_missing_secret(request_: Reque
 def test_a_request_may_be_five_minutes_old_or_early_and_not_more(request_: Request) -> None:
     request_.check(late_s=300)
     request_.check(late_s=-300)
-    with pytest.raises(SignatureInvalid, match="signed 1h0m1s ago, and 5m0s are allowed"):
+    with pytest.raises(SignatureInvalid, match="signed 1h0m1s ago, but the tolerance is 5m0s"):
         request_.check(late_s=3601)
     with pytest.raises(SignatureInvalid, check=transcribed("5m1s")):
         request_.check(late_s=-301)
