@@ -1,6 +1,12 @@
 """The stored workflows, packages, payloads, secrets and connections."""
 
-from node.coordinator.state.resources.connections import HTTP, StoredConnection, connection_in, types_in
+from node.coordinator.state.resources.connections import (
+    HTTP,
+    StoredConnection,
+    connection_in,
+    secret_reference,
+    types_in,
+)
 from node.coordinator.state.resources.packages import KINDS, PackageCatalog, StoredPackage, Wheel
 from node.coordinator.state.resources.payloads import DROPPED_PER_COMMAND_MAX, PayloadRow, PayloadTable
 from node.coordinator.state.resources.releases import (

@@ -50,6 +50,7 @@ class DecryptedConnection:
     fields: Mapping[str, Any] = field(repr=False)
     secrets: tuple[str, ...] = ()  # names of the secret fields
     allowed: tuple[str, ...] = ()  # destinations that an admin allows beyond the node's rules
+    referenced_secrets: tuple[str, ...] = field(default=(), kw_only=True)  # the tenant's secrets in `fields`
 
 
 class ConnectionProvider(Protocol):

@@ -199,6 +199,8 @@ class HostManager:
         if found.type != type_name:
             text = f"the connection {name} is of type {found.type}; name one of type {type_name}"
             raise HostFailed(text, code="connection_missing", retryable=False)
+        for secret in found.referenced_secrets:
+            self.access_broker.check(session, session.kind.step_id, "secret", secret)
         return found
 
     def host_for(self, key: HostKey, folder: Path | None = None) -> PackageHost:

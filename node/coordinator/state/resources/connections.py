@@ -2,10 +2,14 @@
 
 The `connection` row is unencrypted and holds a `StoredConnection`. The `credentials` row holds the secret fields as one
 encrypted object, and exists only if there are any. node/features/integrations/connections changes both in one command.
+
+A secret field may instead refer to one of the tenant's secrets, as `{{ secrets.NAME }}`. The reference is not
+confidential, so it is stored with the non-secret fields.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -16,6 +20,8 @@ from node.coordinator.state.resources.vault import VaultRow
 
 HTTP: Final = "http"
 """The built-in connection type."""
+
+_SECRET_REFERENCE: Final = re.compile(r"\{\{\s*secrets\.([A-Za-z_][A-Za-z0-9_]{0,99})\s*\}\}")
 
 TenantRows = Mapping[tuple[str, str], VaultRow]
 
@@ -33,6 +39,24 @@ class StoredConnection(Struct, frozen=True, array_like=True):
     def fields(self) -> dict[str, Any]:
         """The non-secret fields, decoded from `written`."""
         return msgspec.json.decode(self.written, type=dict[str, Any])
+
+    @property
+    def references(self) -> dict[str, str]:
+        """The secret fields that refer to a secret, each with the name of that secret."""
+        fields = self.fields
+        return {field: name for field in self.secrets if (name := secret_reference(fields.get(field)))}
+
+    @property
+    def encrypted(self) -> tuple[str, ...]:
+        """The secret fields whose values are in the `credentials` row."""
+        references = self.references
+        return tuple(field for field in self.secrets if field not in references)
+
+
+def secret_reference(value: object) -> str | None:
+    """Return NAME if the whole value is `{{ secrets.NAME }}`, and otherwise None."""
+    found = _SECRET_REFERENCE.fullmatch(value) if isinstance(value, str) else None
+    return found[1] if found else None
 
 
 _decode: Final = msgspec.msgpack.Decoder(StoredConnection).decode

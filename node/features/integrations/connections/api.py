@@ -150,7 +150,7 @@ async def get(call: Call) -> ConnectionResponse:
 
 
 def _redacted(connection: StoredConnection, new: Sequence[str] = ()) -> dict[str, Any]:
-    secrets = {name: "[new secret]" if name in new else "[secret]" for name in connection.secrets}
+    secrets = {name: "[new secret]" if name in new else "[secret]" for name in connection.encrypted}
     return {"type": connection.type, "fields": connection.fields | secrets}
 
 

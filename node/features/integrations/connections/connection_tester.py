@@ -9,6 +9,7 @@ from typing import Annotated, Final
 from msgspec import Struct, msgpack
 
 from node import clocks
+from node.authorization.step_evaluator import StepPrincipal
 from node.cluster.background import NodeContext
 from node.cluster.rpc.leader_client import LeaderClient
 from node.coordinator.interface.resources import HTTP, StoredConnection
@@ -22,7 +23,9 @@ from node.features.integrations.connections.provider import (
     redact_text,
 )
 from node.json_fields import After, Count, NullIfEmpty
+from node.worker.broker.access_broker import StepRefused, refusal_text
 from node.worker.hosts.interfaces import HostFailed
+from node.worker.hosts.manager import CONNECTION_TEST_STEP
 
 EVERYWHERE: Final = "connections.test"
 HERE: Final = "connections.test_here"
@@ -136,6 +139,11 @@ class ConnectionTester:
         )
 
     async def _run_locally(self, pin: str, connection: StampedConnection) -> str | HostFailed:
+        rules = self._node.access_broker.policy_evaluator(connection.tenant)
+        step = StepPrincipal(connection.tenant, "", CONNECTION_TEST_STEP)
+        for secret in connection.referenced_secrets:
+            if rules is not None and (verdict := rules.decide(step, "secret", secret)).answer != "yes":
+                return HostFailed(refusal_text(step, "secret", secret, verdict), code=StepRefused.code)
         try:
             async with asyncio.timeout(test_s_max):
                 if connection.type == HTTP:

@@ -9,10 +9,12 @@ from typing import Any, NamedTuple
 from msgspec import json
 
 from node.api.server import Call
+from node.authorization.evaluator import PolicyResource
+from node.authorization.permissions import Permission
 from node.authorization.step_validation import CONNECTION_NAME
 from node.coordinator.interface.resources import HTTP, StoredConnection, connection_in
 from node.errors import Conflict, Problem
-from node.feature_levels import CONNECTIONS_LEVEL, UNANNOUNCED_LEVEL
+from node.feature_levels import CONNECTIONS_LEVEL, LEVEL_0_23, UNANNOUNCED_LEVEL
 from node.features.integrations.connections import http_type
 from node.features.integrations.connections.validation import (
     EditedConnection,
@@ -94,18 +96,23 @@ async def apply_edit(
 ) -> EditedConnection:
     """Merge the fields into the stored connection and validate the result. Raises `RequestInvalid`."""
     type = type or (stored.connection.type if stored.connection is not None else "")
-    return merge_fields(
+    form = merge_fields(
         type, (await type_named(call, type)).described.schema, fields, stored.connection, new_stamp()
     )
+    for field, secret in form.connection.references.items():
+        if field in fields:  # The caller decides where the secret is sent, so it must be theirs to manage.
+            call.check_level(LEVEL_0_23, "references to secrets in connections")
+            await call.check(Permission.WRITE, PolicyResource("Secret", secret))
+    return form
 
 
 def encrypted_credentials(call: Call, stored: ExistingConnection, form: EditedConnection) -> bytes:
     """Return the connection's new and retained secrets, encrypted. Raises `RequestInvalid` or `KeyMissing`."""
     tenant, name, vault = call.caller.tenant, call.parameters["name"], call.node.vault
-    names, values = form.connection.secrets, form.secrets
+    names, values = form.connection.encrypted, form.secrets
     if not names:
         return b""
-    if not values and stored.connection is not None and names == stored.connection.secrets:
+    if not values and stored.connection is not None and names == stored.connection.encrypted:
         return stored.credentials
     if len(values) < len(names):
         values = json.decode(vault.decrypt_credentials(tenant, name, stored.credentials)) | values

@@ -49,6 +49,8 @@ class HttpConnectionProvider:
                 f"the connection {name} is of type {connection.type}; name one of type http"
             )
         self._access_broker.check(visit, step, "use", name)
+        for secret in connection.referenced_secrets:
+            self._access_broker.check(visit, step, "secret", secret)
         named, secrets = http_type.client_of(connection), http_type.secrets_of(connection)
         if visit.client is None or visit.client.connection is not connection:
             visit.fetched_secrets.append((name, secrets))

@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -12,7 +13,7 @@ from msgspec import json
 
 from node.cluster.background import NodeContext
 from node.cluster.vault_manager import KeyMissing
-from node.coordinator.interface.resources import StoredConnection, connection_in
+from node.coordinator.interface.resources import StoredConnection, VaultRow, connection_in
 from node.features.integrations.connections.egress import ConnectionEgressPolicy, DestinationNotAllowed
 from node.features.integrations.connections.last_errors import ConnectionErrorTracker, LastConnectionError
 from node.features.integrations.connections.state import kept_connections_max, missing_connection_message
@@ -46,39 +47,58 @@ class NodeConnectionProvider:
             *hidden_store_paths(node.worker.secret_stores.values()),
         )
         self._egress = ConnectionEgressPolicy(node.worker.language, own)
-        # each with the row value that it was built from
-        self._cache: dict[tuple[str, str], tuple[bytes, StampedConnection]] = {}
+        # each with the values of the rows that it was built from
+        self._cache: dict[tuple[str, str], tuple[list[bytes], StampedConnection]] = {}
 
     def opened(self, tenant: str, name: str) -> StampedConnection:
         """Return the decrypted connection, which is the same object until it changes. Raises `HostFailed`."""
         rows = self._node.vault.rows_of(tenant)
-        row, cached = rows.get(("connection", name)), self._cache.get((tenant, name))
-        if row is not None and cached is not None and cached[0] == row.value:
+        cached = self._cache.get((tenant, name))
+        if cached is not None and cached[0] == _source_values(rows, cached[1]):
             return cached[1]
         self._cache.pop((tenant, name), None)
         connection, encrypted = connection_in(rows, name), rows.get(("credentials", name))
-        if row is None or connection is None:
+        if connection is None:
             raise HostFailed(missing_connection_message(name), code="connection_missing", retryable=False)
         found = self.decrypt(tenant, name, connection, encrypted.value if encrypted is not None else b"")
         if len(self._cache) >= kept_connections_max:
             del self._cache[next(iter(self._cache))]
-        self._cache[tenant, name] = row.value, found
+        self._cache[tenant, name] = _source_values(rows, found), found
         return found
 
     def decrypt(
         self, tenant: str, name: str, connection: StoredConnection, credentials: bytes
     ) -> StampedConnection:
-        """Decrypt a connection's credentials. The connection need not be saved. Raises `HostFailed`."""
-        fields = connection.fields
-        if credentials:
-            try:
+        """Decrypt a connection's credentials, and the secrets that it refers to.
+
+        The connection need not be saved. Raises `HostFailed`.
+        """
+        fields, references, vault = connection.fields, connection.references, self._node.vault
+        try:
+            if credentials:
                 fields |= json.decode(
-                    self._node.vault.decrypt_credentials(tenant, name, credentials), type=dict[str, Any]
+                    vault.decrypt_credentials(tenant, name, credentials), type=dict[str, Any]
                 )
-            except KeyMissing as error:
-                raise HostFailed(error.message, code=error.code) from None
+            values = vault.secrets(tenant, references.values())
+        except KeyMissing as error:
+            raise HostFailed(error.message, code=error.code) from None
+        for field_name, secret in references.items():
+            if secret not in values:
+                text = (
+                    f"the connection {name} needs the secret {secret}, which is not stored in the cluster; "
+                    f"set it with `thaiyyal-node secrets set {secret}`"
+                )
+                raise HostFailed(text, code="secret_missing", field=field_name, retryable=False)
+            fields[field_name] = values[secret]
         return StampedConnection(
-            tenant, name, connection.type, fields, connection.secrets, connection.allowed, connection.stamp
+            tenant,
+            name,
+            connection.type,
+            fields,
+            connection.secrets,
+            connection.allowed,
+            connection.stamp,
+            referenced_secrets=tuple(values),
         )
 
     async def reach(self, connection: DecryptedConnection, host: str, port: int) -> list[str]:
@@ -114,6 +134,12 @@ class NodeConnectionProvider:
             )
         )
         self._errors.record(connection.tenant, connection.name, last_error)
+
+
+def _source_values(rows: Mapping[tuple[str, str], VaultRow], connection: DecryptedConnection) -> list[bytes]:
+    """Return the current values of the rows that a connection is built from, to detect a change."""
+    keys = [("connection", connection.name), *(("secret", each) for each in connection.referenced_secrets)]
+    return [rows[key].value for key in keys if key in rows]
 
 
 def redact_error(connection: DecryptedConnection, error: HostFailed) -> tuple[str, str, str]:

@@ -14,7 +14,7 @@ from typing import Any, Final
 from msgspec import json
 
 from node.authorization.step_schema import walk_policy_json
-from node.coordinator.interface.resources import HTTP, StoredConnection
+from node.coordinator.interface.resources import HTTP, StoredConnection, secret_reference
 from node.errors import Problem, RequestInvalid
 from node.features.integrations.connections import http_type
 from node.language.packages.descriptions import Schema
@@ -70,7 +70,7 @@ def merge_fields(
     if existing is None or existing.type != type:
         existing = StoredConnection(type, "{}", (), (), "")
     before, properties = existing.fields, schema.get("properties", {})
-    secret_names = {name for name, each in properties.items() if _is_secret(each, schema)} | {
+    secret_names = {name for name, each in properties.items() if is_secret_field(each, schema)} | {
         *existing.secrets
     }
     fields = {
@@ -82,8 +82,10 @@ def merge_fields(
     changed = sorted(
         name for name in given if name in existing.secrets or fields.get(name) != before.get(name)
     )
-    plain = {name: value for name, value in fields.items() if name not in secret_names}
-    secrets = {name: value for name, value in fields.items() if name in secret_names}
+    secrets = {
+        name: value for name, value in fields.items() if name in secret_names and not secret_reference(value)
+    }
+    plain = {name: value for name, value in fields.items() if name not in secrets}
     encoded = json.encode(plain)
     check_size("fields", encoded, connection_bytes_max, "connection_bytes_max")
 
@@ -109,7 +111,11 @@ def merge_fields(
     if problems:
         raise validation_error(*problems[:50])
     connection = StoredConnection(
-        type, encoded.decode(), tuple(sorted([*retained_secrets, *secrets])), existing.allowed, stamp
+        type,
+        encoded.decode(),
+        tuple(sorted({*retained_secrets, *(secret_names & fields.keys())})),
+        existing.allowed,
+        stamp,
     )
     return EditedConnection(connection, secrets, tuple(changed))
 
@@ -127,7 +133,7 @@ def check_size(what: str, encoded: bytes, bytes_max: int, limit: str) -> None:
         )
 
 
-def _is_secret(field_schema: Schema, root_schema: Schema) -> bool:
+def is_secret_field(field_schema: Schema, root_schema: Schema) -> bool:
     """Return whether the field is a secret or contains one at any depth."""
     parts = [part for part in walk_policy_json(field_schema) if isinstance(part, dict)]
     if any("$ref" in part for part in parts):
