@@ -11,17 +11,13 @@ from __future__ import annotations
 import base64
 import hashlib
 import posixpath
-import tomllib
 import zipfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from node.features.templates.format.requirements import FIRST_PARTY_PREFIX
+from cli.integrations import bundled
 
-_ROOT: Final = Path(__file__).parents[2]
-# The sources are next to this file in a wheel (see pyproject.toml), and at the top level in a checkout.
-_SOURCE_FOLDERS: Final = (Path(__file__).parent / "own_packages", _ROOT / "packages")
 _FIXED_TIMESTAMP: Final = (2020, 2, 2, 0, 0, 0)  # makes the build reproducible
 _WHEEL: Final = "Wheel-Version: 1.0\nGenerator: thaiyyal-node\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
 
@@ -31,21 +27,19 @@ def build_bundled_wheel(package: str, folder: Path) -> Path | None:
 
     Returns None if that package does not ship with this program. Raises `OSError`.
     """
-    name, _, version = package.partition("==")
-    files = (file for place in _SOURCE_FOLDERS for file in sorted(place.glob("*/pyproject.toml")))
-    file = next((each for each in files if FIRST_PARTY_PREFIX + each.parent.name == name), None)
-    if file is None:
+    found = bundled.for_package(package)
+    if found is None:
         return None
-    settings = tomllib.loads(file.read_text("utf-8"))
+    home, settings = found.folder, found.settings
     project = settings["project"]
-    if version not in ("", project["version"]):
-        return None
-    stem = f"{name.replace('-', '_')}-{project['version']}"
-    members = dict(sorted(_sources(file.parent, settings["tool"]["hatch"]["build"]["targets"]["wheel"])))
-    members |= {
-        f"{stem}.dist-info/{each}": text.encode()
-        for each, text in _dist_info_files(project, file.parent).items()
-    }
+    stem = f"{found.package.replace('-', '_')}-{found.version}"
+    members = dict(sorted(_sources(home, settings["tool"]["hatch"]["build"]["targets"]["wheel"])))
+    return write_wheel(folder, stem, members, _dist_info_files(project, home))
+
+
+def write_wheel(folder: Path, stem: str, sources: dict[str, bytes], dist_info: dict[str, str]) -> Path:
+    """Write a reproducible pure-Python wheel, and return its path. `stem` is `NAME-VERSION`."""
+    members = sources | {f"{stem}.dist-info/{each}": text.encode() for each, text in dist_info.items()}
     record = f"{stem}.dist-info/RECORD"
     members[record] = "".join([*map(_record_line, members.items()), f"{record},,\n"]).encode()
     wheel = folder / f"{stem}-py3-none-any.whl"
@@ -62,7 +56,9 @@ def _sources(home: Path, target: dict[str, Any]) -> Iterator[tuple[str, bytes]]:
         {each: each for each in target["packages"]} | target.get("force-include", {})
     ).items():
         within = posixpath.normpath(f"{home.name}/{source}")
-        folder = _ROOT / within.removeprefix("../") if within.startswith("../") else home.parent / within
+        folder = (
+            bundled.ROOT / within.removeprefix("../") if within.startswith("../") else home.parent / within
+        )
         for file in folder.rglob("*"):
             if file.is_file() and "__pycache__" not in file.relative_to(folder).parts:
                 yield f"{place}/{file.relative_to(folder).as_posix()}", file.read_bytes()

@@ -1,9 +1,10 @@
-"""The `workflows` and `validate` commands. Start with commands/workflows.py.
+"""The `workflows`, `plan`, `apply` and `validate` commands. Start with commands/workflows.py.
 
 releases.py           releases, rollbacks and labels, formatted by release_output.py
 migrations.py         moves running executions to another version
-folder_sync.py        `workflows export`, `plan` and `apply`
+folder_sync.py        `plan`, `apply` and `workflows export`
 folder_plan.py        compares a folder, read by folder_files.py, with the cluster
+folder_apply.py       sends a plan to the cluster
 diff_and_merge.py     `workflows diff` and `merge`, which also work as Git drivers
 definition_files.py   normalizes and rewrites workflow files
 data_flow.py          `workflows show --data`

@@ -1,7 +1,7 @@
 """Reads a folder that has one file for each workflow.
 
-The file name is the workflow's id. The id inside a definition is only part of that version's content, and can be
-anything.
+In a plain folder, the file name is the workflow's ID. The `workflow_id` inside a definition is only part of that
+version's content, and can be anything. In a project, `workflow_id` is the ID, and the file name is its default.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from cli.access.signing_keys import read_key_or_signature
 from cli.common import exits
 from cli.common.files import InvalidDocumentFile, file_bytes_max, print_source_warnings, read_bytes, read_text
 from cli.common.node_labels import with_node_labels
+from cli.project.layout import find_project, source_files
 from cli.ui.output import one_line
 from cli.workflows.definition_files import check_workflow, form_of, is_workflow, normalized_tree
 from node.language.loading.source import SourceInvalid, WorkflowSource, read_source
@@ -47,32 +48,59 @@ class WorkflowFile:
 
 @dataclass(frozen=True, slots=True)
 class WorkflowFolder:
-    """The workflow files of a folder, by id. `others` has the JSON and YAML files that are not workflows."""
+    """The workflow files of a folder, by ID.
+
+    `others` has the JSON and YAML files that are not workflows. `problems` describes the invalid files, and `invalid`
+    has their IDs, as far as they are known.
+    """
 
     path: Path
     files: dict[str, WorkflowFile] = field(default_factory=dict)
     others: dict[str, Path] = field(default_factory=dict)
+    problems: list[str] = field(default_factory=list)
+    invalid: set[str] = field(default_factory=set)
+
+    def print_warnings(self) -> None:
+        for file in self.files.values():
+            print_source_warnings(str(file.path), file.source)
 
 
 def read_folder(path: Path, on: dict[str, str]) -> WorkflowFolder:
-    """Read a folder, adding the node labels `on` to each definition. Any problems end the command with a full list."""
-    folder, problems, names = WorkflowFolder(path), [], list_folder_files(path)
+    """Read a folder, and add the node labels `on` to each definition."""
+    folder, in_project = WorkflowFolder(path), is_project_workflows(path)
+    names = source_files(path) if in_project else list_folder_files(path)
     signatures = [each for each in names if each.suffix.lower() == ".sig"]
     for each in filter(form_of, names):
         id = id_of(each)
         try:
             source = source_in(each)
-            if not is_workflow(source.value):
+            id = (in_project and declared_id(source)) or id
+            if not in_project and not is_workflow(source.value):
                 folder.others[id] = each
             elif id in folder.files:
-                problems.append(f"{folder.files[id].path} and {each} are both the workflow {id}: keep one")
+                folder.problems.append(
+                    f"{folder.files[id].path} and {each} are both the workflow {id}; remove one"
+                )
+                folder.invalid.add(id)
             else:
-                signature_paths = [str(sig) for sig in signatures if sig.name.startswith(f"{each.name}.")]
-                folder.files[id] = _file(each, source, on, signature_paths)
+                signature_paths = [str(sig) for sig in signatures if str(sig).startswith(f"{each}.")]
+                folder.files[id] = _file(each, id, source, on, signature_paths)
         except exits.Stop as error:
-            problems.append(error.message)
-    exit_on_problems(problems)
+            folder.problems.append(error.message)
+            folder.invalid.add(id)
     return folder
+
+
+def is_project_workflows(path: Path) -> bool:
+    """Return whether the path is the workflows/ folder of a project."""
+    project = find_project(path)
+    return project is not None and project.workflows == Path(os.path.abspath(path))
+
+
+def declared_id(source: WorkflowSource) -> str:
+    """Return a document's `workflow_id`, or "" if it has none."""
+    id = source.value.get("workflow_id") if isinstance(source.value, dict) else None
+    return id if isinstance(id, str) else ""
 
 
 def exit_on_problems(problems: list[str]) -> None:
@@ -132,24 +160,31 @@ def file_names(ids: Collection[str], existing_ids: Iterable[str]) -> dict[str, s
     return names
 
 
-def _file(path: Path, source: WorkflowSource, on: dict[str, str], signature_paths: list[str]) -> WorkflowFile:
-    name, id = str(path), id_of(path)
+def _file(
+    path: Path, id: str, source: WorkflowSource, on: dict[str, str], signature_paths: list[str]
+) -> WorkflowFile:
+    name = str(path)
     if not _ID.fullmatch(id) or id in (".", ".."):
-        text = "its name is the workflow's id, which has up to 200 of A-Z a-z 0-9 - . _ ~ : only; rename it"
-        raise InvalidDocumentFile(name, text, None)
+        rule = "an ID has 1 to 200 of the characters A-Z a-z 0-9 - . _ ~ :"
+        if id != id_of(path):
+            raise InvalidDocumentFile(name, f"workflow_id: {rule}", source.position_of("workflow_id"))
+        raise InvalidDocumentFile(
+            name, f"rename the file, because its name is the workflow's ID, and {rule}", None
+        )
     check_workflow(name, source)
-    print_source_warnings(name, source)
     own = normalized_tree(name, source.json)
     tree = normalized_tree(name, with_node_labels(source.json, on)) if on else own
     if not signature_paths:
         return WorkflowFile(path, source, tree, {}, b"")
     if tree != own:
         raise InvalidDocumentFile(
-            name, "--on would change what is signed: write policy.labels into the file", None
+            name,
+            "--on would invalidate the signature; set policy.labels in the file, and sign it again",
+            None,
         )
     if own.get("workflow_id") != id:
         raise InvalidDocumentFile(
-            name, f"it is signed, so its workflow_id has to be {id}, as its name says", None
+            name, f"the file is signed, so its workflow_id must match its name: {id}", None
         )
     content = read_bytes(name, file_bytes_max)
     try:

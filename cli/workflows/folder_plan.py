@@ -1,4 +1,7 @@
-"""Plans the changes that make a cluster's workflows match a folder. This module only reads."""
+"""Plans the changes that make a cluster's workflows match a folder. This module only reads.
+
+cli/project/plan.py adds the other resources of a project to the plan.
+"""
 
 from __future__ import annotations
 
@@ -6,12 +9,14 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequen
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from graphlib import CycleError, TopologicalSorter
+from pathlib import Path
 from typing import Any, Literal, NamedTuple, TypeVar
 
 from cli.ui.output import abbreviate_list
 from cli.workflows.definition_files import payload_tree
 from cli.workflows.diff_and_merge import broken_callers, input_compatibility, with_resolved_packages
 from cli.workflows.folder_files import WorkflowFile, WorkflowFolder, exit_on_problems, unread_files
+from node.language.loading.source import WorkflowSource
 from node.language.versions.calls import (
     describe_breakage,
     find_sub_workflow_calls,
@@ -64,6 +69,11 @@ class FolderSyncItem:
     compatibility: dict[str, Any] = field(default_factory=lambda: input_compatibility({}, {}))
     obstacles: list[str] = field(default_factory=list)
     needs_force: list[str] = field(default_factory=list)
+    needs: set[str] = field(default_factory=set)  # the titles of the resources that it uses
+
+    @property
+    def title(self) -> str:
+        return self.id
 
     @property
     def differs(self) -> bool:
@@ -71,24 +81,119 @@ class FolderSyncItem:
         return self.action in ("register", "delete") or self.state in ("turned_back", "in_release")
 
 
+@dataclass(slots=True)
+class ResourceItem:
+    """One resource of a project other than a workflow, such as a schedule.
+
+    `send` applies the item, and returns the lines to print. `needs` has the titles of the items that it depends on.
+    `obstacles` and `needs_force` work as in `FolderSyncItem`.
+    """
+
+    kind: str
+    name: str
+    location: str
+    state: Literal["unchanged", "new", "changed", "surplus"] = "unchanged"
+    send: Callable[[], Awaitable[Sequence[str]]] | None = None
+    changes: list[str] = field(default_factory=list)
+    obstacles: list[str] = field(default_factory=list)
+    needs_force: list[str] = field(default_factory=list)
+    needs: set[str] = field(default_factory=set)
+
+    @property
+    def title(self) -> str:
+        """The item's name in messages. It contains a space, so it is never the ID of a workflow."""
+        return f"{self.kind} {self.name}"
+
+    @property
+    def differs(self) -> bool:
+        return self.state != "unchanged"
+
+
+PlanItem = FolderSyncItem | ResourceItem
+
+
+@dataclass(slots=True)
+class SyncPlan:
+    """A whole plan. A plain folder has only `workflows`. `before` and `after` are in the order of application.
+
+    `missing_secrets` maps each secret that is not set to a file that uses it. `notes` are remarks for the user.
+    """
+
+    workflows: list[FolderSyncItem] = field(default_factory=list)
+    before: list[ResourceItem] = field(default_factory=list)
+    after: list[ResourceItem] = field(default_factory=list)
+    missing_secrets: dict[str, str] = field(default_factory=dict)
+    notes: list[str] = field(default_factory=list)
+
+    @property
+    def items(self) -> list[PlanItem]:
+        return [*self.before, *self.workflows, *self.after]
+
+    def actions(self) -> list[PlanItem]:
+        """Return the items that `apply` must send, with each one after those that it depends on."""
+        before, after = ([item for item in each if item.differs] for each in (self.before, self.after))
+        return [*before, *_in_apply_order(self.workflows), *after]
+
+
+class WorkflowValidator:
+    """Checks definitions against the cluster as it is now."""
+
+    def __init__(self, client: Client) -> None:
+        self.client = client
+
+    async def with_packages(self, tree: Tree) -> Tree:
+        """Return the definition with the package versions that registering it would pin."""
+        return await with_resolved_packages(self.client, tree)
+
+    async def problems(self, file: WorkflowFile) -> list[str]:
+        try:
+            response = await self.client.validate(as_json(file.tree))
+        except ApiError as refusal:
+            if refusal.status not in (400, 413, 422):
+                raise
+            return [f"{file.path}: {refusal.detail}"]
+        return [
+            describe_problem(file.path, file.source, each["path"] or "workflow", each["message"])
+            for each in response["problems"]
+        ]
+
+
+def describe_problem(path: Path, source: WorkflowSource, field_path: str, message: str) -> str:
+    """Format a problem in a file as `FILE:LINE:COLUMN: FIELD: message`."""
+    place = source.position_of(field_path)
+    return f"{path}{f':{place.line}:{place.column}' if place else ''}: {field_path}: {message}"
+
+
+def describe_missing_secret(name: str, file: str) -> str:
+    return f"{file}: the secret {name} is not set; set it with: thaiyyal-node secrets set {name}"
+
+
 async def make_plan(
     client: Client, folder: WorkflowFolder, options: FolderSyncOptions
 ) -> list[FolderSyncItem]:
-    """Return the plan's items, sorted by id. End the command if a file that would be registered is invalid."""
+    """Return the plan's items, sorted by ID. End the command if a file that would be registered is invalid."""
+    items = await plan_valid_workflows(WorkflowValidator(client), folder, options)
+    exit_on_problems(folder.problems)
+    return items
+
+
+async def plan_valid_workflows(
+    validator: WorkflowValidator, folder: WorkflowFolder, options: FolderSyncOptions
+) -> list[FolderSyncItem]:
+    """Return the plan's items, sorted by ID. Invalid files get no item, and are added to the folder's problems."""
+    client = validator.client
     registered = {each.id: each async for each in iterate_pages(client.list_workflows)}
-    exit_on_problems(
-        [
-            f"{path} has no `nodes`, and {id} is a registered workflow: mend the file, or move it away"
-            for id, path in folder.others.items()
-            if id in registered and id not in folder.files
-        ]
-    )
+    for id, path in folder.others.items():
+        if id in registered and id not in folder.files:
+            folder.problems.append(
+                f"{path} has no `nodes`, but {id} is a registered workflow; fix the file, or move it out of the folder"
+            )
+            folder.invalid.add(id)
     items = [
         FolderSyncItem(id, folder.files.get(id), registered.get(id))
-        for id in sorted({*registered, *folder.files})
+        for id in sorted({*registered, *folder.files} - folder.invalid)
     ]
     without_file = {item.id.lower(): item.id for item in items if item.file is None}
-    problems: list[str] = []
     for item in items:
         if item.file is None:
             item.state, item.action = "no_file", "delete" if options.prune else "none"
@@ -96,10 +201,11 @@ async def make_plan(
         if item.registered is None:
             _plan_new(item, item.file, without_file, options)
         else:
-            await _compare(client, item, item.file, options)
-        if item.action == "register":
-            problems += await _validate_file(client, item.file)
-    exit_on_problems(problems)
+            await _compare(validator, item, item.file, options)
+        if item.action == "register" and (problems := await validator.problems(item.file)):
+            folder.problems.extend(problems)
+            folder.invalid.add(item.id)
+    items = [item for item in items if item.id not in folder.invalid]
     await _find_broken_callers(client, items, options)
     if any(item.action == "delete" for item in items):
         await _guard_deletions(client, items, folder, options)
@@ -117,7 +223,7 @@ async def iterate_pages(page: Callable[..., Awaitable[tuple[Sequence[T], Any]]])
             return
 
 
-def in_apply_order(items: list[FolderSyncItem]) -> list[FolderSyncItem]:
+def _in_apply_order(items: list[FolderSyncItem]) -> list[FolderSyncItem]:
     """Return the items that have an action: callees before their callers, then deletions, then adoptions.
 
     Adoptions come last so that they block nothing if they need approval.
@@ -156,12 +262,13 @@ def _plan_new(
 
 
 async def _compare(
-    client: Client, item: FolderSyncItem, file: WorkflowFile, options: FolderSyncOptions
+    validator: WorkflowValidator, item: FolderSyncItem, file: WorkflowFile, options: FolderSyncOptions
 ) -> None:
+    client = validator.client
     current = item.registered = await client.get_workflow(item.id)
     item.tree = payload_tree(current.payload)
     if as_json(item.tree) != as_json(file.tree):
-        file = replace(file, tree=await with_resolved_packages(client, file.tree))
+        file = replace(file, tree=await validator.with_packages(file.tree))
     item.changes = diff_definitions(item.tree, file.tree)
     item.detail = summarize_changes(item.changes)
     has_labels = current.newest_version is not None
@@ -246,21 +353,6 @@ async def _describe_manual_change(client: Client, current: Workflow) -> str:
             return f"{move.by or 'somebody'} made version {current.version} live after the last apply{reason}"
     is_newer = current.version > (current.applied_version or 0)  # The move is no longer in the history.
     return f"version {current.version} was made live after the last apply" if is_newer else ""
-
-
-async def _validate_file(client: Client, file: WorkflowFile) -> list[str]:
-    try:
-        response = await client.validate(as_json(file.tree))
-    except ApiError as refusal:
-        if refusal.status not in (400, 413, 422):
-            raise
-        return [f"{file.path}: {refusal.detail}"]
-    found = []
-    for problem in response["problems"]:
-        place = file.source.position_of(problem["path"])
-        at = f":{place.line}:{place.column}" if place else ""
-        found.append(f"{file.path}{at}: {problem['path'] or 'workflow'}: {problem['message']}")
-    return found
 
 
 async def _find_broken_callers(

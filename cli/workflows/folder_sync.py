@@ -1,18 +1,17 @@
-"""The `workflows export`, `plan` and `apply` commands, which sync registered workflows with a folder of files."""
+"""The `plan`, `apply` and `workflows export` commands, which sync a cluster with a project or a folder of workflows."""
 
 from __future__ import annotations
 
 import os
 import shlex
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 import click
 
-from cli.approvals.change_request_output import next_steps_text, print_pending_approval
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.files import InvalidDocumentFile, file_bytes_max, read_bytes
@@ -20,6 +19,7 @@ from cli.common.node_calls import call_node
 from cli.common.node_labels import on_option
 from cli.common.options import Command, json_option, node_option
 from cli.common.read_options import require_strong_reads
+from cli.project.layout import PROJECT_FILE, Project, find_project
 from cli.ui.hints import with_node
 from cli.ui.output import abbreviate_list, note, one_line, print_json
 from cli.workflows.definition_files import (
@@ -36,11 +36,12 @@ from cli.workflows.diff_and_merge import (
     print_tree,
     with_packages,
 )
+from cli.workflows.folder_apply import PlanApplier
 from cli.workflows.folder_files import (
-    WorkflowFolder,
     exit_on_problems,
     file_names,
     id_of,
+    is_project_workflows,
     list_folder_files,
     read_folder,
     source_in,
@@ -48,18 +49,27 @@ from cli.workflows.folder_files import (
 from cli.workflows.folder_plan import (
     FolderSyncItem,
     FolderSyncOptions,
-    in_apply_order,
+    PlanItem,
+    ResourceItem,
+    SyncPlan,
+    describe_missing_secret,
     iterate_pages,
     make_plan,
 )
 from node.feature_levels import LABELS_LEVEL
-from node.language.versions.calls import find_sub_workflow_calls
 from node.language.versions.difference import Tree, change_to_json
 from node.language.versions.layout import as_json as json_of
 from node.language.versions.layout import format_json_like
-from thaiyyal.client import ApiError, Client, WaitsForAgreement, Workflow
+from thaiyyal.client import ApiError, Client, Workflow
 
-_STATE_LABELS: Final = {"redrawn": "only redrawn", "in_release": "in a release"}
+_STATE_LABELS: Final = {
+    "redrawn": "layout changed",
+    "changed_by_hand": "changed manually",
+    "held": "staged",
+    "turned_back": "rolled back",
+    "in_release": "in a canary release",
+    "surplus": "to delete",
+}
 
 
 @click.command("export")
@@ -125,8 +135,13 @@ async def _with_payloads(client: Client, names: tuple[str, ...]) -> dict[str, Wo
 def _paths_for(folder: Path, found: dict[str, Workflow]) -> dict[str, Path]:
     """Return the file path for each workflow, reusing its existing file if it has one."""
     paths: dict[str, Path] = {}
-    for path in filter(form_of, list_folder_files(folder) if folder.exists() else ()):
-        id = id_of(path)
+    ids = (
+        {file.path: id for id, file in read_folder(folder, {}).files.items()}
+        if is_project_workflows(folder)
+        else {}
+    )
+    for path in filter(form_of, sorted({*ids, *(list_folder_files(folder) if folder.exists() else ())})):
+        id = ids.get(path) or id_of(path)
         if paths.setdefault(id, path) != path and id in found:
             exit_on_problems([f"{paths[id]} and {path} are both named after the workflow {id}: keep one"])
     return paths | {id: folder / name for id, name in file_names(found.keys() - paths, paths).items()}
@@ -181,7 +196,9 @@ def _plan_options(command: Command) -> Command:
         on_option,
         click.option("--stage", "hold", is_flag=True, help="Register new versions without making them live."),
         click.option("--prune", is_flag=True, help="Delete the workflows that have no file."),
-        click.argument("folder", type=click.Path(exists=True, file_okay=False, path_type=Path)),
+        click.argument(
+            "folder", required=False, type=click.Path(exists=True, file_okay=False, path_type=Path)
+        ),
     ):
         command = option(command)
     return command
@@ -189,11 +206,11 @@ def _plan_options(command: Command) -> Command:
 
 @click.command("plan")
 @_plan_options
-@click.option("--check", is_flag=True, help="Exit status 1 for any difference.")
+@click.option("--check", is_flag=True, help="Exit with status 1 if there is any difference.")
 @node_option
 @json_option
 def plan_command(
-    folder: Path,
+    folder: Path | None,
     prune: bool,
     hold: bool,
     on: dict[str, str],
@@ -201,16 +218,18 @@ def plan_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Show what `apply` would do with the files in FOLDER."""
-    files = _read(folder, on)
+    """Print the plan. The help text is in commands/plan.py."""
+    project = _project_in(folder)
+    planner = _read(folder, project, on, FolderSyncOptions(hold, prune))
     require_strong_reads()
-    items = call_node(addresses, lambda client: make_plan(client, files, FolderSyncOptions(hold, prune)))
-    differs = any(item.differs for item in items)
+    plan = call_node(addresses, planner)
+    differs = any(item.differs for item in plan.items)
     if as_json:
-        print_tree({"differs": differs, "workflows": [*map(_item_object, items)]})
+        print_tree({"differs": differs} | _plan_object(plan, lambda item: {}, is_project=bool(project)))
     else:
-        _print_plan(items)
-        for line in _blockers(items, force=False):
+        _print_plan(plan)
+        _print_missing_secrets(plan)
+        for line in _blockers(plan, force=False):
             note(one_line(f"apply would stop at {line}"))
     if check and differs:
         raise SystemExit(exits.NOT_OK)
@@ -221,14 +240,17 @@ def plan_command(
 @click.option(
     "--force",
     is_flag=True,
-    help="Also replace what was changed by hand, break callers, and delete what is in use.",
+    help="Apply even if that overwrites a manual change, breaks a caller, deletes a workflow that is in use, or "
+    "removes an access rule.",
 )
-@click.option("--reason", default="", help="Kept with each move of a label, such as the commit.")
+@click.option(
+    "--reason", default="", help="A note for the history of each workflow, such as the commit hash."
+)
 @change_request_options
 @node_option
 @json_option
 def apply_command(
-    folder: Path,
+    folder: Path | None,
     prune: bool,
     hold: bool,
     on: dict[str, str],
@@ -237,45 +259,84 @@ def apply_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Register the new and changed workflow files in FOLDER.
-
-    All files are validated before the first one is registered.
-    """
-    files = _read(folder, on)
+    """Apply the plan. The help text is in commands/apply.py."""
+    project = _project_in(folder)
+    planner = _read(folder, project, on, FolderSyncOptions(hold, prune))
 
     async def plan_and_apply(client: Client) -> bool:
         await _check_level(client)
-        items = await make_plan(client, files, FolderSyncOptions(hold, prune))
-        applier = _PlanApplier(client, hold=hold, reason=reason, is_quiet=as_json)
+        plan = await planner(client)
+        applier = PlanApplier(client, hold=hold, reason=reason, report=_ignore if as_json else click.echo)
         if not as_json:
-            _print_plan(items)
+            _print_plan(plan, is_brief=True)
         try:
-            exit_on_problems(list(_blockers(items, force=force)))
-            await applier.apply(in_apply_order(items))
+            exit_on_problems(list(_blockers(plan, force=force)))
+            await applier.apply(plan.actions())
         finally:
             if as_json:
-                print_tree({"workflows": [_item_object(item) | applier.result_of(item) for item in items]})
-        return bool(applier.waiting)
+                print_tree(_plan_object(plan, applier.result_of, is_project=bool(project)))
+        _print_missing_secrets(plan)
+        return bool(applier.blocked)
 
     if call_node(addresses, plan_and_apply):
         raise SystemExit(exits.WAITS)
 
 
-def _read(path: Path, on: dict[str, str]) -> WorkflowFolder:
-    folder = read_folder(path, on)
-    if folder.others:
-        note(
-            one_line(
-                f"left out, without `nodes`: {abbreviate_list(each.name for each in folder.others.values())}"
+def _ignore(line: str) -> None:
+    pass
+
+
+def _project_in(folder: Path | None) -> Project | None:
+    """Return the project that FOLDER names, or None for a plain folder of workflows."""
+    if folder is None:
+        if (found := find_project()) is None:
+            raise click.UsageError(
+                f"there is no {PROJECT_FILE} in this folder or above it. Give a FOLDER, or create a project: "
+                "thaiyyal-node init NAME"
             )
-        )
+        return Project(Path(os.path.relpath(found.root)))
+    project = Project(folder)
+    # Before projects existed, a plain folder of workflows could hold an unrelated file of that name.
+    is_plain = not project.workflows.is_dir() and any(map(form_of, list_folder_files(folder)))
+    return project if project.config.is_file() and not is_plain else None
+
+
+def _read(
+    path: Path | None, project: Project | None, on: dict[str, str], options: FolderSyncOptions
+) -> Callable[[Client], Coroutine[Any, Any, SyncPlan]]:
+    """Read the files, and return a function that plans them. Both end the command if a file is invalid."""
+    if project is not None:
+        from cli.project.files import read_project  # These import much of the node.
+        from cli.project.plan import plan_project
+
+        files = read_project(project, on)
+        files.print_warnings()
+        exit_on_problems(files.problems)
+
+        async def plan_whole_project(client: Client) -> SyncPlan:
+            plan = await plan_project(client, files, options)
+            exit_on_problems(files.problems)
+            return plan
+
+        return plan_whole_project
+    assert path is not None
+    folder = read_folder(path, on)
+    folder.print_warnings()
+    exit_on_problems(folder.problems)
+    if folder.others:
+        names = abbreviate_list(each.name for each in folder.others.values())
+        note(one_line(f"ignored files that have no `nodes`: {names}"))
     if not folder.files:
         raise exits.Stop(
-            f"{path} has no workflow files (ID.json, ID.yaml; subfolders are not read). Write them with: "
+            f"{path} has no workflow files (ID.json or ID.yaml; subfolders are not read). Create them with: "
             f"thaiyyal-node workflows export {shlex.quote(str(path))}",
             exits.USAGE,
         )
-    return folder
+
+    async def plan_workflows(client: Client) -> SyncPlan:
+        return SyncPlan(await make_plan(client, folder, options))
+
+    return plan_workflows
 
 
 async def _check_level(client: Client) -> None:
@@ -290,38 +351,62 @@ async def _check_level(client: Client) -> None:
             )
 
 
-def _blockers(items: list[FolderSyncItem], *, force: bool) -> Iterator[str]:
-    for item in items:
-        yield from (f"{item.id}: {text}" for text in item.obstacles)
-        yield from (f"{item.id}, unless --force is given: {text}" for text in item.needs_force if not force)
+def _blockers(plan: SyncPlan, *, force: bool) -> Iterator[str]:
+    for item in plan.items:
+        yield from (f"{item.title}: {text}" for text in item.obstacles)
+        yield from (
+            f"{item.title}, unless --force is given: {text}" for text in item.needs_force if not force
+        )
 
 
-def _state_label(item: FolderSyncItem) -> str:
-    return (
-        "to delete"
-        if item.action == "delete"
-        else _STATE_LABELS.get(item.state, item.state.replace("_", " "))
-    )
+def _state_label(item: PlanItem) -> str:
+    if isinstance(item, FolderSyncItem) and item.action == "delete":
+        return "to delete"
+    return _STATE_LABELS.get(item.state, item.state.replace("_", " "))
 
 
-def _print_plan(items: list[FolderSyncItem]) -> None:
-    for item in items:
-        if item.differs:
-            head = with_node(
-                f"{item.id}: {_state_label(item)}" + (f" ({item.detail})" if item.detail else "")
-            )
-            lines = (
-                [*change_lines(item.changes), *compatibility_warning_lines(item.compatibility)]
-                if item.action != "none"
-                else []
-            )
-            print_lines([head, *(f"  {line}" for line in lines)])
-    counts = Counter(_state_label(item) for item in items if item.file or item.differs)
-    note(", ".join(f"{count} {word}" for word, count in counts.items()))
-    if adopted := [item.id for item in items if item.action == "adopt"]:
-        note(f"apply registers again, to note them as those of their files: {abbreviate_list(adopted)}")
-    if spare := [item.id for item in items if not item.file and not item.differs]:
+def _print_plan(plan: SyncPlan, *, is_brief: bool = False) -> None:
+    """Print the items that differ. `is_brief` omits the fields of new resources."""
+    for item in plan.items:
+        if not item.differs:
+            continue
+        head = f"{item.title}: {_state_label(item)}"
+        if isinstance(item, ResourceItem):
+            lines = [] if is_brief and item.state == "new" else item.changes
+        else:
+            head += f" ({item.detail})" if item.detail else ""
+            lines = [*change_lines(item.changes), *compatibility_warning_lines(item.compatibility)]
+            lines = lines if item.action != "none" else []
+        print_lines([with_node(head), *(f"  {line}" for line in lines)])
+    counts = Counter(_state_label(item) for item in plan.items if item.state != "no_file" or item.differs)
+    note(", ".join(f"{count} {word}" for word, count in counts.items()) or "the project has nothing to apply")
+    if adopted := [item.id for item in plan.workflows if item.action == "adopt"]:
+        note(f"apply will record that these workflows are managed by their files: {abbreviate_list(adopted)}")
+    if spare := [item.id for item in plan.workflows if not item.file and not item.differs]:
         note(f"registered without a file: {abbreviate_list(spare)}; --prune deletes them")
+    for text in plan.notes:
+        note(one_line(text))
+
+
+def _print_missing_secrets(plan: SyncPlan) -> None:
+    for name, file in plan.missing_secrets.items():
+        note(one_line(describe_missing_secret(name, file)))
+
+
+def _plan_object(
+    plan: SyncPlan, result_of: Callable[[PlanItem], dict[str, Any]], *, is_project: bool
+) -> dict[str, Any]:
+    document: dict[str, Any] = {
+        "workflows": [_item_object(item) | result_of(item) for item in plan.workflows]
+    }
+    if is_project:
+        fields = ("kind", "name", "location", "state", "changes", "obstacles", "needs_force")
+        document["resources"] = [
+            {name: getattr(item, name) for name in fields} | result_of(item)
+            for item in (*plan.before, *plan.after)
+        ]
+        document["missing_secrets"] = list(plan.missing_secrets)
+    return document
 
 
 def _item_object(item: FolderSyncItem) -> dict[str, Any]:
@@ -337,108 +422,3 @@ def _item_object(item: FolderSyncItem) -> dict[str, Any]:
         "obstacles": item.obstacles,
         "needs_force": item.needs_force,
     }
-
-
-class _PlanApplier:
-    """Applies a sync plan and records the result of each item."""
-
-    def __init__(self, client: Client, *, hold: bool, reason: str, is_quiet: bool) -> None:
-        self.waiting: set[str] = set()
-        self._client = client
-        self._hold = hold
-        self._reason = reason
-        self._is_quiet = is_quiet
-        self._results: dict[str, dict[str, Any]] = {}
-
-    def result_of(self, item: FolderSyncItem) -> dict[str, Any]:
-        return self._results.get(item.id, {"result": "none" if item.action == "none" else "not_done"})
-
-    async def apply(self, items: list[FolderSyncItem]) -> None:
-        """Apply the items, stopping at the first error. An item that needs approval blocks only its dependents."""
-        if not items:
-            return
-        now = {each.id: each async for each in iterate_pages(self._client.list_workflows)}
-        exit_on_problems(
-            [
-                _stale_plan_message(item)
-                for item in items
-                if _revision_key(now.get(item.id)) != _revision_key(item.registered)
-            ]
-        )
-        try:
-            for item in items:
-                await self._apply_item(item)
-        finally:
-            if left := [item.id for item in items if item.id not in self._results]:
-                note(f"not done: {abbreviate_list(left)}; the same command goes on from there")
-
-    async def _apply_item(self, item: FolderSyncItem) -> None:
-        needs = (
-            {call.workflow_id for call in find_sub_workflow_calls(item.file.tree)}
-            if item.file
-            else self.waiting
-        )
-        if needs & self.waiting and item.action != "adopt":
-            self.waiting.add(item.id)
-            return
-        try:
-            await (self._register(item) if item.file else self._delete(item))
-        except WaitsForAgreement as pending:
-            self.waiting.add(item.id)
-            self._results[item.id] = {"result": "waits", "request": pending.request}
-            print_pending_approval(pending)
-            note(next_steps_text(pending))
-        except ApiError as refusal:
-            if item.action == "adopt" and refusal.status == 403:  # The workflow already matches its file.
-                self._results[item.id] = {"result": "none"}
-                return
-            for index, path in enumerate(item.file.signatures if item.file else ()):
-                refusal.detail = refusal.detail.replace(f"signatures[{index}]", path)
-            refusal.detail = one_line(f"{item.file.path if item.file else item.id}: {refusal.detail}")
-            raise
-
-    async def _register(self, item: FolderSyncItem) -> None:
-        file, seen = item.file, item.registered
-        assert file is not None
-        version = await self._client.register_workflow(
-            file.signed or json_of(file.tree),
-            workflow_id=item.id,
-            name=seen.name if seen else item.id,
-            description=seen.description if seen else "",
-            if_version=seen.version if seen else 0,
-            if_hash=seen.hash if seen else None,
-            signatures=list(file.signatures.values()),
-            hold=self._hold,
-            reason=self._reason,
-            from_file=True,
-        )
-        is_live = version.live_version == version.version
-        result = "live" if is_live else "turned_back" if version.turned_back else "held"
-        self._results[item.id] = {"result": result, "registered_version": version.version}
-        if item.action != "adopt" or seen is None or seen.version != version.version:
-            self._print(f"{item.id}@{version.version} is {result.replace('_', ' ')}")
-        for text in version.warnings:
-            note(one_line(f"warning: {item.id}: {text}"))
-
-    async def _delete(self, item: FolderSyncItem) -> None:
-        try:
-            if _revision_key(await self._client.get_workflow(item.id)) != _revision_key(item.registered):
-                raise exits.Stop(_stale_plan_message(item), exits.NOT_OK)
-            await self._client.delete_workflow(item.id)
-        except ApiError as refusal:
-            if refusal.status != 404:
-                raise
-        self._results[item.id] = {"result": "deleted"}
-        self._print(f"{item.id} is deleted")
-
-    def _print(self, line: str) -> None:
-        if not self._is_quiet:
-            click.echo(line)
-
-
-def _revision_key(workflow: Workflow | None) -> object:
-    return workflow and (workflow.version, workflow.hash, workflow.newest_version, workflow.releasing_version)
-
-
-def _stale_plan_message(item: FolderSyncItem) -> str:
-    return f"{item.id} has changed on the cluster since the plan was made: plan again"

@@ -1,6 +1,12 @@
-"""Register the new and changed workflow files in FOLDER.
+"""Deploy a project, or a folder of workflows, to a cluster.
 
-All files are validated before the first one is registered.
+FOLDER defaults to the current project. Its integrations, Python steps, connections, calendars, workflows,
+schedules, access rules and budgets are sent in that order. If any file is invalid, nothing is changed.
+
+\b
+Example:
+  thaiyyal-node apply --node prod.example.com:7410
+  thaiyyal-node apply ./shop --prune --reason "release 42"
 """
 
 from __future__ import annotations

@@ -1,4 +1,12 @@
-"""Show what `apply` would do with the files in FOLDER."""
+"""Show what `apply` would change on the cluster.
+
+FOLDER is a project, or a plain folder of workflow files. It defaults to the current project.
+
+\b
+Example:
+  thaiyyal-node plan --node prod.example.com:7410
+  thaiyyal-node plan ./shop --check
+"""
 
 from __future__ import annotations
 

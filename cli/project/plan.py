@@ -1,0 +1,482 @@
+"""Plans the changes that make a cluster match a project. This module only reads; each item has its own `send`.
+
+Only workflows are ever deleted, with `--prune`. Any other resource that has no file stays as it is.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from decimal import Decimal
+from functools import partial
+from graphlib import CycleError, TopologicalSorter
+from typing import Any, Final
+
+from msgspec import json
+
+from cli.project.config import DeclaredBudget, DeclaredConnection
+from cli.project.files import ProjectFiles, ResourceFile, RulesFile, ScheduleContent
+from cli.project.packages import ProjectPackages
+from cli.ui.output import abbreviate_list, value_text
+from cli.workflows.definition_files import payload_tree
+from cli.workflows.folder_plan import (
+    FolderSyncOptions,
+    ResourceItem,
+    SyncPlan,
+    iterate_pages,
+    plan_valid_workflows,
+)
+from node import clocks
+from node.authorization.policies import load_policies
+from node.authorization.step_schema import walk_policy_json
+from node.coordinator.interface.resources import HTTP, StoredConnection, secret_reference
+from node.errors import RequestInvalid
+from node.features.integrations.connections import http_type
+from node.features.integrations.connections.validation import is_secret_field, merge_fields
+from node.features.triggers.definition import definition_of, secret_names, with_interval_start
+from node.features.triggers.recurrence.errors import WhenInvalid
+from node.features.triggers.recurrence.rules import check_has_future_time
+from node.features.triggers.run_requests import render_inputs, schedule_variables
+from node.language import codec
+from node.language.definition import LoadError
+from node.language.inputs import describe_mismatch, parse_inputs
+from node.language.packages.pins import custom_step_types_in
+from node.language.packages.schema_validation import validate_against_schema
+from node.language.versions.difference import Tree
+from node.language.versions.layout import as_json
+from thaiyyal.api.integrations.connections import StoredConnection as ExistingConnection
+from thaiyyal.api.triggers.schedules import Schedule
+from thaiyyal.api.workflows.names import split_name
+from thaiyyal.client import Client
+
+_TEMPLATE: Final = re.compile(r"\{\{.*?\}\}", re.DOTALL)
+_SECRET_IN_TEMPLATE: Final = re.compile(r"(?<![\w.])secrets\.([A-Za-z_]\w*)")
+_SECRET_IN_PYTHON: Final = re.compile(rb"""^[^#\n]*?\.a?secret\(\s*["'](\w+)["']""", re.MULTILINE)
+
+
+async def plan_project(client: Client, files: ProjectFiles, options: FolderSyncOptions) -> SyncPlan:
+    """Plan the valid files. The problems of the others are added to `files`."""
+    return await _ProjectPlanner(client, files).make(options)
+
+
+class _ProjectPlanner:
+    def __init__(self, client: Client, files: ProjectFiles) -> None:
+        self._client = client
+        self._files = files
+        self._config = files.config
+        self._packages = ProjectPackages(client, files)
+        self._plan = SyncPlan()
+        self._connection_types: dict[str, str] = {}  # the type of each connection after the plan
+        self._calendars: set[str] = set()
+
+    async def make(self, options: FolderSyncOptions) -> SyncPlan:
+        plan, packages = self._plan, self._packages
+        await packages.plan()
+        await self._find_missing_secrets()
+        plan.before += packages.items
+        await self._plan_connections()
+        await self._plan_calendars()
+        plan.workflows = await plan_valid_workflows(packages, self._files.workflows, options)
+        for item in plan.workflows:
+            if item.file is not None:
+                item.needs = packages.titles_for("steps", custom_step_types_in(item.file.tree))
+                item.needs.update(f"connection {name}" for name in _connections_in(item.file.tree))
+        await self._plan_schedules(options)
+        if self._files.rules is not None:
+            await self._plan_rules(self._files.rules)
+        await self._plan_budgets()
+        plan.after += packages.cleanup
+        return plan
+
+    def _reject(self, title: str, problems: Sequence[str]) -> bool:
+        """Record the problems of a resource, and return whether there are any."""
+        self._files.other_problems += problems
+        if problems:
+            self._files.invalid.add(title)
+        return bool(problems)
+
+    # --- secrets
+
+    async def _find_missing_secrets(self) -> None:
+        """Find the secrets that are not set. Only steps can read a linked secret."""
+        files = self._files
+        uses = [
+            (name, self._config.location("connections", connection, key), False)
+            for connection, declared in self._config.connections.items()
+            for key, value in declared.fields.items()
+            if (name := secret_reference(value))
+        ]
+        for schedule in files.schedules.values():
+            uses += [
+                (name, str(schedule.path), False)
+                for name in secret_names(schedule.content.definition.body.when)
+            ]
+        for file in files.workflows.files.values():
+            templates = _TEMPLATE.findall(as_json(file.tree))
+            uses += [
+                (name, str(file.path), True) for name in _SECRET_IN_TEMPLATE.findall(" ".join(templates))
+            ]
+        for path, content in files.steps.files.items() if files.steps else ():
+            names = _SECRET_IN_PYTHON.findall(content) if path.endswith(".py") else ()
+            uses += [(name.decode(), str(files.project.root / path), True) for name in names]
+        is_linked = (
+            {each["name"]: bool(each.get("place")) for each in await self._client.secrets()} if uses else {}
+        )
+        for name, location, may_be_linked in sorted(uses):
+            if name not in is_linked or (is_linked[name] and not may_be_linked):
+                self._plan.missing_secrets.setdefault(name, location)
+
+    # --- connections
+
+    async def _plan_connections(self) -> None:
+        declared = self._config.connections
+        has_triggers = any(file.content.definition.subscription for file in self._files.schedules.values())
+        found = await self._client.connections.list() if declared or has_triggers else ()
+        existing = {each.name: each for each in found}
+        self._connection_types = {name: each.type for name, each in existing.items()}
+        for name, connection in declared.items():
+            self._connection_types[name] = connection.type
+            await self._plan_connection(name, connection, existing.get(name))
+
+    async def _plan_connection(
+        self, name: str, declared: DeclaredConnection, existing: ExistingConnection | None
+    ) -> None:
+        item = ResourceItem("connection", name, self._config.location("connections", name))
+        item.needs = self._packages.titles_for("connections", [declared.type])
+        is_same_type = existing is not None and existing.type == declared.type
+        before = dict(existing.fields) if existing is not None and is_same_type else {}
+        fields = dict.fromkeys(before) | dict(declared.fields)
+        problems = [
+            self._config.describe(("connections", name, *filter(None, [key])), message)
+            for key, message in await self._connection_problems(declared, fields, existing)
+        ]
+        if self._reject(item.title, problems):
+            return
+        self._plan.before.append(item)
+        allowed = set(existing.allowed if existing is not None else ())
+        wanted = allowed if declared.allow is None else set(declared.allow)
+        has_new_fields = not is_same_type or before != declared.fields
+        if not has_new_fields and wanted == allowed:
+            return
+
+        async def send() -> None:
+            now = allowed
+            if has_new_fields:
+                now = set((await self._client.connections.set(name, fields, type=declared.type)).allowed)
+            if declared.allow is not None and wanted != now:
+                await self._client.connections.allow(name, *sorted(wanted - now), remove=sorted(now - wanted))
+
+        old = {"type": existing.type, **existing.fields} if existing else None
+        _set_change(item, old, {"type": declared.type, **declared.fields}, send)
+        item.changes += [f"+ allow: {place}" for place in sorted(wanted - allowed)]
+        item.changes += [f"- allow: {place}" for place in sorted(allowed - wanted)]
+
+    async def _connection_problems(
+        self, declared: DeclaredConnection, fields: Mapping[str, Any], existing: ExistingConnection | None
+    ) -> list[tuple[str, str]]:
+        """Validate a connection as the node would. Return the field (or "") and the message of each problem."""
+        if existing is not None and existing.source == "file":
+            return [("", "a node's --http-clients file already defines this name; choose another name")]
+        package = await self._packages.description_for("connections", declared.type)
+        if declared.type != HTTP and package is None:
+            return [("type", "no integration provides this type; see: thaiyyal-node integrations list")]
+        schema = (http_type.DESCRIPTION if package is None else package.connections[declared.type]).schema
+        secret = [key for key, each in schema.get("properties", {}).items() if is_secret_field(each, schema)]
+        problems = []
+        for key, value in declared.fields.items():
+            if key in secret and not secret_reference(value):
+                text = (
+                    f'a secret must not be written in the file. Write {key} = "{{{{ secrets.NAME }}}}", with nothing '
+                    "around it, and set the value with: thaiyyal-node secrets set NAME"
+                )
+                problems.append((key, text))
+            elif key not in secret and _SECRET_IN_TEMPLATE.search(" ".join(_TEMPLATE.findall(str(value)))):
+                text = (
+                    f"only a secret field can refer to a secret; this type has {', '.join(secret) or 'none'}"
+                )
+                problems.append((key, text))
+        if problems:
+            return problems
+        stored = None
+        if existing is not None:
+            stored = StoredConnection(
+                existing.type, json.encode(existing.fields).decode(), tuple(existing.secrets), (), ""
+            )
+        try:
+            merge_fields(declared.type, schema, fields, stored, "")
+        except RequestInvalid as error:
+            return [(each.path.partition(".")[2], each.message) for each in error.problems]
+        return []
+
+    # --- calendars and schedules
+
+    async def _plan_calendars(self) -> None:
+        files = self._files
+        is_used = any(file.content.definition.body.calendar for file in files.schedules.values())
+        found = await self._client.calendars.list() if files.calendars or is_used else ()
+        existing = {each.name: each for each in found}
+        self._calendars = {*existing, *files.calendars}
+        for name, file in files.calendars.items():
+            item, old = ResourceItem("calendar", name, str(file.path)), existing.get(name)
+            self._plan.before.append(item)
+            if old is None or old.definition != file.content:
+                send = partial(
+                    self._client.calendars.put, name, file.content, if_revision=old.revision if old else 0
+                )
+                _set_change(
+                    item, _by_closure(old.definition) if old else None, _by_closure(file.content), send
+                )
+
+    async def _plan_schedules(self, options: FolderSyncOptions) -> None:
+        files = self._files.schedules
+        if not files and not self._files.project.schedules.is_dir():
+            return
+        existing = {each.name: each async for each in iterate_pages(self._client.schedules.list)}
+        after = {name: file.content.definition.body.after for name, file in files.items()}
+        while True:
+            try:
+                order = [name for name in TopologicalSorter(after).static_order() if name in after]
+                break
+            except CycleError as cycle:
+                names = cycle.args[1]
+                text = f"these schedules wait for each other: {' -> '.join(names)}"
+                self._reject(f"schedule {names[0]}", [files[names[0]].describe("after", text)])
+                del after[names[0]]
+        for name in order:
+            await self._plan_schedule(name, files[name], existing, options)
+        if spare := [
+            name for name in existing if name not in files and f"schedule {name}" not in self._files.invalid
+        ]:
+            self._plan.notes.append(
+                f"schedules without a file stay active: {abbreviate_list(spare)}; "
+                "delete one with: thaiyyal-node schedules delete NAME"
+            )
+
+    async def _plan_schedule(
+        self,
+        name: str,
+        file: ResourceFile[ScheduleContent],
+        existing: Mapping[str, Schedule],
+        options: FolderSyncOptions,
+    ) -> None:
+        item, old = ResourceItem("schedule", name, str(file.path)), existing.get(name)
+        body, subscription = file.content.definition.body, file.content.definition.subscription
+        workflows = {"workflow": body.workflow} | ({"tell": split_name(body.tell)[0]} if body.tell else {})
+        item.needs = {
+            *workflows.values(),
+            f"calendar {body.calendar}",
+            *(f"schedule {each}" for each in body.after),
+        }
+        if subscription is not None:
+            item.needs |= self._packages.titles_for("triggers", [subscription.type])
+            item.needs.add(f"connection {subscription.connection}")
+        if item.needs & (self._files.invalid | self._files.workflows.invalid):
+            self._files.invalid.add(item.title)  # The real error is already reported.
+            return
+        known = json.encode({"when": old.definition["when"]}) if old else None
+        wanted = json.decode(with_interval_start(file.content.text, clocks.wall(), known))
+        if "inputs" in file.source.value:
+            wanted["inputs"] = file.source.value["inputs"]
+        package = subscription and await self._packages.description_for("triggers", subscription.type)
+        has_new_code = bool(
+            old
+            and old.trigger
+            and package
+            and self._packages.is_own(package)
+            and old.trigger.package != package.pin
+        )
+        problems = [each for key, id in workflows.items() for each in self._unknown_workflow(key, id)]
+        if old is None or old.definition != wanted or has_new_code:
+            if body.calendar and body.calendar not in self._calendars:
+                problems.append(("calendar", f"there is no calendar {body.calendar}; add it to calendars/"))
+            for other in sorted(set(body.after) - existing.keys() - self._files.schedules.keys()):
+                problems.append(("after", f"there is no schedule {other}; add it to schedules/"))
+            problems = problems or await self._start_problems(name, file.content, options)
+            revision = old.revision if old else 0
+            send = partial(self._client.schedules.put, name, file.source.value, if_revision=revision)
+            _set_change(item, old.definition if old else None, wanted, send)
+            item.obstacles = await self._schedule_obstacles(name, file, old)
+        if not self._reject(item.title, [file.describe(*each) for each in problems]):
+            self._plan.after.append(item)
+
+    def _unknown_workflow(self, key: str, id: str) -> Iterator[tuple[str, str]]:
+        """Yield a problem if the workflow will not exist after the plan is applied."""
+        remaining = [item.id for item in self._plan.workflows if item.action != "delete"]
+        if id not in remaining and id not in self._files.workflows.invalid:
+            yield key, f"there is no workflow {id}; the workflows are: {abbreviate_list(remaining) or 'none'}"
+
+    async def _start_problems(
+        self, name: str, content: ScheduleContent, options: FolderSyncOptions
+    ) -> list[tuple[str, str]]:
+        """Check a schedule's trigger, times and inputs, as the leader does when the schedule is saved."""
+        definition, now = content.definition, clocks.wall()
+        if (subscription := definition.subscription) is not None:
+            path = f"when.{subscription.type}"
+            if (package := await self._packages.description_for("triggers", subscription.type)) is None:
+                return [("when", f"no integration provides the trigger {subscription.type}")]
+            trigger = package.triggers[subscription.type]
+            found = validate_against_schema(trigger.schema, subscription.fields, path)
+            problems = [(each.path, each.message) for each in found]
+            if (
+                subscription.connection
+                and self._connection_types.get(subscription.connection) != trigger.connection
+            ):
+                text = f"there is no connection {subscription.connection} of type {trigger.connection}"
+                problems.append((f"{path}.connection", f"{text}; add it to {self._config.file}"))
+            return problems
+        if definition.rule is None:
+            return []
+        try:
+            check_has_future_time(definition.rule, now)
+            encoded = render_inputs(content.inputs, schedule_variables(name, definition, now, now))
+        except WhenInvalid as error:
+            return [(error.path, str(error))]
+        except RequestInvalid as error:
+            return [("inputs", error.message)]
+        workflow = next(item for item in self._plan.workflows if item.id == definition.body.workflow)
+        if definition.body.version is None and workflow.file is not None and not options.hold:
+            tree = workflow.file.tree
+        elif workflow.registered is None:
+            return [
+                (
+                    "workflow",
+                    f"{workflow.id} is new, so apply it first, without --stage and without a version",
+                )
+            ]
+        else:
+            tree = payload_tree(
+                (await self._client.get_workflow(workflow.id, version=definition.body.version)).payload
+            )
+        return list(_input_problems(tree, codec.decode(encoded) if encoded else {}))
+
+    async def _schedule_obstacles(
+        self, name: str, file: ResourceFile[ScheduleContent], old: Schedule | None
+    ) -> list[str]:
+        definition = file.content.definition
+        obstacles = [
+            f"a signed webhook needs its secret first: thaiyyal-node secrets set {secret}"
+            for secret in secret_names(definition.body.when)
+            if secret in self._plan.missing_secrets
+        ]
+        if old is None or old.trigger is None:
+            return obstacles
+        status = (await self._client.schedules.get(name)).trigger
+        before = definition_of(json.encode({"workflow": "w", "when": old.definition["when"]})).subscription
+        new = definition.subscription
+        if not (status and before and new and any(each.position is not None for each in status.partitions)):
+            return obstacles
+        if changed := ["the trigger"] if new.type != before.type else new.differences(before):
+            obstacles.append(
+                f"changing {', '.join(changed)} may invalidate the stored read positions. Choose `keep` or "
+                f"`forget` with: thaiyyal-node schedules set {name} {file.path} --positions keep"
+            )
+        return obstacles
+
+    # --- access rules and budgets
+
+    async def _plan_rules(self, file: RulesFile) -> None:
+        item = ResourceItem("access", "rules", str(file.path))
+        self._plan.after.append(item)
+        current = await self._client.access.rules()
+        if current["text"].split() == file.text.split():
+            return
+        old = (
+            {each.id: each.canonical_json for each in load_policies(current["text"])}
+            if current["text"]
+            else {}
+        )
+        new = {each.id: each.canonical_json for each in file.policies}
+        # A rule without @id is named after its position, so only its content identifies it.
+        named = {id for id in old.keys() & new.keys() if not re.fullmatch(r"rule \d+", id)}
+        removed = [id for id in old if id not in named and old[id] not in new.values()]
+        send = partial(self._client.access.put_rules, file.text, if_revision=current["revision"])
+        _set_change(item, {} if current["text"] else None, {}, send)
+        item.changes = [f"+ {id}" for id in new if id not in named and new[id] not in old.values()]
+        item.changes += [f"~ {id}" for id in new if id in named and old[id] != new[id]]
+        item.changes += [f"- {id}" for id in removed]
+        if removed:
+            item.needs_force.append(
+                f"these rules would be removed, because {file.path} lacks them: {abbreviate_list(removed)}. "
+                "To copy them, see: thaiyyal-node access rules show"
+            )
+
+    async def _plan_budgets(self) -> None:
+        if not self._config.budgets:
+            return
+        tenant = (await self._client.access.whoami())["tenant"]
+        existing = {(each["period"], each["workflow"]): each for each in await self._client.cost.budgets()}
+        for budget in self._config.budgets:
+            self._plan_budget(tenant, budget, existing.get((budget.period, budget.workflow)))
+
+    def _plan_budget(self, tenant: str, budget: DeclaredBudget, existing: Mapping[str, Any] | None) -> None:
+        name = ":".join(filter(None, (tenant, budget.period, budget.workflow)))
+        item = ResourceItem("budget", name, self._config.location("budgets", budget.index))
+        named = {"workflow": budget.workflow, "notify": budget.terms["notify"]}
+        workflows = {key: id.partition("@")[0] for key, id in named.items() if id is not None}
+        item.needs = set(workflows.values())
+        problems = [
+            self._config.describe(("budgets", budget.index, key), message)
+            for each in workflows.items()
+            for key, message in self._unknown_workflow(*each)
+        ]
+        if self._reject(item.title, problems) or item.needs & self._files.workflows.invalid:
+            return
+        self._plan.after.append(item)
+        wanted = {**budget.terms, "amount": Decimal(budget.terms["amount"])}
+        old = existing and {key: existing[key] for key in wanted}
+        if old != wanted:
+            period: Any = budget.period
+            send = partial(self._client.cost.put_budget, tenant, period, workflow=budget.workflow, **wanted)
+            _set_change(item, old, wanted, send)
+
+
+def _set_change(
+    item: ResourceItem,
+    old: Mapping[str, Any] | None,
+    new: Mapping[str, Any],
+    put: Callable[[], Awaitable[object]],
+) -> None:
+    """Plan to create a resource, or to update it if there is an `old` one, and list the fields that differ."""
+
+    async def send() -> list[str]:
+        await put()
+        return [f"{item.title}: {'created' if old is None else 'updated'}"]
+
+    item.state, item.send = "new" if old is None else "changed", send
+    for key in {**(old or {}), **new}:
+        before, after = (old or {}).get(key), new.get(key)
+        if before != after:
+            item.changes += [
+                f"{sign} {key}: {value if isinstance(value, Decimal) else value_text(value)}"
+                for sign, value in (("-", before), ("+", after))
+                if value is not None
+            ]
+
+
+def _by_closure(calendar: Mapping[str, Any]) -> dict[str, Any]:
+    """Give each closed period a key of its own, so that a plan lists only the periods that differ."""
+    closed = {
+        f"closed {each.get('on') or each.get('from')}": "/".join(
+            value for key, value in each.items() if key != "on"
+        )
+        for each in calendar.get("closed", ())
+    }
+    return {key: value for key, value in calendar.items() if key != "closed"} | closed
+
+
+def _connections_in(tree: Tree) -> Iterator[str]:
+    for part in walk_policy_json(tree):
+        for key in ("connection", "client") if isinstance(part, dict) else ():
+            if isinstance(name := part.get(key), str):
+                yield name
+
+
+def _input_problems(workflow: Tree, given: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    with suppress(LoadError):  # In language version 1, `inputs` can be any data.
+        for name, spec in parse_inputs(json.decode(as_json(workflow.get("inputs", {})))).items():
+            if name not in given:
+                if spec.required and not spec.has_default:
+                    yield "inputs" if given else "workflow", f"the workflow needs the input {name}"
+            elif given[name] is not None and (mismatch := describe_mismatch(spec, given[name])):
+                yield f"inputs.{name}", mismatch

@@ -1,0 +1,71 @@
+"""Applies a project to its development node, whenever `dev` notices a change."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from cli.common import exits
+from cli.project.files import ProjectFiles, read_project
+from cli.project.layout import Project
+from cli.project.plan import plan_project
+from cli.ui.output import one_line
+from cli.workflows.folder_apply import PlanApplier
+from cli.workflows.folder_plan import FolderSyncOptions, PlanItem, ResourceItem, describe_missing_secret
+from thaiyyal.client import ApiError, Client
+
+
+class ProblemLine(str):
+    """A line about a problem that still exists. Every sync returns it again, until it is fixed."""
+
+    __slots__ = ()
+
+
+async def sync_project(client: Client, project: Project) -> list[str]:
+    """Apply everything that is valid, and return the lines to print: first the changes, and then the problems.
+
+    The last good version of an invalid file stays in effect. Nothing is deleted, except old versions of the steps.
+    Raises `ClientError` if the node cannot be used.
+    """
+    files = await asyncio.to_thread(_read, project)
+    plan = await plan_project(client, files, FolderSyncOptions(hold=False, prune=False))
+    changes: list[str] = []
+    problems = files.problems
+    applier = PlanApplier(client, hold=False, reason="", report=changes.append)
+    for item in plan.items:
+        if obstacles := _obstacles(item):
+            problems += obstacles
+            applier.blocked.add(item.title)
+    for item in plan.actions():
+        try:
+            if item.title not in applier.blocked:
+                await applier.apply_item(item)
+        except (ApiError, exits.Stop) as error:
+            problems.append(error.detail if isinstance(error, ApiError) else f"{item.title}: {error.message}")
+            applier.blocked.add(item.title)
+    problems += [describe_missing_secret(*each) for each in plan.missing_secrets.items()]
+    return [*changes, *(ProblemLine(one_line(each)) for each in problems)]
+
+
+def _read(project: Project) -> ProjectFiles:
+    with suppress(OSError):  # The current directory may have been deleted.
+        project = Project(Path(os.path.relpath(project.root)))
+    return read_project(project, {})
+
+
+def _obstacles(item: PlanItem) -> list[str]:
+    """Return why an item is not applied. Breaking a caller is allowed, because files are saved one at a time."""
+    if isinstance(item, ResourceItem):
+        location, reasons, needs_force = item.location, item.obstacles, item.needs_force
+    elif item.file is not None:
+        location, needs_force = (
+            str(item.file.path),
+            item.needs_force if item.state == "changed_by_hand" else [],
+        )
+        reasons = item.obstacles or ([item.detail] if item.differs and item.action == "none" else [])
+    else:
+        return []
+    forced = [f"{text}. To apply the file anyway: thaiyyal-node apply --force" for text in needs_force]
+    return [f"{location}: not applied: {text}" for text in (*reasons, *forced)]
