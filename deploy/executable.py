@@ -224,7 +224,9 @@ def _in_binary(content: bytes, placeholder: bytes) -> bytes:
 
 def _customize_installation(tree: Path, components: list[dict[str, Any]]) -> None:
     site, own = tree / SITE, tree / OWN
-    shutil.rmtree(site / "bin", ignore_errors=True)  # scripts that name the builder's Python
+    for script in (site / "bin").iterdir():
+        if script.name != "uv":  # `integrations add` runs uv. The scripts name the builder's Python.
+            script.unlink()
     for name in ("RECORD", "REQUESTED", "direct_url.json"):  # pip needs RECORD to remove a package
         for file in site.glob(f"*.dist-info/{name}"):
             file.unlink()

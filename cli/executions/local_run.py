@@ -1,18 +1,25 @@
-"""Runs a workflow in this process for `run --local`, and loads user-defined step types."""
+"""Runs a workflow without a node for `run --local`, and loads user-defined step types."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
 from typing import Any
 
 import click
 from msgspec import json as msgspec_json
+from msgspec import structs
 
 from cli.common import exits
 from cli.common.options import input_options_hint
+from cli.executions.local_access import LocalAccess, missing_secret_message
+from cli.executions.local_hosts import LocalHosts
+from cli.executions.local_packages import LocalPackages, unavailable_pin_message
+from cli.project.layout import Project, find_project
 from cli.ui.output import abbreviate_list, meters_text, note
 from cli.ui.wait_notices import waiting_for
 from node.api.ids import new_execution_id
@@ -40,6 +47,7 @@ from node.language.runtime.executor import LocalRunResult, run_local_async, run_
 from node.language.steps.base import Services, Settings, StepType
 from node.language.steps.registry import LEVEL1
 from node.language.values import from_json
+from node.worker.data_protection.task_access import TaskAccess
 from node.worker.http_steps.client import AiohttpClient
 from node.worker.http_steps.proxies import Proxies
 from node.worker.python_steps.user_steps import StepTypesInvalid, current_attempt, load_step_types
@@ -48,7 +56,7 @@ from thaiyyal.contract.meters import add_metered
 from thaiyyal.models import Execution, ExecutionError, parse_execution
 from thaiyyal.step_types import StepFailed
 
-_NO_PACKAGES = "Steps of packages run only on a node: leave out --local."
+_NO_PACKAGES = "A local run has only the bundled integrations. For other packages, run without --local."
 
 
 def load_user_types(modules: Sequence[str]) -> Mapping[str, StepType]:
@@ -66,79 +74,134 @@ def run_locally(
     *,
     inputs: Mapping[str, Any] | None,
     modules: Sequence[str],
-    allow_http: bool,
-    allow_localhost: bool,
+    allow_http: bool | None,
+    allow_localhost: bool | None,
     proxies: Proxies,
 ) -> Execution:
-    """Run a workflow to completion in this process. An invalid workflow ends the command."""
-    user_types = load_user_types(modules)
+    """Run a workflow to completion without a node. An invalid workflow ends the command.
+
+    For `allow_http` and `allow_localhost`, None means off, or the setting of `dev` in a project.
+    """
+    project, user_types = find_project(), load_user_types(modules)
+    local_packages = LocalPackages(project)
+    packages = local_packages.descriptions_for(text, user_types)
     inputs = None if inputs is None else msgspec_json.decode(files.to_json(inputs))
     try:
-        definition = loader.load(text, registry={**LEVEL1, **user_types})
+        definition = loader.load(text, registry={**LEVEL1, **user_types}, packages=packages)
     except LoadError as error:
+        problems = [(found.path, found.message) for found in error.problems]
+        if unavailable := next(
+            filter(None, (unavailable_pin_message(text, path) for path, _ in problems)), ""
+        ):
+            raise _invalid_workflow_error(unavailable, [], _NO_PACKAGES) from None
         hint = _NO_PACKAGES if PACKAGE_STEP_HINT in error.text else ""
-        raise _invalid_workflow_error(
-            error.text, [(found.path, found.message) for found in error.problems], hint
-        ) from None
+        raise _invalid_workflow_error(error.text, problems, hint) from None
     if any(
         package_step_hint(step.type) and step.type not in definition.step_types for step in definition.steps
     ):
         note(_NO_PACKAGES)  # Language version 1 fails only when it reaches such a step.
-    settings = Settings(allow_http=allow_http, allow_localhost=allow_localhost)
-    client = AiohttpClient(proxies=proxies)
+    settings = _settings(project, allow_http, allow_localhost)
+    run: Callable[[Services, LocalAccess], Coroutine[Any, Any, Execution]]
     if definition.level == 1:
         for found in version_warnings(definition):
             note(f"warning: {found.path}: {found.message}")
-        return asyncio.run(_run_v1(definition, inputs, settings, user_types, client))
-    try:
-        compiled = language_compiler({**LEVEL1, **user_types}, settings)(text.encode())
-        plan = compile_plan(definition, settings)
-        values = None if not inputs else codec.encode(from_json(dict(inputs)))
-        bound = compiled.bind(values) if compiled.bind is not None else values
-    except LoadError as error:
-        raise _invalid_workflow_error(
-            error.text, [(found.path, found.message) for found in error.problems]
-        ) from None
-    except RequestInvalid as error:
-        hint = (
-            input_options_hint((found.path for found in error.problems), text)
-            if error.detail_code == "inputs_invalid"
-            else ""
+        run = partial(_run_v1, definition, inputs)
+    else:
+        try:
+            compiled = language_compiler({**LEVEL1, **user_types}, settings)(text.encode(), packages)
+            plan = compile_plan(definition, settings)
+            values = None if not inputs else codec.encode(from_json(dict(inputs)))
+            bound = compiled.bind(values) if compiled.bind is not None else values
+        except LoadError as error:
+            raise _invalid_workflow_error(
+                error.text, [(found.path, found.message) for found in error.problems]
+            ) from None
+        except RequestInvalid as error:
+            hint = (
+                input_options_hint((found.path for found in error.problems), text)
+                if error.detail_code == "inputs_invalid"
+                else ""
+            )
+            problems = [(found.path, found.message) for found in error.problems]
+            raise _invalid_workflow_error(error.message, problems, hint) from None
+        if any(segment.policy is not None and segment.policy.resources for segment in plan.segments):
+            note("A local run does not reserve or enforce the `resources` of a step. Only a node does.")
+        if (
+            compiled.python_steps or definition.packages
+        ):  # Ignore what nodes must have, because every step runs here.
+            control = structs.replace(plan.control(), packages=())
+            compiled = replace(compiled, control=control, control_bytes=encode(control))
+        run = partial(_run_v2, compiled, plan, bound)
+    access = LocalAccess(project, settings)
+
+    async def run_with_services(folders: Mapping[str, Path]) -> Execution:
+        client, hosts = AiohttpClient(proxies=proxies), LocalHosts(definition, packages, folders, access)
+        services = Services(
+            settings=settings,
+            now=lambda: datetime.now(UTC),
+            http=client,
+            step_types=user_types,
+            secrets=_secrets_of(definition, access) or None,
+            ask_client=access.http_client,
+            call_package=hosts,
         )
-        problems = [(found.path, found.message) for found in error.problems]
-        raise _invalid_workflow_error(error.message, problems, hint) from None
-    if any(segment.policy is not None and segment.policy.resources for segment in plan.segments):
-        note("A local run reserves nothing and holds no step to its `resources`: a node does.")
-    if compiled.python_steps:  # Ignore node requirements, because every step runs here.
-        compiled = replace(compiled, control=plan.control(), control_bytes=encode(plan.control()))
-    return asyncio.run(_run_v2(compiled, plan, bound, settings, user_types, client))
+        try:
+            await hosts.start()
+            return await run(services, access)
+        finally:
+            await client.close()
+            await hosts.close()
+
+    with local_packages.installed(definition.packages) as folders:
+        return asyncio.run(run_with_services(folders))
+
+
+def _settings(project: Project | None, allow_http: bool | None, allow_localhost: bool | None) -> Settings:
+    """Return the network rules. In a project, everything that `dev` allows is allowed by default."""
+    dev: Mapping[str, Any] = {}
+    if project is not None:
+        from cli.server.dev_options import project_values
+
+        dev = project_values(project)
+
+    def allows(key: str, given: bool | None = None) -> bool:
+        return bool(dev.get(key, project is not None)) if given is None else given
+
+    return Settings(
+        allow_http=allows("allow_http", allow_http),
+        allow_localhost=allows("allow_localhost", allow_localhost),
+        allow_private_ips=allows("allow_private"),
+    )
+
+
+def _secrets_of(definition: Definition, access: LocalAccess) -> dict[str, str]:
+    """Return the secrets that the workflow's templates read, and warn about those that are not set."""
+    secrets = {}
+    for name in sorted({name for step in definition.steps for name in getattr(step.data, "secrets", ())}):
+        if (value := access.secret(name)) is None:
+            note(f"warning: {missing_secret_message(name)}")
+        else:
+            secrets[name] = value
+    return secrets
 
 
 async def _run_v2(
-    compiled: CompiledDefinition,
-    plan: Plan,
-    inputs: bytes | None,
-    settings: Settings,
-    user_types: Mapping[str, StepType],
-    client: AiohttpClient,
+    compiled: CompiledDefinition, plan: Plan, inputs: bytes | None, services: Services, access: LocalAccess
 ) -> Execution:
     """Run a version 2 workflow, using the coordinator's own logic for loops, guards and parallel branches."""
-    services = Services(settings=settings, now=lambda: datetime.now(UTC), http=client, step_types=user_types)
-
     metered: list[dict[str, float]] = []
 
     async def run_task(task: Task) -> SegmentResult:
-        current_attempt.set(_LocalAttempt(task, metered))
+        current_attempt.set(_LocalAttempt(task, metered, access))
         if plan.segments[task.segment].effect in ("pure", "wait") or task.segment in plan.async_segments:
-            return await run_segment(plan, task, services)
-        return await asyncio.to_thread(run_segment_now, plan, task, services)  # a plain function may block
+            result = await run_segment(plan, task, services)
+        else:  # A plain function may block.
+            result = await asyncio.to_thread(run_segment_now, plan, task, services)
+        return access.redaction.protect_result(result, None)
 
     engine = InProcessEngine(schema(), compiled, run_task, SystemClock())
-    try:
-        with waiting_for(lambda: _open_steps(engine.state)):
-            x = await engine.run(new_execution_id(), inputs)
-    finally:
-        await client.close()
+    with waiting_for(lambda: _open_steps(engine.state)):
+        x = await engine.run(new_execution_id(), inputs)
     _print_metered(metered)
     raw = files.from_json(execution_json(view_of(x, compiled.control, nobody_runs, steps=True)))
     shown = {name: value for name, value in raw.items() if name not in ("steps", "usage")}
@@ -158,27 +221,19 @@ def _open_steps(state: State) -> str:
 
 
 async def _run_v1(
-    definition: Definition,
-    inputs: Mapping[str, Any] | None,
-    settings: Settings,
-    user_types: Mapping[str, StepType],
-    client: AiohttpClient,
+    definition: Definition, inputs: Mapping[str, Any] | None, services: Services, access: LocalAccess
 ) -> Execution:
     execution_id = new_execution_id()
-    services = Services(settings=settings, now=lambda: datetime.now(UTC), http=client, step_types=user_types)
     metered: list[dict[str, float]] = []
-    current_attempt.set(_LocalAttempt(_whole_task(execution_id), metered))
+    current_attempt.set(_LocalAttempt(_whole_task(execution_id), metered, access))
     started = datetime.now(UTC).timestamp()
-    try:
-        values = None if inputs is None else {name: from_json(value) for name, value in inputs.items()}
-        with waiting_for("the steps of the workflow, which run in this process"):
-            result = await run_local_async(definition, values, services, execution_id=execution_id)
-    finally:
-        await client.close()
+    values = None if inputs is None else {name: from_json(value) for name, value in inputs.items()}
+    with waiting_for("the steps of the workflow, which run in this process"):
+        result = await run_local_async(definition, values, services, execution_id=execution_id)
     if result.stage == "load" and result.error is not None:
         raise _invalid_workflow_error(result.error.message, [])
     _print_metered(metered)
-    return _execution(result, started, steps_total=len(definition.steps))
+    return _execution(result, started, access.redaction, steps_total=len(definition.steps))
 
 
 def begin_attempt(task: Task) -> None:
@@ -197,7 +252,9 @@ def _invalid_workflow_error(text: str, problems: list[tuple[str, str]], hint: st
     return exits.Stop("\n".join([text, *lines, *([hint] if hint else [])]), exits.NOT_OK)
 
 
-def _execution(result: LocalRunResult, started: float, *, steps_total: int) -> Execution:
+def _execution(
+    result: LocalRunResult, started: float, redaction: TaskAccess, *, steps_total: int
+) -> Execution:
     """Convert a local result to the `Execution` that the API would return."""
     error = result.error
     raw: dict[str, Any] = {
@@ -205,11 +262,11 @@ def _execution(result: LocalRunResult, started: float, *, steps_total: int) -> E
         "workflow_id": result.workflow_id,
         "workflow_version": None,
         "status": "completed" if error is None else "failed",
-        "node_results": {name: _json(value) for name, value in result.node_results.items()},
-        "final_output": _json(result.final_output),
+        "node_results": {name: _json(value, redaction) for name, value in result.node_results.items()},
+        "final_output": _json(result.final_output, redaction),
         "error": None
         if error is None
-        else {"code": error.code, "message": error.message, "node": error.node},
+        else {"code": error.code, "message": redaction.redacted(error.message), "node": error.node},
         "created_at": time_text(started),
         "started_at": time_text(started),
         "finished_at": time_text(finished := datetime.now(UTC).timestamp()),
@@ -222,7 +279,9 @@ def _execution(result: LocalRunResult, started: float, *, steps_total: int) -> E
     return Execution(**{**raw, "error": None if error is None else ExecutionError(**raw["error"])}, raw=raw)
 
 
-def _json(value: Any) -> Any:
+def _json(value: Any, redaction: TaskAccess) -> Any:
+    if redaction.has_secrets:
+        value = codec.decode(redaction.redacted_value(codec.encode(value)))
     return files.from_json(msgspec_json.encode(to_json_data(value)))
 
 
@@ -251,9 +310,12 @@ class _LocalAttempt:
     cancelled = False
     step = ""
 
-    def __init__(self, task: Task, metered: list[dict[str, float]]) -> None:
+    def __init__(
+        self, task: Task, metered: list[dict[str, float]], access: LocalAccess | None = None
+    ) -> None:
         """Create the attempt. Each step's meter totals are appended to `metered`, which the whole run shares."""
         self.task = task
+        self._access = access or LocalAccess(None, Settings())
         self._metered = metered
         self._by_step: dict[str, dict[str, float]] = {}  # In version 1, one object serves all steps.
 
@@ -266,13 +328,15 @@ class _LocalAttempt:
         return self.ask(step, what, thing)
 
     def secret(self, step: str, name: str) -> Any:
-        return self.ask(step, "secret", name)
+        if (value := self._access.secret(name)) is None:
+            raise StepFailed(missing_secret_message(name), code="needs_node", retryable=False)
+        return value
 
     async def await_secret(self, step: str, name: str) -> Any:
         return self.secret(step, name)
 
     def hide(self, name: str, value: str) -> None:
-        """Do nothing, because a local run has no secrets to redact."""
+        self._access.redaction.hide(name, value)
 
     def hide_token(self, token: str) -> None:
         """Do nothing, because a local run has no tokens to redact."""
@@ -292,4 +356,5 @@ class _LocalAttempt:
 
     def report_log(self, stream: str, text: str, fields: Mapping[str, Any], step: str = "") -> None:
         """Print the log line on standard error."""
-        click.echo(text + "".join(f"  {name}={value}" for name, value in fields.items()), err=True)
+        line = text + "".join(f"  {name}={value}" for name, value in fields.items())
+        click.echo(self._access.redaction.redacted(line), err=True)

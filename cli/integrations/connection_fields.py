@@ -33,18 +33,18 @@ def read_connection_fields(
     for name in names:
         if name not in properties:
             near = difflib.get_close_matches(name, properties, n=1)
-            hint = f"did you mean {near[0]}?" if near else f"it has {', '.join(properties)}"
+            hint = f"did you mean {near[0]}?" if near else f"its fields are {', '.join(properties)}"
             raise click.UsageError(f"a connection of type {type.name} has no such field; {hint}")
         if [*names, *unset].count(name) > 1:
             raise click.UsageError(f"{name} is given twice")
     for name, text in pairs:
         if is_secret(properties[name]) and not _is_file(text):
             raise click.UsageError(
-                f"{name} is a secret, and others can read a command line: give it by `--ask {name}`, "
+                f"{name} is a secret, and other users can see command lines: pass it with `--ask {name}`, "
                 f"`-f {name}=@FILE`, or `-f {name}=@-` from standard input"
             )
     if sum(text == "@-" for _, text in pairs) + bool(prompted and not sys.stdin.isatty()) > 1:
-        raise click.UsageError("standard input can be read only once; give the other field by NAME=@FILE")
+        raise click.UsageError("standard input can be read only once; pass the other field as NAME=@FILE")
     texts = {
         name: _read(name, text[1:]) if _is_file(text) else text.removeprefix("@") for name, text in pairs
     }
@@ -90,16 +90,18 @@ def _read(name: str, path: str) -> str:
         with click.open_file(path, "rb") as file:
             return _text(name, file.read(_FILE_BYTES + 1))
     except OSError as error:
-        raise click.UsageError(f"the file for {name} cannot be read: {error.strerror}") from None
+        raise click.UsageError(f"cannot read the file for {name}: {error.strerror}") from None
 
 
 def _prompt(name: str, *, is_only: bool) -> str:
     if sys.stdin.isatty():
         typed = str(click.prompt(name, hide_input=True, err=True))
         if typed.startswith("-----BEGIN"):
-            raise click.UsageError(f"a key has several lines: give it by `-f {name}=@FILE`")
+            raise click.UsageError(f"a key has several lines, so pass it as a file: `-f {name}=@FILE`")
         if len(typed.encode(errors="replace")) >= _TERMINAL_LINE_BYTES:
-            raise click.UsageError(f"a terminal cuts so long a line: give it by `-f {name}=@FILE`")
+            raise click.UsageError(
+                f"the terminal truncates a line of this length, so pass it as a file: `-f {name}=@FILE`"
+            )
         return typed
     with waiting_for(f"the value of {name} on standard input"):
         return _read(name, "-") if is_only else _text(name, sys.stdin.buffer.readline(_FILE_BYTES + 1))
@@ -107,11 +109,11 @@ def _prompt(name: str, *, is_only: bool) -> str:
 
 def _text(name: str, data: bytes) -> str:
     if len(data) > _FILE_BYTES:
-        raise click.UsageError(f"{name} has more than {_FILE_BYTES} bytes")
+        raise click.UsageError(f"{name} is larger than {_FILE_BYTES} bytes")
     try:
         text = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
     except UnicodeDecodeError:
-        raise click.UsageError(f"{name} is no text in UTF-8") from None
+        raise click.UsageError(f"{name} is not valid UTF-8 text") from None
     if text := text.removesuffix("\n").removesuffix("\r"):
         return text
-    raise click.UsageError(f"nothing was read for {name}; `--unset {name}` takes a field away")
+    raise click.UsageError(f"the value of {name} is empty; to remove the field, use `--unset {name}`")

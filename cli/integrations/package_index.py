@@ -11,6 +11,7 @@ import netrc
 import os
 import re
 import shutil
+import ssl
 import subprocess
 import sys
 import tomllib
@@ -18,6 +19,7 @@ import urllib.request
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import unquote, urlsplit
@@ -25,6 +27,7 @@ from urllib.parse import unquote, urlsplit
 from packaging.utils import parse_wheel_filename
 
 from cli.common import exits
+from cli.integrations.index_settings import read_pip_settings, uv_configured_indexes
 from cli.ui.output import strip_control_chars
 from cli.ui.wait_notices import waiting_for
 from node.disk import sha256_of
@@ -35,7 +38,7 @@ from node.features.integrations.packages.wheel_selection import PROVIDED_BY_HOST
 _INDEX_VARIABLES: Final = ("UV_DEFAULT_INDEX", "UV_INDEX_URL", "PIP_INDEX_URL")
 _EXTRA_INDEX_VARIABLES: Final = ("UV_INDEX", "UV_EXTRA_INDEX_URL")
 _PATH_VARIABLES: Final = ("SSL_CERT_FILE", "SSL_CERT_DIR", "NETRC", "UV_CONFIG_FILE", "UV_DEFAULT_INDEX")
-_ACCESS_HINT: Final = "a login goes into --index-url or ~/.netrc, a CA into SSL_CERT_FILE"
+_ACCESS_HINT: Final = "put credentials in --index-url or ~/.netrc, and name a private CA in SSL_CERT_FILE"
 _GLIBCS: Final = (17, 28, *range(31, 41))  # The glibc minor versions that uv supports.
 _UV_TIMEOUT_S: Final = 900.0
 _READ_TIMEOUT_S: Final = 60.0
@@ -71,16 +74,16 @@ def read_lock(text: str, folder: Path) -> list[LockedWheel]:
                     LockedWheel(name, str(version), file, url, each.get("hashes", {}).get("sha256", ""))
                 )
     except (KeyError, TypeError, AttributeError) as error:
-        raise ValueError(f"it is not laid out as PEP 751 says ({error})") from None
+        raise ValueError(f"it does not follow PEP 751 ({error})") from None
     return found
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class PackageIndex:
     """A package index, accessed through uv.
 
-    Without `url`, the index comes from the environment or uv's settings, or is PyPI. `scratch` is a directory for
-    temporary files.
+    Without `url`, the index comes from the environment, uv's settings or pip's settings, or is PyPI. `scratch` is a
+    directory for temporary files.
     """
 
     scratch: Path
@@ -91,7 +94,7 @@ class PackageIndex:
         """Build a wheel from a folder with a pyproject.toml. Raises `Stop` on failure."""
         built = self.scratch / "built"
         self._uv(
-            f"{project} cannot be built", "build", "--wheel", "--out-dir", str(built), str(project.resolve())
+            f"cannot build {project}", "build", "--wheel", "--out-dir", str(built), str(project.resolve())
         )
         return next(built.glob("*.whl"))
 
@@ -139,40 +142,46 @@ class PackageIndex:
             try:
                 path.write_bytes(self._download(wheel))
             except (OSError, ValueError, http.client.HTTPException) as error:
-                text = f"{wheel.file} cannot be fetched from {address.hostname}: {error}"
+                text = f"cannot download {wheel.file} from {address.hostname}: {error}"
                 raise exits.Stop(strip_control_chars(f"{text}; {_ACCESS_HINT}"), exits.NOT_OK) from None
         if wheel.sha256 and (found := sha256_of(path)) != wheel.sha256:
-            text = f"{wheel.file} has the sha256 {found}, and its index says {wheel.sha256}"
+            text = f"{wheel.file} has the SHA-256 hash {found}, but the package index lists {wheel.sha256}"
             raise exits.Stop(
-                strip_control_chars(f"{text}: nothing was added; tell whoever runs that index"), exits.NOT_OK
+                strip_control_chars(f"{text}. Nothing was added. Contact the operator of the index"),
+                exits.NOT_OK,
             )
         return path
 
     def _download(self, wheel: LockedWheel) -> bytes:
         address = urlsplit(wheel.url)
         if address.scheme not in ("http", "https"):
-            raise ValueError("its address is neither http nor https")
+            raise ValueError("its URL does not use http or https")
         bare = address._replace(netloc=address.netloc.rpartition("@")[2]).geturl()
         request = urllib.request.Request(bare, headers={"User-Agent": "thaiyyal-node"})  # noqa: S310 - checked above
         if login := self._credentials(wheel.url):
             request.add_unredirected_header(
                 "Authorization", f"Basic {base64.b64encode(login.encode()).decode()}"
             )
+        context = ssl.create_default_context()
+        if self._pip_ca:
+            context.load_verify_locations(self._pip_ca)
+        proxies = urllib.request.ProxyHandler(self._pip_proxies | urllib.request.getproxies())
+        opener = urllib.request.build_opener(proxies, urllib.request.HTTPSHandler(context=context))
         with (
             waiting_for("the package index to send the wheels"),
-            urllib.request.urlopen(request, timeout=_READ_TIMEOUT_S) as response,  # noqa: S310
+            opener.open(request, timeout=_READ_TIMEOUT_S) as response,
         ):
             content: bytes = response.read(wheel_bytes_max + 1)
         if len(content) > wheel_bytes_max:
             raise exits.Stop(
-                f"{wheel.file} has more than {wheel_bytes_max} bytes (limit: wheel_bytes_max)", exits.NOT_OK
+                f"{wheel.file} is larger than {wheel_bytes_max} bytes (limit: wheel_bytes_max)", exits.NOT_OK
             )
         return content
 
     def _credentials(self, url: str) -> str:
         """Return `user:password` for a URL. An index's credentials are sent only to that index's own origin."""
         target = urlsplit(url)
-        for each in map(urlsplit, [*self._all_urls(), url]):
+        for each in map(urlsplit, [*self._all_urls(), *uv_configured_indexes(), url]):
             if each.username and (each.scheme, each.hostname, each.port) == (
                 target.scheme,
                 target.hostname,
@@ -184,24 +193,69 @@ class PackageIndex:
                 return f"{found[0]}:{found[2]}"
         return ""
 
+    @cached_property
+    def _pip(self) -> dict[str, str]:
+        """pip's settings. Its package sources are omitted if `url` or uv's own settings select an index."""
+        settings = read_pip_settings()
+        uv_variables = (*_INDEX_VARIABLES[:2], *_EXTRA_INDEX_VARIABLES)
+        if self.url or any(map(os.environ.get, uv_variables)) or uv_configured_indexes():
+            return {name: settings[name] for name in ("cert", "proxy") if name in settings}
+        return settings
+
+    @property
+    def _pip_ca(self) -> str:
+        path = os.path.expanduser(self._pip.get("cert", ""))
+        return path if os.path.isfile(path) else ""
+
+    @property
+    def _pip_proxies(self) -> dict[str, str]:
+        return dict.fromkeys(("http", "https"), self._pip["proxy"]) if "proxy" in self._pip else {}
+
+    def _pip_variables(self) -> dict[str, str]:
+        """Return the environment variables that pass pip's settings on to uv."""
+        links = [
+            each if "://" in each else os.path.abspath(each)
+            for each in map(os.path.expanduser, self._pip.get("find-links", "").split())
+            if "://" in each or os.path.exists(each)  # pip ignores a missing folder, but uv would fail.
+        ]
+        variables = {
+            "UV_EXTRA_INDEX_URL": " ".join(self._pip.get("extra-index-url", "").split()),
+            "UV_FIND_LINKS": os.environ.get("UV_FIND_LINKS") or ",".join(links),
+        }
+        own_proxies = urllib.request.getproxies()
+        variables |= {
+            f"{name}_proxy": url for name, url in self._pip_proxies.items() if name not in own_proxies
+        }
+        if self._pip_ca:  # uv reads only one file, so pip's CA is joined with the default ones.
+            bundle = self.scratch / "ca.pem"
+            files = filter(None, (ssl.get_default_verify_paths().cafile, self._pip_ca))
+            bundle.write_bytes(b"\n".join(Path(each).read_bytes() for each in files))
+            variables["SSL_CERT_FILE"] = str(bundle)
+        return {name: value for name, value in variables.items() if value}
+
     def _default_url(self) -> str:
-        return self.url or next(filter(None, map(os.environ.get, _INDEX_VARIABLES)), "")
+        from_variables = next(filter(None, map(os.environ.get, _INDEX_VARIABLES)), "")
+        return self.url or from_variables or self._pip.get("index-url", "")
 
     def _all_urls(self) -> list[str]:
         """Return every index URL that uv receives, without its optional `name=` prefix."""
         extra = [each for name in _EXTRA_INDEX_VARIABLES for each in os.environ.get(name, "").split()]
+        extra += self._pip.get("extra-index-url", "").split()
         given = [self.url] if self.url else [self._default_url(), *extra]
         return [re.sub(r"^[\w.-]+=", "", each) for each in given if each]
 
     def _uv(self, failure: str, *arguments: str) -> None:
         if not all(map(_is_valid_index_url, self._all_urls())):  # uv's own error would reveal the password.
             raise exits.Stop(
-                "the address of the index cannot be read: write https://USER:PASSWORD@HOST/simple, with %2F, %3F, "
+                "the URL of the package index is invalid: write https://USER:PASSWORD@HOST/simple, with %2F, %3F, "
                 "%23 and %20 for /, ?, # and a space in the password",
                 exits.USAGE,
             )
         left_out = (*_INDEX_VARIABLES, *(_EXTRA_INDEX_VARIABLES if self.url else ()))
         environment = {name: value for name, value in os.environ.items() if name not in left_out}
+        environment |= self._pip_variables()
+        if not _has_uv_cache():
+            environment["UV_NO_CACHE"] = "1"
         if self._default_url():
             environment["UV_DEFAULT_INDEX"] = self._default_url()
         for name in _PATH_VARIABLES:  # uv runs in another folder
@@ -215,7 +269,8 @@ class PackageIndex:
             "--no-python-downloads",
             "--color=never",
         ]
-        command += ["--no-index"] * self.is_off + ["--no-config"] * bool(self.url)
+        is_off = self.is_off or self._pip.get("no-index", "").lower() in ("1", "true", "yes", "on")
+        command += ["--no-index"] * is_off + ["--no-config"] * bool(self.url)
         try:
             with waiting_for("uv to resolve or build the package"):
                 done = subprocess.run(  # noqa: S603
@@ -229,15 +284,17 @@ class PackageIndex:
                 )
         except subprocess.TimeoutExpired:
             raise exits.Stop(
-                f"{failure}: uv has not ended within {_UV_TIMEOUT_S:g} s", exits.NOT_OK
+                f"{failure}: uv did not finish within {_UV_TIMEOUT_S:g} s", exits.NOT_OK
             ) from None
         if done.returncode:
             stderr = "\n".join(line for line in done.stderr.splitlines() if not line.startswith("warning:"))
             stderr = re.sub(r"(?<=://)\S*@", "", stderr)[-3000:]
             if "Failed to fetch" in stderr:  # A network error must not cause a platform to be skipped.
-                text = f"the index cannot be asked; uv says:\n{stderr}\nCheck its address; {_ACCESS_HINT}."
+                text = (
+                    f"cannot reach the package index. uv reports:\n{stderr}\nCheck its URL; {_ACCESS_HINT}."
+                )
                 raise exits.Stop(strip_control_chars(text), exits.NOT_OK)
-            raise WheelResolutionError(f"{failure}; uv says:\n{stderr}")
+            raise WheelResolutionError(f"{failure}. uv reports:\n{stderr}")
 
 
 def _is_valid_index_url(text: str) -> bool:
@@ -272,6 +329,14 @@ def uv_platform(platform: str) -> str:
     )
 
 
+def _has_uv_cache() -> bool:
+    """Return whether uv can write to its cache, which it cannot in a container with a read-only home directory."""
+    if os.environ.get("UV_CACHE_DIR"):
+        return True
+    folder = Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "uv").absolute()
+    return os.access(next(filter(os.path.exists, (folder, *folder.parents))), os.W_OK)
+
+
 def _find_uv() -> str:
     with suppress(ImportError, FileNotFoundError):
         from uv import find_uv_bin
@@ -280,7 +345,7 @@ def _find_uv() -> str:
     if found := shutil.which("uv"):
         return found
     raise exits.Stop(
-        "building a package and finding its libraries need uv: `thaiyyal-node self python -m pip install uv`; or name a "
-        "folder that has all the wheels",
+        "uv is missing, although it is a dependency of this program. Reinstall the program with its dependencies, or "
+        "name a folder that contains all the wheels",
         exits.USAGE,
     )

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
 from cli.common import exits
 from cli.common.node_calls import call_node
-from cli.ui.output import abbreviate_list, note, size_text, strip_control_chars
+from cli.integrations import bundled
+from cli.ui.output import abbreviate_list, count_text, note, size_text, strip_control_chars
 from cli.ui.wait_notices import waiting_for
 from thaiyyal import Client
 from thaiyyal.api.integrations.packages import Package
@@ -23,6 +25,7 @@ def add_package(
     no_index: bool = False,
     lock: Path | None = None,
     partial: bool = False,
+    is_bundled: bool = False,
 ) -> Package:
     """Add a package, given the arguments of `integrations add`. End the command if its wheels are unavailable."""
     import msgspec
@@ -34,11 +37,15 @@ def add_package(
 
     members = call_node(addresses, lambda client: client.packages.machines())
     if members["unasked"]:
-        note(f"not asked for their Python, as they are down: {abbreviate_list(members['unasked'])}")
+        note(f"skipping these nodes, because they are down: {abbreviate_list(members['unasked'])}")
     with tempfile.TemporaryDirectory(prefix="thaiyyal-packages-") as scratch:
         try:
             collector = WheelCollector(
-                source, PackageIndex(Path(scratch), index_url, no_index), folders=folders, lock=lock
+                source,
+                PackageIndex(Path(scratch), index_url, no_index),
+                folders=folders,
+                lock=lock,
+                is_bundled=is_bundled,
             )
             stored_pins = call_node(addresses, lambda client: _stored_pins(client, collector.name))
             wheels = collector.wheels(
@@ -54,11 +61,35 @@ def add_package(
         except (RequestInvalid, OSError) as error:
             raise exits.Stop(strip_control_chars(str(error)), exits.NOT_OK) from None
         size = size_text(sum(path.stat().st_size for path in wheels))
-        note(f"sending {len(wheels)} wheel{'s' * (len(wheels) != 1)} ({size}) to be tried")
+        note(f"uploading {count_text(len(wheels), 'wheel')} ({size})")
         with waiting_for(f"the nodes to check and unpack {collector.name}"):
             return call_node(
                 addresses, lambda client: client.packages.add(wheels, name=collector.name, partial=partial)
             )
+
+
+async def add_integration(client: Client, name: str) -> Package:
+    """Add the bundled integration with this short name, such as `sqlite`. Raises `Stop` or a client error."""
+    import msgspec
+
+    from cli.integrations.package_index import PackageIndex
+    from cli.integrations.package_wheels import WheelCollector
+    from node.errors import RequestInvalid
+    from node.features.integrations.packages.machines import MachineKind
+
+    package = bundled.integrations()[name].package
+    machines = msgspec.convert((await client.packages.machines())["machines"], list[MachineKind])
+    stored_pins = await _stored_pins(client, package)
+
+    def collect(scratch: Path) -> dict[Path, list[str]]:
+        try:
+            collector = WheelCollector(f"{package}>=0", PackageIndex(scratch), folders=(), lock=None)
+            return collector.wheels(machines, stored_pins=stored_pins, partial=False)
+        except (RequestInvalid, OSError) as error:
+            raise exits.Stop(strip_control_chars(str(error)), exits.NOT_OK) from None
+
+    with tempfile.TemporaryDirectory(prefix="thaiyyal-packages-") as scratch:
+        return await client.packages.add(await asyncio.to_thread(collect, Path(scratch)), name=package)
 
 
 async def _stored_pins(client: Client, name: str) -> dict[str, list[str]]:

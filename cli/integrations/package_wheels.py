@@ -44,8 +44,15 @@ class WheelCollector:
     """Collects the wheels of one package. Methods raise `Stop`, `RequestInvalid` or `OSError`."""
 
     def __init__(
-        self, source: str, index: PackageIndex, *, folders: Sequence[Path], lock: Path | None
+        self,
+        source: str,
+        index: PackageIndex,
+        *,
+        folders: Sequence[Path],
+        lock: Path | None,
+        is_bundled: bool = False,
     ) -> None:
+        """Find the package's own wheel. With `is_bundled`, an explicit index supplies only the dependencies."""
         self._index = index
         self._folders = list(folders)
         self._lock = lock
@@ -63,7 +70,8 @@ class WheelCollector:
                 if (each.name, each.version) in versions or (each.name == self.name and _is_path(source))
             }
         is_local = any(each.name == self.name for each in self._local)
-        if not is_local and not index.url and (wheel := build_bundled_wheel(self.name, index.scratch)):
+        may_be_bundled = not is_local and (is_bundled or not index.url)
+        if may_be_bundled and (wheel := build_bundled_wheel(self.name, index.scratch)):
             self._add_local([wheel])
         own = [each.version for each in self._local if each.name == self.name]
         if fitting := list(self._requested.specifier.filter(own)):
@@ -71,7 +79,9 @@ class WheelCollector:
         elif own and not is_local:
             raise VersionNotBundled(self._requested, own[0])
         elif own:
-            raise _stop(f"{source} is not among the wheels here, which have {', '.join(sorted(set(own)))}")
+            raise _stop(
+                f"no local wheel matches {source}; the available versions are {', '.join(sorted(set(own)))}"
+            )
         else:
             self._check_origin(self.name)
 
@@ -89,10 +99,10 @@ class WheelCollector:
                 paths = self._wheels_for(machine, versions)
             except WheelResolutionError as error:
                 if not partial or (number == len(machines) and not found):
-                    advice = "Check names and index. Nothing is built on a node: give missing wheels by --find-links"
-                    more = "; --partial leaves such nodes out" if len(machines) > 1 and not partial else ""
+                    advice = "Check the name and index. Nodes build nothing, so pass missing wheels with --find-links"
+                    more = ", or skip these nodes with --partial" if len(machines) > 1 and not partial else ""
                     raise _stop(f"{error.message}\n{advice}{more}.") from None
-                note(f"left out: {error.message}")
+                note(f"skipped: {error.message}")
                 continue
             for path in paths:
                 found.setdefault(path, []).append(machine.name)
@@ -107,23 +117,29 @@ class WheelCollector:
                 requirement = Requirement(source)
             except InvalidRequirement:
                 raise exits.Stop(
-                    strip_control_chars(f"{source!r} is neither NAME, NAME==VERSION nor a path"), exits.USAGE
+                    strip_control_chars(
+                        f"{source!r} is not a valid source: use NAME, NAME==VERSION or a path"
+                    ),
+                    exits.USAGE,
                 ) from None
             if requirement.extras or requirement.marker or requirement.url:
                 raise exits.Stop(
-                    "a package is added without extras or markers: NAME or NAME==VERSION", exits.USAGE
+                    "extras, markers and URLs are not supported: use NAME or NAME==VERSION", exits.USAGE
                 )
             return requirement
         if "://" in source:
-            raise exits.Stop("fetch the wheel and name its file; or give NAME and --index-url", exits.USAGE)
+            raise exits.Stop(
+                "URLs are not supported: download the wheel and pass its path, or use NAME with --index-url",
+                exits.USAGE,
+            )
         if not path.exists():
-            raise exits.Stop(f"there is no file or folder {source}", exits.USAGE)
+            raise exits.Stop(f"no such file or folder: {source}", exits.USAGE)
         if (path / "pyproject.toml").exists():
             note(f"building {source}")
             path = self._index.build(path)
         paths = _wheels_in(path) if path.is_dir() else [path]
         if not paths:
-            raise exits.Stop(f"{source} has neither wheels nor a pyproject.toml", exits.USAGE)
+            raise exits.Stop(f"{source} contains no wheels and no pyproject.toml", exits.USAGE)
         self._folders += [path] if path.is_dir() else []
         own = find_package_wheel(self._add_local(paths), None)
         return Requirement(f"{own.name}=={own.version}")
@@ -186,19 +202,19 @@ class WheelCollector:
     def _check_origin(self, name: str) -> None:
         if name.startswith(_FIRST_PARTY_PREFIX) and not self._index.url:
             raise _stop(
-                f"{name} is not taken from a public index, where anybody may have published it. Say where it is, "
-                "by --find-links DIR or --index-url URL; one that comes with this program is also added by its name"
+                f"{name} is never downloaded from a public index, where anyone could have published it. Give its "
+                "location with --find-links DIR or --index-url URL. A bundled integration can also be added by name"
             )
 
     def _check_lock(self, path: Path) -> None:
         hashes = [each.sha256 for each in self._locked if each.file == path.name]
         if not hashes:
             raise _stop(
-                f"{path.name} is needed, and {self._lock} does not have it: add without --lock, or renew that"
+                f"{path.name} is required, but {self._lock} does not list it: update the lock file, or omit --lock"
             )
         if (found := sha256_of(path)) not in hashes:
-            text = f"{path.name} has the sha256 {found}, and {self._lock} says {hashes[0]}"
-            raise _stop(f"{text}: nothing was added; fetch the wheel that was locked")
+            text = f"{path.name} has the SHA-256 hash {found}, but {self._lock} lists {hashes[0]}"
+            raise _stop(f"{text}. Nothing was added. Use the wheel that the lock file lists")
 
 
 def _wheels_in(folder: Path) -> list[Path]:
@@ -214,7 +230,9 @@ def _read_lock_file(lock: Path) -> list[LockedWheel]:
     try:
         return read_lock(read_text(str(lock)), lock.parent)
     except ValueError as error:
-        raise exits.Stop(strip_control_chars(f"{lock} is no pylock.toml: {error}"), exits.USAGE) from None
+        raise exits.Stop(
+            strip_control_chars(f"{lock} is not a valid pylock.toml: {error}"), exits.USAGE
+        ) from None
 
 
 def _stop(text: str) -> exits.Stop:

@@ -10,19 +10,9 @@ from importlib.metadata import distribution
 
 import pytest
 
-from packages.build import build, names
+from packages.build import DESCRIBE, build, names
 from tests.packages import PACKAGES
 from tests.packages.wheel_folders import libraries_of
-
-DESCRIBE = """
-import json, sys
-sys.path.append(sys.argv[1])
-from importlib.metadata import entry_points
-from thaiyyal.contract.introspection import describe_all
-(entry,) = entry_points(group="thaiyyal.steps")
-entry.load()
-print(json.dumps(describe_all()))
-"""
 
 
 @pytest.mark.parametrize("name", names())
@@ -38,6 +28,9 @@ def test_a_wheel_is_complete_and_fully_documented(name, tmp_path):
         [sys.executable, "-ISc", DESCRIBE, tmp_path], capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stderr
+    assert done.stdout == (PACKAGES / name / "description.json").read_text(), (
+        f"regenerate it: python packages/build.py --describe {name}"
+    )
     manual = (PACKAGES / name / "README.md").read_text()
     for kind in json.loads(done.stdout).values():
         for title, described in kind.items():

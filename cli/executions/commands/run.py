@@ -12,7 +12,7 @@ import click
 
 from cli.common import exits
 from cli.common.approval_options import run_options
-from cli.common.files import print_source_warnings, read_workflow_file
+from cli.common.files import json_named_after_file, print_source_warnings, read_workflow_file
 from cli.common.node_calls import call_node
 from cli.common.options import (
     InputPairs,
@@ -89,11 +89,11 @@ ORDER = 40
 )
 @click.option(
     "--allow-http/--no-allow-http",
-    default=False,
+    default=None,
     help="With --local: let http steps make requests, https too.",
 )
 @click.option(
-    "--allow-localhost/--no-allow-localhost", default=False, help="With --local: loopback addresses."
+    "--allow-localhost/--no-allow-localhost", default=None, help="With --local: loopback addresses."
 )
 @click.option("--http-proxy", metavar="URL", help="With --local: a proxy for http steps, or `environment`.")
 @run_options
@@ -113,8 +113,8 @@ def command(
     sample_file: str | None,
     local: bool,
     modules: tuple[str, ...],
-    allow_http: bool,
-    allow_localhost: bool,
+    allow_http: bool | None,
+    allow_localhost: bool | None,
     http_proxy: str | None,
     addresses: list[str],
     as_json: bool,
@@ -136,7 +136,7 @@ def command(
     if file is not None:
         source = read_workflow_file(file)
         print_source_warnings(file, source)
-        text, inputs = source.json, apply_declared_types(pairs, source.value)
+        text, inputs = json_named_after_file(file, source), apply_declared_types(pairs, source.value)
     if sample_file is not None:
         others = {"--tag": tags, "--priority": priority is not None, "--key": key, "--no-wait": no_wait}
         others |= {

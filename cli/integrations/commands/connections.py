@@ -13,6 +13,7 @@ from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
+from cli.integrations import bundled
 from cli.integrations.connection_fields import is_secret, json_types_of, read_connection_fields
 from cli.ui.output import (
     abbreviate_list,
@@ -38,13 +39,13 @@ command = CommandGroup()
 def _field_options(function: F) -> F:
     """Add `--type` and the options whose values are passed to `read_connection_fields`."""
     for option in (
-        click.option("--unset", multiple=True, metavar="FIELD", help="Take this field away."),
+        click.option("--unset", multiple=True, metavar="FIELD", help="Remove this field. Can be repeated."),
         click.option(
             "--ask",
             "prompted",
             multiple=True,
             metavar="FIELD",
-            help="Ask for it without showing it; without a terminal, read it from standard input.",
+            help="Prompt for this field with hidden input. Without a terminal, read it from standard input.",
         ),
         click.option(
             "-f",
@@ -52,9 +53,13 @@ def _field_options(function: F) -> F:
             "written",
             multiple=True,
             metavar="FIELD=VALUE",
-            help="@FILE reads the value from a file, @- from standard input; @@ is a plain @.",
+            help="Set a field. @FILE reads the value from a file, @- from standard input, and @@ is a literal @.",
         ),
-        click.option("--type", metavar="TYPE", help="Of a new one: `connections types` lists them."),
+        click.option(
+            "--type",
+            metavar="TYPE",
+            help="The type of a new connection. `connections types` lists the types.",
+        ),
     ):
         function = option(function)
     return function
@@ -71,18 +76,17 @@ def set_command(
 ) -> None:
     """Create a connection, or update some of its fields.
 
-    \b
-      thaiyyal-node connections set shop --type postgres \\
-        -f host=db.example.com -f database=shop -f user=etl --ask password
-      thaiyyal-node connections set shop -f password=@password.txt
-      thaiyyal-node connections set billing --type http \\
-        -f base_url=https://example.com/v1 --ask token
-
     If you change the destination (host, port, tls, …), you must enter the secrets again.
+
+    \b
+    Example:
+      thaiyyal-node connections set shop --type postgres -f host=db.example.com -f user=etl --ask password
+      thaiyyal-node connections set shop -f password=@password.txt
+      thaiyyal-node connections set billing --type http -f base_url=https://example.com/v1 --ask token
     """
     fields = read_connection_fields(_type_for(addresses, name, type), **given)
     saved = call_node(addresses, lambda client: client.connections.set(name, fields, type=type))
-    report_result(f"kept; try it with: thaiyyal-node connections test {name}", asdict(saved), as_json=as_json)
+    report_result(f"saved; to test it: thaiyyal-node connections test {name}", asdict(saved), as_json=as_json)
 
 
 @command.command("test")
@@ -96,13 +100,17 @@ def test_command(
     """Test a connection from every node that runs steps.
 
     The exit status is 1 if the test fails on any node. Give fields to test a change without saving it.
+
+    \b
+    Example:
+      thaiyyal-node connections test shop
     """
     fields = read_connection_fields(_type_for(addresses, name, type), **given) if any(given.values()) else {}
     found = call_node(addresses, lambda client: client.connections.test(name, fields, type=type))
     if as_json:
         print_json(asdict(found))
     elif not found.nodes:
-        note("no node that runs steps is up: thaiyyal-node cluster members")
+        note("no running node can run steps; see thaiyyal-node cluster members")
     else:
         for each in found.nodes:
             failed = f"failed at {each.field}" if each.field else "failed"
@@ -113,16 +121,21 @@ def test_command(
 
 
 @command.command("list")
-@click.option("--type", metavar="TYPE", help="Only those of this type.")
+@click.option("--type", metavar="TYPE", help="List only connections of this type.")
 @node_option
 @json_option
 def list_command(type: str | None, addresses: list[str], as_json: bool) -> None:
-    """Show the connections, who uses them, and their last errors."""
+    """List the connections, what uses them, and their last errors.
+
+    \b
+    Example:
+      thaiyyal-node connections list --type postgres
+    """
     found = call_node(addresses, lambda client: client.connections.list(type=type))
     if as_json:
         print_json([asdict(each) for each in found])
     elif not found:
-        note("no connections yet; keep one with: thaiyyal-node connections set NAME --type TYPE")
+        note("no connections yet; to create one: thaiyyal-node connections set NAME --type TYPE")
     else:
         rows = [
             (
@@ -142,7 +155,12 @@ def list_command(type: str | None, addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def show_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Show a connection and its fields, with secrets hidden."""
+    """Show a connection and its fields, with secrets hidden.
+
+    \b
+    Example:
+      thaiyyal-node connections show shop
+    """
     found = call_node(addresses, lambda client: client.connections.get(name))
     if as_json:
         print_json(asdict(found))
@@ -150,7 +168,7 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
     since = f"changed {age_text(found.changed_at)}" if found.changed_at else "in a node's --http-clients file"
     lines = [f"{found.name}: {found.type}, {since}"]
     lines += [f"  {field} = {value_text(value)}" for field, value in found.fields.items()]
-    lines += [f"  {field} = [secret]" for field in found.secrets]
+    lines += [f"  {field} = [secret]" for field in found.secrets if field not in found.fields]
     lines += [f"allowed: {', '.join(found.allowed)}"] * bool(found.allowed)
     lines += [f"used by: {', '.join(_users(found)) or 'no registered workflow or schedule'}"]
     lines += [f"last error: {_error(found)}"] * bool(found.last_error)
@@ -160,18 +178,19 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
 @command.command("allow")
 @click.argument("name")
 @click.argument("places", nargs=-1, required=True)
-@click.option("--remove", is_flag=True, help="Take these back.")
+@click.option("--remove", is_flag=True, help="Remove these destinations from the allowlist.")
 @change_request_options
 @node_option
 @json_option
 def allow_command(
     name: str, places: Sequence[str], remove: bool, addresses: list[str], as_json: bool
 ) -> None:
-    """Allow a connection to access a private HOST:PORT or a node folder.
+    """Allow a connection to access a private HOST:PORT or a folder on the nodes.
 
     This requires a cluster admin.
 
     \b
+    Example:
       thaiyyal-node connections allow shop db.internal:5432
       thaiyyal-node connections allow stock /data/stock
     """
@@ -184,13 +203,19 @@ def allow_command(
 
 @command.command("delete")
 @click.argument("name")
-@click.option("--force", is_flag=True, help="Also if a workflow or schedule uses it.")
+@click.option("--force", is_flag=True, help="Delete it even if a workflow or schedule uses it.")
 @change_request_options
 @node_option
-def remove_command(name: str, force: bool, addresses: list[str]) -> None:
-    """Remove a connection. Steps that use it will fail."""
+@json_option
+def delete_command(name: str, force: bool, addresses: list[str], as_json: bool) -> None:
+    """Delete a connection. Steps that use it will fail.
+
+    \b
+    Example:
+      thaiyyal-node connections delete shop
+    """
     call_node(addresses, lambda client: client.connections.remove(name, force=force))
-    note("removed")
+    report_result(f"deleted {name}", {"name": name, "deleted": True}, as_json=as_json)
 
 
 @command.command("types")
@@ -198,7 +223,13 @@ def remove_command(name: str, force: bool, addresses: list[str]) -> None:
 @node_option
 @json_option
 def types_command(type: str | None, addresses: list[str], as_json: bool) -> None:
-    """List connection types, or show the fields of one."""
+    """List connection types, or show the fields of one.
+
+    \b
+    Example:
+      thaiyyal-node connections types
+      thaiyyal-node connections types http
+    """
     if type is not None:
         found = _type_named(addresses, type)
         if as_json:
@@ -218,7 +249,7 @@ def types_command(type: str | None, addresses: list[str], as_json: bool) -> None
         )
         for each in types
     ]
-    print_table(("TYPE", "PACKAGE", "WHAT IT IS"), rows, whole=("TYPE",))
+    print_table(("TYPE", "PACKAGE", "DESCRIPTION"), rows, whole=("TYPE",))
 
 
 def _print_fields(type: ConnectionType) -> None:
@@ -232,7 +263,7 @@ def _print_fields(type: ConnectionType) -> None:
         default = "" if schema.get("default") in (None, "") else value_text(schema["default"])
         is_required = name in type.schema.get("required", ())
         rows.append((name, takes, "required" if is_required else default, schema.get("description", "")))
-    print_table(("FIELD", "TAKES", "DEFAULT", "WHAT IT IS"), rows, whole=("FIELD",))
+    print_table(("FIELD", "TYPE", "DEFAULT", "DESCRIPTION"), rows, whole=("FIELD",))
 
 
 def _type_for(addresses: list[str], name: str, type: str | None) -> ConnectionType:
@@ -241,7 +272,7 @@ def _type_for(addresses: list[str], name: str, type: str | None) -> ConnectionTy
     except ApiError as error:
         if error.code != "not_found":
             raise
-        text = f"there is no connection {name} yet: say its --type (`thaiyyal-node connections types`)"
+        text = f"the connection {name} does not exist; create it with --type (see `thaiyyal-node connections types`)"
         raise exits.Stop(text, exits.REFUSED) from None
     return _type_named(addresses, type)
 
@@ -249,14 +280,22 @@ def _type_for(addresses: list[str], name: str, type: str | None) -> ConnectionTy
 def _type_named(addresses: list[str], name: str) -> ConnectionType:
     types = {each.name: each for each in call_node(addresses, lambda client: client.connections.types())}
     if name not in types:
-        advice = f"take one of {', '.join(types)}, or add its package by `thaiyyal-node integrations add`"
-        raise exits.Stop(f"no package has the type {name}; {advice}", exits.REFUSED)
+        if integration := bundled.for_connection_type(name):
+            text = (
+                f"the connection type {name} needs the {integration.name} integration, which is not installed"
+            )
+            raise exits.Stop(f"{text}: run `{integration.add_command}`", exits.REFUSED)
+        advice = f"use one of {', '.join(types)}, or add the integration that provides it"
+        similar = bundled.closest(name)
+        if similar and (offered := ", ".join(similar.contents["connections"])):
+            advice += f" (`{similar.add_command}` provides {offered})"
+        raise exits.Stop(f"unknown connection type {name}; {advice}", exits.REFUSED)
     return types[name]
 
 
 def _users(connection: StoredConnection) -> list[str]:
     by = connection.used_by
-    others = [f"{by['others']} not named here"] * bool(by["others"])
+    others = [f"{by['others']} more"] * bool(by["others"])
     return [*by["workflows"], *(f"schedule {name}" for name in by["schedules"]), *others]
 
 

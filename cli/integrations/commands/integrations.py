@@ -1,18 +1,24 @@
-"""Add, list, remove or create integration packages (Python wheels)."""
+"""List, add and delete integrations, or create your own.
+
+An integration is a Python package with the steps, connection types and triggers for one system, such as PostgreSQL.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
 
 import click
 
+from cli.aliases import invoked_by_old_name
 from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
-from cli.common.node_calls import call_node
+from cli.common.node_calls import WAIT_FOR_DIAGNOSIS, call_node
 from cli.common.options import json_option, node_option
+from cli.integrations import bundled
 from cli.integrations.package_scaffold import new_command
 from cli.integrations.package_upload import add_package
 from cli.ui.output import (
@@ -26,6 +32,7 @@ from cli.ui.output import (
     size_text,
 )
 from thaiyyal.api.integrations.packages import Package
+from thaiyyal.errors import ApiError, Unreachable, Untrusted
 
 SECTION = "Build"
 ORDER = 30
@@ -44,21 +51,25 @@ command.add_command(new_command)
     multiple=True,
     metavar="DIR",
     type=click.Path(exists=True, file_okay=False, path_type=Path),
-    help="Wheels that go before those of an index; may be repeated.",
+    help="A folder of wheels to use in preference to the package index. Can be repeated.",
 )
 @click.option(
     "--index-url",
     metavar="URL",
-    help="The index to ask, in the place of PyPI. The cluster never hears of it.",
+    help="The package index to use instead of the one in your pip or uv settings. It is never sent to the cluster.",
 )
-@click.option("--no-index", is_flag=True, help="Ask no index.")
+@click.option("--no-index", is_flag=True, help="Do not use any package index.")
 @click.option(
     "--lock",
     metavar="FILE",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Only wheels that this pylock.toml has, with its hashes.",
+    help="Use only the wheels that this pylock.toml lists, and verify their hashes.",
 )
-@click.option("--partial", is_flag=True, help="Also if some nodes have no build; they get no steps of it.")
+@click.option(
+    "--partial",
+    is_flag=True,
+    help="Add the integration even if some nodes have no compatible wheel. Those nodes do not run its steps.",
+)
 @change_request_options
 @node_option
 @json_option
@@ -72,25 +83,59 @@ def add_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Add a package and its dependencies to every node, without restarts.
+    """Install an integration and its dependencies on every node, without restarts.
 
-    SOURCE is NAME or NAME==VERSION, a wheel, a folder of wheels, or a folder with a pyproject.toml, which is built
-    locally. Add the same version again to supply wheels for another Python version or processor, or to repair damaged
-    ones.
+    SOURCE is the name of a bundled integration (see `thaiyyal-node integrations list`). It can also be NAME or
+    NAME==VERSION of a package on an index, a wheel, a folder of wheels, or a folder with a pyproject.toml, which is
+    built locally. Add the same version again to supply wheels for another Python version or CPU architecture.
 
-    The exit status is 1 if a live node does not have the package afterwards.
+    The exit status is 1 if a running node does not have the integration afterwards.
+
+    \b
+    Example:
+      thaiyyal-node integrations add postgres
+      thaiyyal-node integrations add ./acme
     """
-    package = add_package(
-        addresses, source, folders=folders, index_url=index_url, no_index=no_index, lock=lock, partial=partial
-    )
-    has = "; ".join(
+    installed = call_node(addresses, lambda client: client.packages.list())
+    # With the old command name, a short name such as `slack` still means a package on an index.
+    is_elsewhere = invoked_by_old_name() or _names_other_package(source, folders, index_url)
+    integration = None if is_elsewhere else _by_short_name(source, installed)
+    if integration is not None:
+        source = "==".join([integration.package, *source.split("==")[1:]])
+    if (
+        integration is not None
+        and source in (integration.package, integration.pin)
+        and not (folders or lock)
+        and any(each.pin == integration.pin and not each.lacking for each in installed)
+    ):
+        package = call_node(addresses, lambda client: client.packages.get(integration.pin))
+    else:
+        try:
+            package = add_package(
+                addresses,
+                source,
+                folders=folders,
+                index_url=index_url,
+                no_index=no_index,
+                lock=lock,
+                partial=partial,
+                is_bundled=integration is not None,
+            )
+        except exits.Stop as error:
+            if suggestion := _suggestion(source):
+                raise exits.Stop(f"{error.message}\n{suggestion}", error.exit_code) from None
+            raise
+        except ApiError as error:
+            if error.code == "package_invalid":
+                error.what_to_do = _suggestion(source) or error.what_to_do
+            raise
+    state = "already installed" if any(each.pin == package.pin for each in installed) else "installed"
+    contents = "; ".join(
         f"{kind} {abbreviate_list(names)}" for kind in _KINDS if (names := getattr(package, kind))
     )
-    report_result(
-        f"{package.pin} is on {_ready(package)} nodes: {one_line(has)}", _object(package), as_json=as_json
-    )
-    for node, reason in package.lacking.items():
-        note(f"{node} lacks it: {one_line(reason)}")
+    text = f"{package.pin} is {state} on {_ready(package)} nodes: {one_line(contents)}"
+    report_result(text, _object(package), as_json=as_json)
+    _note_lacking_nodes(package)
     if package.lacking and not partial:
         raise SystemExit(exits.NOT_OK)
 
@@ -99,12 +144,169 @@ def add_command(
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool) -> None:
-    """List package versions and how many nodes have each."""
-    packages = call_node(addresses, lambda client: client.packages.list())
+    """List the bundled integrations, and show which integrations are installed.
+
+    If no node is running, only the bundled integrations are listed.
+
+    \b
+    Example:
+      thaiyyal-node integrations list
+    """
+    if invoked_by_old_name():
+        _list_packages(call_node(addresses, lambda client: client.packages.list()), as_json=as_json)
+        return
+    packages: Sequence[Package] | None = None
+    try:
+        packages = call_node(addresses, lambda client: client.packages.list(), retry=WAIT_FOR_DIAGNOSIS)
+    except Untrusted:
+        raise
+    except Unreachable as error:
+        footer = f"Cannot show which integrations are installed, because no node responds: {error}"
+    else:
+        footer = "To install an integration: thaiyyal-node integrations add NAME"
+    if as_json:
+        print_json(
+            {
+                "packages": None if packages is None else list(map(_object, packages)),
+                "bundled": [_bundled_object(each, packages) for each in bundled.integrations().values()],
+            }
+        )
+    else:
+        print_table(("NAME", "VERSION", "STATUS", "DESCRIPTION"), _rows(packages), whole=("NAME", "STATUS"))
+    if packages is None or not as_json:
+        note(footer)
+
+
+@command.command("show")
+@click.argument("name", metavar="NAME[==VERSION]")
+@click.option(
+    "--lock", "as_lock", is_flag=True, help="Print a pylock.toml that lists every wheel with its hash."
+)
+@node_option
+@json_option
+def show_command(name: str, as_lock: bool, addresses: list[str], as_json: bool) -> None:
+    """Show an integration's steps and dependencies, its status on each node, and what uses it.
+
+    A bundled integration can be shown before it is installed.
+
+    \b
+    Example:
+      thaiyyal-node integrations show postgres
+    """
+    integration = None if invoked_by_old_name() or as_lock else bundled.integrations().get(name)
+    try:
+        name = _package_name(addresses, name)
+        package = call_node(addresses, lambda client: client.packages.get(name))
+    except (ApiError, Unreachable) as error:
+        is_absent = isinstance(error, ApiError) and error.code == "not_found"
+        if integration is None or not (is_absent or type(error) is Unreachable):
+            raise
+        _show_bundled(integration, installed=False if is_absent else None, as_json=as_json)
+        return
+    if as_lock:
+        click.echo(package.lock, nl=False)
+        return
+    if as_json:
+        print_json(_object(package))
+        return
+    rows = [
+        ("package", package.pin, package.summary),
+        ("added", age_text(package.added_at), f"by {package.added_by}"),
+        *_content_rows(package.described or {}),
+    ]
+    libraries = {f"{each['name']}=={each['version']}": each["license"] for each in package.wheels or ()}
+    rows += [("library", pin, licence) for pin, licence in libraries.items() if pin != package.pin]
+    rows += [("node", each.node, each.state) for each in package.nodes]
+    needs = package.needed_by or ()
+    rows += [("needed by", each["name"], f"{each['kind']} of tenant {each['tenant']}") for each in needs]
+    if more := (package.needed_total or 0) - len(needs):
+        rows.append(("needed by", f"{more} more", ""))
+    print_table(("KIND", "NAME", "DETAILS"), rows, whole=("NAME",))
+    _note_lacking_nodes(package)
+
+
+@command.command("delete")
+@click.argument("name", metavar="NAME[==VERSION]")
+@click.option(
+    "--drop-versions",
+    is_flag=True,
+    help="Also delete the old workflow versions that use it, in all tenants. You can then no longer roll back to them.",
+)
+@change_request_options
+@node_option
+@json_option
+def delete_command(name: str, drop_versions: bool, addresses: list[str], as_json: bool) -> None:
+    """Uninstall a version of an integration from every node, unless it is in use.
+
+    \b
+    Example:
+      thaiyyal-node integrations delete postgres
+    """
+    name = _package_name(addresses, name)
+    call_node(addresses, lambda client: client.packages.remove(name, drop_versions=drop_versions))
+    report_result(f"deleted {name}", {"name": name, "deleted": True}, as_json=as_json)
+
+
+def _by_short_name(source: str, installed: Sequence[Package]) -> bundled.BundledIntegration | None:
+    """Return the bundled integration for `NAME` or `NAME==VERSION`, unless an installed package has that name."""
+    name = source.partition("==")[0].lower()
+    return None if any(each.name == name for each in installed) else bundled.integrations().get(name)
+
+
+def _names_other_package(source: str, folders: Sequence[Path], index_url: str | None) -> bool:
+    """Return whether the arguments select the user's own package, which may be named like a bundled integration."""
+    name, has_version, _ = source.lower().partition("==")
+    wheels = (wheel.name.lower() for folder in folders for wheel in folder.glob("*.whl"))
+    return (
+        bool(has_version and index_url)
+        or any(each.startswith(f"{name}-") for each in wheels)
+        or (name in bundled.integrations() and _is_package_folder(Path(source)))
+    )
+
+
+def _is_package_folder(path: Path) -> bool:
+    return (path / "pyproject.toml").exists() or any(path.glob("*.whl"))
+
+
+def _package_name(addresses: list[str], name: str) -> str:
+    """Replace the short name of a bundled integration with its package name, and keep any `==VERSION`."""
+    if invoked_by_old_name() or _by_short_name(name, ()) is None:
+        return name
+    installed = call_node(addresses, lambda client: client.packages.list(), retry=WAIT_FOR_DIAGNOSIS)
+    integration = _by_short_name(name, installed)
+    return name if integration is None else "==".join([integration.package, *name.split("==")[1:]])
+
+
+def _suggestion(source: str) -> str:
+    """Return advice for a name that could not be added, or "" for a path or a bundled package."""
+    name = source.partition("==")[0]
+    if not name.replace("-", "_").isidentifier() or Path(source).exists() or bundled.for_package(name):
+        return ""
+    if similar := bundled.closest(name):
+        return f"Did you mean the bundled integration {similar.name}? Run `{similar.add_command}`."
+    return f"{name} is not a bundled integration. `thaiyyal-node integrations list` shows them."
+
+
+def _rows(packages: Sequence[Package] | None) -> list[tuple[str, str, str, str]]:
+    """Return a row for each installed version, followed by the bundled versions that are not installed."""
+    rows = []
+    for each in packages or ():
+        integration = bundled.for_package(each.name)
+        is_everywhere = all(node.state == "ready" for node in each.nodes)
+        status = "installed" if is_everywhere else f"installed on {_ready(each)} nodes"
+        rows.append((integration.name if integration else each.name, each.version, status, each.summary))
+    pins = {each.pin for each in packages or ()}
+    status = "bundled" if packages is None else "available"
+    missing = [each for each in bundled.integrations().values() if each.pin not in pins]
+    return rows + [(each.name, each.version, status, each.summary) for each in missing]
+
+
+def _list_packages(packages: Sequence[Package], *, as_json: bool) -> None:
+    """Print the output of the old command name, which lists only installed packages."""
     if as_json:
         print_json({"packages": list(map(_object, packages))})
     elif not packages:
-        note("no packages; add one: thaiyyal-node integrations add NAME")
+        note("No packages are installed. To see the bundled ones: thaiyyal-node integrations list")
     else:
         rows = [
             (
@@ -123,52 +325,42 @@ def list_command(addresses: list[str], as_json: bool) -> None:
         )
 
 
-@command.command("show")
-@click.argument("name", metavar="NAME[==VERSION]")
-@click.option("--lock", "as_lock", is_flag=True, help="Print its pylock.toml: every wheel with its hash.")
-@node_option
-@json_option
-def show_command(name: str, as_lock: bool, addresses: list[str], as_json: bool) -> None:
-    """Show a package's contents, its status on each node, and what uses it."""
-    package = call_node(addresses, lambda client: client.packages.get(name))
-    if as_lock:
-        click.echo(package.lock, nl=False)
-        return
+def _show_bundled(integration: bundled.BundledIntegration, *, installed: bool | None, as_json: bool) -> None:
     if as_json:
-        print_json(_object(package))
-        return
-    rows = [
-        ("package", package.pin, package.summary),
-        ("added", age_text(package.added_at), f"by {package.added_by}"),
+        print_json(
+            _bundled_object(integration, None if installed is None else ())
+            | {"described": integration.contents}
+        )
+    else:
+        rows = [("package", integration.pin, integration.summary), *_content_rows(integration.contents)]
+        print_table(("KIND", "NAME", "DETAILS"), rows, whole=("NAME",))
+    status = "No node responds" if installed is None else f"{integration.name} is not installed"
+    note(f"{status}. To install the integration: {integration.add_command}")
+
+
+def _content_rows(described: Mapping[str, Any]) -> list[tuple[str, str, str]]:
+    return [
+        (word, name, described[kind][name]["does"].partition("\n")[0])
+        for kind, word in _KINDS.items()
+        for name in sorted(described[kind])
     ]
-    for kind, word in _KINDS.items():
-        described = (package.described or {})[kind]
-        rows += [(word, each, described[each]["does"].partition("\n")[0]) for each in sorted(described)]
-    libraries = {f"{each['name']}=={each['version']}": each["license"] for each in package.wheels or ()}
-    rows += [("library", pin, licence) for pin, licence in libraries.items() if pin != package.pin]
-    rows += [("node", each.node, each.state) for each in package.nodes]
-    needs = package.needed_by or ()
-    rows += [("needed by", each["name"], f"{each['kind']} of tenant {each['tenant']}") for each in needs]
-    if more := (package.needed_total or 0) - len(needs):
-        rows.append(("needed by", f"{more} more", ""))
-    print_table(("WHAT", "NAME", "ABOUT"), rows, whole=("NAME",))
+
+
+def _bundled_object(
+    integration: bundled.BundledIntegration, packages: Sequence[Package] | None
+) -> dict[str, Any]:
+    return {
+        "name": integration.name,
+        "package": integration.package,
+        "version": integration.version,
+        "summary": integration.summary,
+        "installed": None if packages is None else any(each.pin == integration.pin for each in packages),
+    }
+
+
+def _note_lacking_nodes(package: Package) -> None:
     for node, reason in package.lacking.items():
-        note(f"{node} lacks it: {one_line(reason)}")
-
-
-@command.command("delete")
-@click.argument("name", metavar="NAME[==VERSION]")
-@click.option(
-    "--drop-versions",
-    is_flag=True,
-    help="With the old versions of workflows that have it, in all tenants; no rollback leads to them any more.",
-)
-@change_request_options
-@node_option
-def remove_command(name: str, drop_versions: bool, addresses: list[str]) -> None:
-    """Remove a package version from every node, unless it is in use."""
-    call_node(addresses, lambda client: client.packages.remove(name, drop_versions=drop_versions))
-    note(f"{name} is removed")
+        note(f"not installed on {node}: {one_line(reason)}")
 
 
 def _ready(package: Package) -> str:

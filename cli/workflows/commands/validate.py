@@ -1,7 +1,12 @@
 """Check workflow files, and list each problem with its line.
 
-Nothing is run, and no node is needed. With --cluster, a node also checks whether it could run the workflows now. The
-exit status is 1 if a file has a problem other than a warning.
+No workflow is run, and no node is needed. The steps of the bundled integrations are known, and so are the Python steps
+of the current project. With --cluster, a node also checks whether it could run the workflows now. The exit status is 1
+if a file has a problem other than a warning.
+
+\b
+Example:
+  thaiyyal-node validate workflows/order.json
 """
 
 from __future__ import annotations
@@ -16,16 +21,18 @@ import click
 from cli.common import exits
 from cli.common.files import InvalidDocumentFile, read_workflow_file
 from cli.common.options import complete_file_path, json_option, node_option
+from cli.ui.hints import with_program_name
 from cli.ui.output import err_console, out_console, print_json
 from node.language.loading.json_positions import TextPosition
 
 if TYPE_CHECKING:
+    from node.errors import Problem
     from node.language.loading.source import WorkflowSource
 
 SECTION = "Everyday commands"
 ORDER = 50
 
-_CLUSTER_ADVICE = {"advice": "With --cluster a node checks it."}
+_CLUSTER_ADVICE = {"advice": "Use --cluster to check it against the packages of a cluster."}
 
 
 @click.command()
@@ -33,12 +40,16 @@ _CLUSTER_ADVICE = {"advice": "With --cluster a node checks it."}
     "files", metavar="WORKFLOW.json...", nargs=-1, required=True, shell_complete=complete_file_path
 )
 @click.option(
-    "--load", "modules", metavar="MODULE", multiple=True, help="A Python module with step types of your own."
+    "--load",
+    "modules",
+    metavar="MODULE",
+    multiple=True,
+    help="Import a Python module that defines step types. Can be repeated.",
 )
 @click.option(
     "--cluster",
     is_flag=True,
-    help="Check as the cluster would start it: with its packages, modules, secrets, queues and rules.",
+    help="Validate on the cluster, against its integrations, modules, secrets, queues and policies.",
 )
 @node_option
 @json_option
@@ -47,7 +58,7 @@ def command(
 ) -> None:
     if cluster and modules:
         raise click.UsageError(
-            "--cluster checks with the modules that the nodes have loaded: leave out --load"
+            "--load cannot be combined with --cluster, which uses the modules that the nodes have loaded"
         )
     check = partial(_validate_on_cluster, addresses) if cluster else _local_validator(modules)
     reports: list[dict[str, Any]] = []
@@ -76,22 +87,30 @@ def command(
 
 def _local_validator(modules: tuple[str, ...]) -> Callable[[str], Mapping[str, Any]]:
     """Return a function that validates a workflow in this process, and responds in the same format as a node."""
+    from cli.executions.local_packages import LocalPackages, unavailable_pin_message
     from cli.executions.local_run import load_user_types
+    from cli.integrations import bundled
+    from cli.project.layout import find_project
     from node.coordinator.payload_validation import check_payload
     from node.language.packages.pins import PACKAGE_STEP_HINT
 
-    user_types = load_user_types(modules)
+    user_types, packages = load_user_types(modules), LocalPackages(find_project())
+
+    def explained(payload: str, problem: Problem) -> dict[str, Any]:
+        if unavailable := unavailable_pin_message(payload, problem.path):
+            return asdict(problem) | {"message": unavailable} | _CLUSTER_ADVICE
+        return asdict(problem) | (_CLUSTER_ADVICE if PACKAGE_STEP_HINT in problem.message else {})
 
     def check(payload: str) -> Mapping[str, Any]:
-        report = check_payload(payload, user_types)
+        report = check_payload(payload, user_types, packages=packages.descriptions_for(payload, user_types))
+        pins = report.plan.definition.packages if report.plan else ()
+        integrations = [each.name for each in map(bundled.for_package, pins) if each]
         return {
             "valid": report.valid,
             "steps_total": report.steps_total,
-            "problems": [
-                asdict(each) | (_CLUSTER_ADVICE if PACKAGE_STEP_HINT in each.message else {})
-                for each in report.problems
-            ],
+            "problems": [explained(payload, each) for each in report.problems],
             "warnings": [{"path": found.path, "message": found.message} for found in report.warnings],
+            **({"integrations": integrations} if integrations else {}),
         }
 
     return check
@@ -114,7 +133,7 @@ def _with_locations(file: str, source: WorkflowSource, response: Mapping[str, An
 
     report = {
         "file": file,
-        **{key: response[key] for key in ("valid", "runs", "steps_total") if key in response},
+        **{key: response[key] for key in ("valid", "runs", "steps_total", "integrations") if key in response},
     }
     for key in ("problems", "obstacles", "warnings", "unchecked"):
         if key in response:
@@ -133,8 +152,15 @@ def _show(report: Mapping[str, Any], *, is_workflow: bool) -> None:
 
     if report["valid"] and is_workflow:
         count = report["steps_total"]
-        runs = {None: "", True: "; it runs", False: "; it would not run at present"}[report.get("runs")]
+        runs = {None: "", True: "; ready to run", False: "; cannot run on this cluster now"}[
+            report.get("runs")
+        ]
         out_console().print(f"{report['file']}: valid, {count} step{'' if count == 1 else 's'}{runs}")
+    for name in report.get("integrations", ()):
+        advice = with_program_name(f"thaiyyal-node integrations add {name}")
+        out_console().print(
+            f"{report['file']}: uses the {name} integration; to add it to a cluster: {advice}"
+        )
     for found in (*report["problems"], *report.get("obstacles", ())):
         line(found, f"{found['path'] or 'workflow'}: ")
     for found in (*report["warnings"], *report.get("unchecked", ())):

@@ -172,7 +172,9 @@ class _Loader:
                 )
             else:
                 hint = missing_integration_hint(type_name, self.types_like(type_name))
-                hint = hint or self.hint(type_name, self.types_like(type_name)) or package_step_hint(type_name)
+                hint = (
+                    hint or self.hint(type_name, self.types_like(type_name)) or package_step_hint(type_name)
+                )
                 hint = hint or "; GET /v1/step-types lists the types"
                 self.problem(f"{path}.type", f"unknown step type {_quote(type_name)}{hint}")
             return None

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import msgspec
 
@@ -19,8 +19,14 @@ from node.language.values import Value
 from node.worker.hosts.package_errors import hides_possible_write
 from node.worker.hosts.package_meters import unreported_meters
 from node.worker.messages import FromCalls, Stream, ToCalls, split_calls
-from node.worker.python_steps.user_steps import RunnerStepContext, current_attempt, from_result, to_plain
-from node.worker.runtime.attempts import RunnerOutbox, RunningAttempt
+from node.worker.python_steps.user_steps import (
+    CurrentAttempt,
+    RunnerStepContext,
+    current_attempt,
+    from_result,
+    to_plain,
+)
+from node.worker.runtime.attempts import RunningAttempt
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
 from thaiyyal.host import wire
 from thaiyyal.step_types import StepFailed as UserStepFailed
@@ -28,14 +34,20 @@ from thaiyyal.step_types import StepFailed as UserStepFailed
 _CERTIFICATE_FIELDS: Final = ("spiffe_id", "certificate_pem", "key_pem", "authorities_pem", "expires_at")
 
 
+class CallOutbox(Protocol):
+    """Takes the frames for package hosts: the runner's socket to its node, or a host of `run --local`."""
+
+    def send(self, message: FromCalls) -> None: ...
+
+
 class PackageCalls:
     """Tracks the pending package calls of one runner."""
 
-    def __init__(self, outbox: RunnerOutbox) -> None:
+    def __init__(self, outbox: CallOutbox) -> None:
         self._outbox = outbox
         self._loop: asyncio.AbstractEventLoop | None = None
         self._calls: dict[
-            int, tuple[asyncio.Future[tuple[int, bytes]], RunningAttempt, RunnerStepContext]
+            int, tuple[asyncio.Future[tuple[int, bytes]], CurrentAttempt, RunnerStepContext]
         ] = {}
         self._failed_requests: dict[int, set[str]] = {}  # The error codes that `ctx` raised, for each call.
         self._unsent: list[tuple[int, int, bytes]] = []
@@ -45,8 +57,20 @@ class PackageCalls:
         """Implement `Services.call_package`. On cancellation, the node stops the call in the host."""
         attempt = current_attempt.get()
         assert isinstance(attempt, RunningAttempt)
-        attempt.step, ticket = step.id, attempt.ticket
-        name, takes = attempt.loaded.hosted[step.id]
+        pin = attempt.loaded.plan.definition.package_of(step)
+        return await self.call(attempt, attempt.ticket, step, inputs, (pin, *attempt.loaded.hosted[step.id]))
+
+    async def call(
+        self,
+        attempt: CurrentAttempt,
+        ticket: int,
+        step: Step,
+        inputs: Sequence[Value],
+        target: tuple[str, str, str],
+    ) -> Value:
+        """Run a step in a host. `target` is the package's pin, the step type, and which inputs that type takes."""
+        attempt.step = step.id
+        pin, name, takes = target
         context = RunnerStepContext(step.id, (), {}, attempt)
         given = [to_plain(value) for value in (inputs if takes == "all" else inputs[: takes == "first"])]
         data = {field: to_plain(value) for field, value in step.data.items()} if step.data else {}
@@ -62,7 +86,6 @@ class PackageCalls:
             del self._calls[ticket], self._failed_requests[ticket]
         if kind == wire.RESULT:
             result = unpack(body)
-            pin = attempt.loaded.plan.definition.package_of(step)
             for meter, amount in unreported_meters(pin, result).items():
                 # A metering limit must not fail a step that meters nothing itself.
                 with suppress(UserStepFailed):
@@ -108,13 +131,15 @@ class PackageCalls:
             response, attempt, context = call
             try:
                 if kind == wire.SAY:
-                    self._on_host_message(attempt, context, unpack(body))
+                    self._on_host_message(ticket, attempt, context, unpack(body))
                 else:
                     response.set_result((kind, body))
             except Exception as error:
                 response.set_exception(error)
 
-    def _on_host_message(self, attempt: RunningAttempt, context: RunnerStepContext, message: Any) -> None:
+    def _on_host_message(
+        self, ticket: int, attempt: CurrentAttempt, context: RunnerStepContext, message: Any
+    ) -> None:
         match message:
             case ["log", *line]:
                 attempt.report_log(*msgspec.convert(line, tuple[Stream, str, dict[str, Any]]))
@@ -130,11 +155,11 @@ class PackageCalls:
             case ["hide", *leaked]:  # sent by the node; see leak_detector.py
                 for name, text in leaked:
                     attempt.hide(name, text)
-            case ["connects", str(host)]:
+            case ["connects", str(host)] if isinstance(attempt, RunningAttempt):
                 attempt.record_connection(host)
             case ["ask", int(request_number), str(what), resource]:
                 task = asyncio.create_task(
-                    self._serve_request(attempt.ticket, context, request_number, what, resource)
+                    self._serve_request(ticket, context, request_number, what, resource)
                 )
                 self._request_tasks.add(task)
                 task.add_done_callback(self._request_tasks.discard)

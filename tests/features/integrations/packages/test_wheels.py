@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import errno
+import os
 import time
 import tomllib
 import zipfile
@@ -267,6 +268,43 @@ def test_an_https_index_gets_its_credentials_once_its_ca_is_trusted(tmp_path, ga
         monkeypatch.setenv("SSL_CERT_FILE", "ca.pem")
         monkeypatch.setenv("UV_DEFAULT_INDEX", f"ours={url}")
         assert own.name in gather("acme", is_off=False)
+
+
+@pytest.fixture
+def settings_folder(tmp_path, monkeypatch):
+    """Return the user's configuration folder, and hide the index settings of this machine's environment."""
+    for name in [each for each in os.environ if each.startswith(("PIP_", "UV_", "SSL_CERT_"))]:
+        if name != "UV_NO_CACHE":
+            monkeypatch.delenv(name)
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    for tool in ("pip", "uv"):
+        (tmp_path / "config" / tool).mkdir(parents=True)
+    return tmp_path / "config"
+
+
+def test_the_index_and_ca_in_pips_configuration_are_used(tmp_path, gather, settings_folder):
+    own = make_wheel(tmp_path, "acme")
+    certificates().write(tmp_path)
+    with package_index(tmp_path, tmp_path) as url:
+        settings = f"[global]\ncert = {tmp_path}/ca.pem\nfind-links = missing\n[install]\nindex_url = {url}\n"
+        (settings_folder / "pip" / "pip.conf").write_text(settings)
+        assert own.name in gather("acme", is_off=False)
+
+
+def test_uvs_configuration_takes_precedence_over_pips(tmp_path, gather, settings_folder):
+    ours, theirs = make_wheel(tmp_path / "uv", "acme"), make_wheel(tmp_path / "pip", "acme", version="2.0.0")
+    with package_index(ours.parent) as uv_url, package_index(theirs.parent) as pip_url:
+        (settings_folder / "pip" / "pip.conf").write_text(f"[global]\nindex-url = {pip_url}\n")
+        (settings_folder / "uv" / "uv.toml").write_text(f'[[index]]\nurl = "{uv_url}"\ndefault = true\n')
+        assert list(gather("acme", is_off=False)) == [ours.name]
+
+
+def test_pips_variables_select_an_offline_folder(tmp_path, gather, settings_folder, monkeypatch):
+    own = make_wheel(tmp_path / "wheels", "acme")
+    (settings_folder / "pip" / "pip.conf").write_text("not a configuration file")
+    monkeypatch.setenv("PIP_NO_INDEX", "1")
+    monkeypatch.setenv("PIP_FIND_LINKS", str(own.parent))
+    assert list(gather("acme", is_off=False)) == [own.name]
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,120 @@
+"""Provides secrets and connections to `run --local`.
+
+A node never reveals its secrets, so a local run reads them from environment variables. Connections come from the
+project's thaiyyal.toml.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Final
+
+from cli.project.layout import PROJECT_FILE, Project
+from node.coordinator.interface.resources import HTTP
+from node.errors import RequestInvalid
+from node.language.errors import StepFailed
+from node.language.packages.descriptions import Schema
+from node.language.steps.base import NamedClient, Settings
+from node.worker.data_protection.task_access import TaskAccess
+from node.worker.hosts.interfaces import DecryptedConnection, HostFailed
+
+if TYPE_CHECKING:
+    from cli.project.config import DeclaredConnection
+
+SECRET_PREFIX: Final = "THAIYYAL_SECRET_"  # noqa: S105
+
+
+def missing_secret_message(name: str) -> str:
+    """Return the advice for a secret that a local run cannot find."""
+    return f"the secret {name} is not set: a local run reads it from the environment variable {SECRET_PREFIX}{name}"
+
+
+class LocalAccess:
+    """The secrets and connections of one local run. `redaction` hides every secret that was handed out."""
+
+    def __init__(self, project: Project | None, settings: Settings) -> None:
+        """Read the project's connections. An invalid thaiyyal.toml ends the command."""
+        self.redaction: Final = TaskAccess(None, None)
+        self._project = project
+        self._settings = settings
+        self._declared: Mapping[str, DeclaredConnection] = {}
+        if project is not None:
+            from cli.project.config import declared_connections
+
+            self._declared = declared_connections(project)
+
+    def secret(self, name: str) -> str | None:
+        """Return the value of a secret, or None if its variable is unset or empty."""
+        if value := os.environ.get(SECRET_PREFIX + name):
+            self.redaction.hide(name, value)
+        return value or None
+
+    def connection(self, name: str, type_name: str, schema: Schema) -> DecryptedConnection:
+        """Return a connection with its secrets, validated as a node would. Raises `StepFailed`."""
+        from node.features.integrations.connections.validation import merge_fields
+
+        declared = self._declared.get(name)
+        if declared is None:
+            table = f'[connections.{name}] with type = "{type_name}"'
+            where = "" if self._project else ". To create a project, run `thaiyyal-node init`"
+            text = f"there is no connection {name}: a local run needs {table} in the project's {PROJECT_FILE}{where}"
+            code = "http_client_unknown" if type_name == HTTP else "connection_missing"
+            raise StepFailed(text, code=code, retryable=False)
+        if declared.type != type_name:
+            text = f"the connection {name} has the type {declared.type}, but the step needs {type_name}"
+            raise StepFailed(text, code="connection_missing", retryable=False)
+        try:
+            edited = merge_fields(type_name, schema, declared.fields, None, "")
+        except RequestInvalid as error:
+            raise _invalid_connection(name, error.message.removeprefix("fields.")) from None
+        for field in edited.secrets:
+            raise _invalid_connection(
+                name, f'{field}: a secret must be a reference, such as "{{{{ secrets.NAME }}}}"'
+            )
+        fields = edited.connection.fields
+        for field, secret in edited.connection.references.items():
+            fields[field] = self.secret(secret)
+            if fields[field] is None:
+                raise StepFailed(missing_secret_message(secret), code="secret_missing", retryable=False)
+        return DecryptedConnection(
+            "default", name, type_name, fields, edited.connection.secrets, declared.allow or ()
+        )
+
+    async def http_client(self, step: str, name: str) -> NamedClient | None:
+        """Implement `Services.ask_client`."""
+        from node.features.integrations.connections import http_type
+
+        connection = self.connection(name, HTTP, http_type.DESCRIPTION.schema)
+        self.redaction.hide(name, http_type.secrets_of(connection))
+        return http_type.client_of(connection)
+
+    async def reach(self, connection: DecryptedConnection, target: str, port: int | None) -> list[str] | str:
+        """Return the checked IP addresses of a host, or the real path of a file. Raises `HostFailed`."""
+        from node.features.integrations.connections.egress import (
+            ConnectionEgressPolicy,
+            DestinationNotAllowed,
+        )
+
+        policy = ConnectionEgressPolicy(self._settings, [str(self._project.state)] if self._project else [])
+        try:
+            return (
+                policy.path(connection, target)
+                if port is None
+                else await policy.addresses(connection, target, port)
+            )
+        except DestinationNotAllowed as error:
+            if not error.allow:
+                raise
+            text = (
+                f"the connection {connection.name} is not allowed to access {error.allow}: add "
+                f"`allow = {json.dumps([error.allow])}` to [connections.{connection.name}] in {PROJECT_FILE}"
+            )
+            raise HostFailed(text, code=error.code, field=error.field, retryable=False) from None
+
+
+def _invalid_connection(name: str, problem: str) -> StepFailed:
+    return StepFailed(
+        f"{PROJECT_FILE}: connections.{name}.{problem}", code="connection_failed", retryable=False
+    )
