@@ -9,7 +9,7 @@ from thaiyyal.api.privacy.classification import DataFlow, DataFlowExit
 
 _KINDS: Final = {
     "http": "host",
-    "client": "named client",
+    "client": "connection",
     "python": "Python step",
     "sub_workflow": "workflow",
 }
@@ -27,7 +27,7 @@ def data_flow_lines(flow: DataFlow) -> Iterator[str]:
         for step in each.steps
         for text in step.subjects
     ]
-    yield f"about  {', '.join(subjects) or 'nobody by name'}"
+    yield f"data subjects: {', '.join(subjects) or 'none declared'}"
     for name in flow.classes:
         yield ""
         yield name
@@ -73,7 +73,7 @@ def _class_lines(flows: list[tuple[str, DataFlow]], name: str) -> Iterator[str]:
     results = [id for id, step, _ in steps if name in step.classes]
     results += ["the shared state"] * any(name in flow.state for _, flow in flows)
     ends = [id for id, step, _ in steps if step.lets_go and name in step.seen]
-    for label, names in (("comes from", sources), ("is in", results), ("let go by", ends)):
+    for label, names in (("comes from", sources), ("appears in", results), ("removed by", ends)):
         if names:
             yield f"  {label:<12}{', '.join(names)}"
     exits = [
@@ -83,11 +83,11 @@ def _class_lines(flows: list[tuple[str, DataFlow]], name: str) -> Iterator[str]:
         if name in each.classes
     ]
     for index, text in enumerate(exits):
-        yield f"  {'' if index else 'goes to':<12}{text}"
+        yield f"  {'' if index else 'is sent to':<12}{text}"
 
 
 def _target(flow: DataFlow, exit: DataFlowExit) -> str:
     if exit.kind not in _KINDS:
         return f"the {exit.kind}"
     text = f"a computed {_KINDS[exit.kind]}" if exit.to == "computed" else f"{_KINDS[exit.kind]} {exit.to}"
-    return f"{text}, not followed" if flow.sub_workflows.get(exit.step, flow) is None else text
+    return f"{text}, not analyzed" if flow.sub_workflows.get(exit.step, flow) is None else text

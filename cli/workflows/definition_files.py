@@ -28,7 +28,7 @@ def form_of(path: str | Path) -> SourceFormat | None:
 def check_workflow(path: str, source: WorkflowSource) -> None:
     """Raise `InvalidDocumentFile` if the document is not a workflow or is nested too deeply."""
     if not is_workflow(source.value):
-        raise InvalidDocumentFile(path, "it is no workflow: it has no `nodes`", None)
+        raise InvalidDocumentFile(path, "this is not a workflow, because it has no `nodes`", None)
     level = [source.value]
     for _ in range(_depth_max):
         inner = (item for each in level for item in (each.values() if type(each) is dict else each))
@@ -51,7 +51,7 @@ def normalized_tree(path: str, json_text: str) -> Tree:
         return payload_tree(from_json(json_text))
     except ValueError:
         raise InvalidDocumentFile(
-            path, "a number in it is beyond 1.8e308; write it as a text", None
+            path, "a number is larger than 1.8e308; write it as a string", None
         ) from None
 
 
@@ -75,4 +75,4 @@ def write_preserving_encoding(path: Path, text: str, model: bytes) -> None:
     except OSError as error:
         with suppress(OSError):
             temporary.unlink()
-        raise exits.Stop(f"{path} cannot be written: {error.strerror or error}", exits.NOT_OK) from None
+        raise exits.Stop(f"cannot write {path}: {error.strerror or error}", exits.NOT_OK) from None

@@ -61,23 +61,30 @@ _context_chars_max: Final = 60
 
 @click.command("diff")
 @click.argument("names", metavar="BEFORE AFTER", nargs=-1, shell_complete=complete_file_path)
-@click.option("--check", is_flag=True, help="Exit status 1 if they differ in more than the drawing.")
-@click.option("--git", "for_git", is_flag=True, help="Take the arguments that Git gives to a diff driver.")
+@click.option(
+    "--check", is_flag=True, help="Exit with status 1 if the workflows differ in more than their layout."
+)
+@click.option("--git", "for_git", is_flag=True, help="Run as a Git diff driver.")
 @node_option
 @json_option
 def diff_command(
     names: tuple[str, ...], check: bool, for_git: bool, addresses: list[str], as_json: bool
 ) -> None:
-    """Show what has changed, by step and field, and which callers it breaks.
+    """Compare two workflows by step and field, and list the callers that would break.
 
     BEFORE and AFTER are registered workflows (order, order@8, order@staging) or files (order.json, ./order, -).
-    Two files need no node.
+    Comparing two files needs no node.
+
+    \b
+    Example:
+      thaiyyal-node workflows diff order order.json
+      thaiyyal-node workflows diff order@7 order@8 --check
     """
     if for_git:
         print_lines(_git_driver_diff(names))
         return
     if len(names) != 2:
-        raise click.UsageError("give two workflows, such as: order order@8, or: order order.json")
+        raise click.UsageError("give two workflows to compare, such as `order order@8` or `order order.json`")
     is_local = all(map(_is_file, names))
     before, after = (_side(name, addresses, is_local=is_local) for name in names)
     if any(side.registered and "packages" in side.tree for side in (before, after)):
@@ -118,7 +125,7 @@ def _side(name: str, addresses: list[str], *, is_local: bool) -> _Side:
         found = call_node(addresses, lambda client: client.get_workflow(id, version=pin))
     except ApiError as refusal:
         if refusal.status == 404 and len(name) < 200 and Path(name).is_file():
-            refusal.what_to_do = f"For the file of that name, write ./{name}"
+            refusal.what_to_do = f"To compare the file with that name, write ./{name}"
         raise
     return _Side(f"{found.id}@{found.version}", payload_tree(found.payload), found)
 
@@ -155,7 +162,7 @@ async def _callers(client: Client, before: _Side, after: _Side) -> dict[str, Any
 async def broken_callers(client: Client, registered: Workflow, tree: Tree) -> dict[str, Any]:
     """Return the compatibility report, including the callers that would break if `tree` replaced this version."""
     if registered.newest_version is None:
-        note(f"the callers of {registered.id} are not checked: that needs feature level 10")
+        note(f"the callers of {registered.id} were not checked, because that needs cluster feature level 10")
         return input_compatibility(payload_tree(registered.payload), tree)
     found = await client.releases.compatibility(
         registered.id, workflow=json_of(tree), against=registered.version
@@ -183,7 +190,7 @@ def _report(
     yield from compatibility_warning_lines(compatibility)
     is_same = json_of(before.tree) == json_of(after.tree)
     yield summarize_changes(changes) or (
-        "no difference" if is_same else "the same version, drawn or written differently"
+        "no difference" if is_same else "the same version, with a different layout or formatting"
     )
 
 
@@ -245,7 +252,8 @@ def _git_driver_diff(arguments: tuple[str, ...]) -> Iterator[str]:
         return
     if len(arguments) not in (7, 8, 9):
         raise click.UsageError(
-            "--git is for Git: git config diff.thaiyyal.command 'thaiyyal-node workflows diff --git --'"
+            "--git needs the arguments that Git passes to a diff driver. Set it up with: "
+            "git config diff.thaiyyal.command 'thaiyyal-node workflows diff --git --'"
         )
     old_name, old_file, _, old_mode, new_file, _, new_mode = arguments[:7]
     new_name = arguments[7] if len(arguments) > 7 else old_name
@@ -254,7 +262,7 @@ def _git_driver_diff(arguments: tuple[str, ...]) -> Iterator[str]:
     try:
         old, new = (read_bytes(file, file_bytes_max) for file in (old_file, new_file))
     except exits.Stop as error:
-        yield f"{new_name} is not compared ({error.message}); see: git diff --no-ext-diff"
+        yield f"{new_name} was not compared ({error.message}); see: git diff --no-ext-diff"
         return
     try:
         sources = _source_of(old, old_name), _source_of(new, new_name)
@@ -300,12 +308,17 @@ def _source_of(content: bytes, name: str) -> WorkflowSource:
 def merge_command(base: str, ours: str, theirs: str, name: str | None, as_json: bool) -> None:
     """Merge two changed copies of the file BASE, by step and field, into OURS.
 
-    At a conflict OURS keeps its own value, and the exit status is 1. NAME is what the file is called in messages.
+    If a field conflicts, OURS retains its own value, and the exit status is 1. NAME is the file name to show in
+    messages.
 
     \b
-    As Git's merge driver:
+    To use it as a Git merge driver:
       git config merge.thaiyyal.driver \\
         'thaiyyal-node workflows merge -- %O %A %B %P'
+
+    \b
+    Example:
+      thaiyyal-node workflows merge base.json order.json theirs.json
     """
     name = name or ours
     contents = [read_bytes(path, file_bytes_max) for path in (base, ours, theirs)]
@@ -331,7 +344,7 @@ def _merged_text(
     if not ours.text or not theirs.text:
         raise InvalidDocumentFile(name, "one side is empty", None)
     if not all(map(is_graph, trees)):
-        raise InvalidDocumentFile(name, "a step has no id of its own, or an edge lacks an end", None)
+        raise InvalidDocumentFile(name, "a step has no unique ID, or an edge has no source or target", None)
     tree, conflicts = merge_definitions(*trees)
     if ours.positions is None and theirs.positions is None:
         return format_json_like(tree, ours.text, theirs.text), conflicts
@@ -340,7 +353,7 @@ def _merged_text(
     text, lost = merge_yaml_text(tree, base.text, ours.text, theirs.text)
     if lost:
         conflicts.append(
-            MergeConflict("", "", f"comments or anchors could not be kept: {abbreviate_list(lost)}")
+            MergeConflict("", "", f"comments or anchors could not be preserved: {abbreviate_list(lost)}")
         )
     return text, conflicts
 
@@ -352,15 +365,18 @@ def _conflict_lines(name: str, conflicts: list[MergeConflict]) -> Iterator[str]:
         if each.ours is not ABSENT or each.theirs is not ABSENT:
             ours, theirs = _side_by_side(each.ours, each.theirs)
             yield from (f"    ours:   {ours}", f"    theirs: {theirs}")
-    yield f"{name} has no conflict markers: it has ours at these places, and the rest merged. Edit it, then git add it"
+    yield (
+        f"{name} has no conflict markers. It has our value at each conflict, and the rest is merged. "
+        "Edit it, then run git add"
+    )
 
 
 def _merge_lines(base: str, ours: str, theirs: str, *, why: str) -> list[MergeConflict]:
     """Fall back to Git's default line-based merge."""
     git = shutil.which("git")
     if git is None:
-        raise exits.Stop(f"{one_line(why)}; to merge it by lines, install git", exits.NOT_OK)
-    click.echo(f"{one_line(why)}; it is merged by lines", err=True)
+        raise exits.Stop(f"{one_line(why)}; install git to merge the file line by line", exits.NOT_OK)
+    click.echo(f"{one_line(why)}; merging the file line by line", err=True)
     command = [git, "merge-file", "-L", "ours", "-L", "base", "-L", "theirs", "--", ours, base, theirs]
     status = subprocess.run(command, check=False).returncode  # noqa: S603 - no shell
-    return [MergeConflict("", "", "its lines could not be merged")] if status else []
+    return [MergeConflict("", "", "the line-by-line merge has conflicts")] if status else []

@@ -254,10 +254,12 @@ def _plan_new(
     item.state, item.action = "new", "register"
     for name in (item.id, str(file.tree.get("workflow_id", ""))):
         if other := without_file.get(name.lower()):
-            item.detail = f"if {file.path.name} is meant as the registered {other}, name the file so"
+            item.detail = (
+                f"if {file.path.name} is meant to be the registered workflow {other}, give it exactly that ID"
+            )
             if name == item.id or options.prune:
                 fate = "be deleted with all its versions" if options.prune else "stay as it is"
-                item.needs_force.append(f"{item.detail}; else {other} would {fate}")
+                item.needs_force.append(f"{item.detail}; otherwise {other} would {fate}")
             return
 
 
@@ -286,7 +288,7 @@ async def _compare(
     if known is not None and known.turned_back:
         item.state, item.action = "turned_back", "none"
         item.detail = (
-            f"the file is version {known.version}: mend or revert it, or: "
+            f"the file is version {known.version}; fix or revert the file, or release that version again: "
             f"thaiyyal-node workflows release {item.id}@{known.version}"
         )
     elif releasing and known and known.version in (current.version, releasing):
@@ -295,12 +297,13 @@ async def _compare(
     elif releasing and not options.hold:
         item.state = "in_release"
         item.obstacles.append(
-            f"{item.id}@{releasing} is being released: wait for its end, roll it back, or add --hold"
+            f"{item.id}@{releasing} is being released; wait until the release ends, roll it back, or add --stage"
         )
     elif item.changes and (who := await _describe_manual_change(client, current)):
         item.state, item.detail = "changed_by_hand", who
         item.needs_force.append(
-            f"{who}; to keep that: thaiyyal-node workflows export {file.path.parent} {item.id} --force"
+            f"{who}; to copy that change into the file: "
+            f"thaiyyal-node workflows export {file.path.parent} {item.id} --force"
         )
     elif known is not None:
         item.state, item.detail = "held", f"the file is version {known.version}, which is not live"
@@ -392,7 +395,7 @@ async def _find_broken_callers(
         ]
         certain = [each["caller"] for each in fit["callers"] if each["certain"]]
         if (certain or fit["hidden_callers"]) and not options.hold:
-            names = abbreviate_list(certain) or "callers that you may not see"
+            names = abbreviate_list(certain) or "callers that you lack permission to view"
             item.needs_force.append(f"it breaks {names}")
 
 
@@ -417,13 +420,14 @@ async def _guard_deletions(
             continue
         if is_foreign:
             item.needs_force.append(
-                f"no file in {folder.path} is of a registered workflow: is it the right folder?"
+                f"no file in {folder.path} matches a registered workflow; is this the right folder?"
             )
         if item.id in starters:
             item.needs_force.append(f"it has no file, but is started by {abbreviate_list(starters[item.id])}")
         if item.id in unread:
             item.needs_force.append(
-                f"it would be deleted, as {unread[item.id]} is not read: it is in a subfolder, or has another ending"
+                f"it would be deleted, because {unread[item.id]} is ignored: "
+                "that file is in a subfolder, or has an unsupported extension"
             )
         if item.registered.releasing_version:
             item.needs_force.append(

@@ -75,7 +75,7 @@ _STATE_LABELS: Final = {
 @click.command("export")
 @click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
 @click.argument("ids", metavar="[ID]...", nargs=-1)
-@click.option("--force", is_flag=True, help="Write over files that say something else.")
+@click.option("--force", is_flag=True, help="Overwrite files that differ from the registered workflow.")
 @node_option
 @json_option
 def export_command(
@@ -84,6 +84,11 @@ def export_command(
     """Export the live versions of workflows to files in FOLDER.
 
     Without IDs, all workflows are exported.
+
+    \b
+    Example:
+      thaiyyal-node workflows export workflows
+      thaiyyal-node workflows export workflows order --force
     """
     found = call_node(addresses, lambda client: _with_payloads(client, ids))
     paths = _paths_for(folder, found)
@@ -92,7 +97,7 @@ def export_command(
     taken = [paths[id] for id, text in texts.items() if text is not None and os.path.exists(paths[id])]
     if not force:
         exit_on_problems(
-            [f"{path} differs from the registered workflow; --force writes over it" for path in taken]
+            [f"{path} differs from the registered workflow; --force overwrites it" for path in taken]
         )
     try:
         folder.mkdir(parents=True, exist_ok=True)
@@ -106,9 +111,9 @@ def export_command(
         if not as_json:
             click.echo(one_line(str(path)))
         if found[id].signers or os.path.exists(f"{path}.sig"):
-            note(one_line(f"{path} has other bytes than the file that was signed: sign it again"))
+            note(one_line(f"{path} differs from the file that was signed; sign it again"))
         if found[id].live_version is None and found[id].newest_version is not None:
-            note(f"{id} has no live version: apply makes this file live, unless --hold is given")
+            note(f"{id} has no live version; apply will make this file live, unless you add --stage")
     if as_json:
         rows = [
             {"id": id, "version": each.version, "file": str(paths[id]), "written": texts[id] is not None}
@@ -124,11 +129,11 @@ async def _with_payloads(client: Client, names: tuple[str, ...]) -> dict[str, Wo
     found: dict[str, Workflow] = {}
     for name in dict.fromkeys(names) or [each.id async for each in iterate_pages(client.list_workflows)]:
         if name in ("", ".", ".."):
-            note(f"{name!r} is left out: no address can name it")
+            note(f"skipped {name!r}, because that ID cannot be used in a URL")
             continue
         workflow = await client.get_workflow(name)
         if found.setdefault(workflow.id, workflow).version != workflow.version:
-            raise click.UsageError(f"{workflow.id} has one file: name one of its versions")
+            raise click.UsageError(f"{workflow.id} is exported to one file, so give only one of its versions")
     return found
 
 
@@ -143,7 +148,7 @@ def _paths_for(folder: Path, found: dict[str, Workflow]) -> dict[str, Path]:
     for path in filter(form_of, sorted({*ids, *(list_folder_files(folder) if folder.exists() else ())})):
         id = ids.get(path) or id_of(path)
         if paths.setdefault(id, path) != path and id in found:
-            exit_on_problems([f"{paths[id]} and {path} are both named after the workflow {id}: keep one"])
+            exit_on_problems([f"{paths[id]} and {path} are both named after the workflow {id}; remove one"])
     return paths | {id: folder / name for id, name in file_names(found.keys() - paths, paths).items()}
 
 
@@ -159,10 +164,10 @@ def _check_letter_case(addresses: list[str], paths: dict[str, Path], found: dict
         return {each.id async for each in iterate_pages(client.list_workflows)}
 
     if alike:
-        advice = "name the file so, letter for letter, or move it away"
+        advice = "rename the file to match that ID exactly, or move it out of the folder"
         strays = sorted(alike - call_node(addresses, registered))
         exit_on_problems(
-            [f"{paths[id]} seems to be the registered {new[id.lower()]}: {advice}" for id in strays]
+            [f"{paths[id]} seems to be the registered workflow {new[id.lower()]}; {advice}" for id in strays]
         )
 
 
@@ -344,9 +349,9 @@ async def _check_level(client: Client) -> None:
         level = (await client.cluster.view()).feature_level
         if level is not None and level < LABELS_LEVEL:  # Reverting a file would have no effect.
             raise exits.Stop(
-                f"apply needs feature level {LABELS_LEVEL}, "
-                f"and the cluster speaks {level}: upgrade all its nodes. "
-                "Until then: thaiyyal-node workflows register FILE",
+                f"apply needs cluster feature level {LABELS_LEVEL}, "
+                f"but the cluster is at level {level}; upgrade all its nodes. "
+                "Until then, use: thaiyyal-node workflows register FILE",
                 exits.REFUSED,
             )
 

@@ -25,24 +25,32 @@ _ID_CHARS: Final = 26
 @click.argument("workflow_id", metavar="ID")
 @click.argument("executions", metavar="[EXECUTION]...", nargs=-1)
 @click.option(
-    "--from", "from_version", type=click.IntRange(1), metavar="VERSION", help="All of this version."
+    "--from",
+    "from_version",
+    type=click.IntRange(1),
+    metavar="VERSION",
+    help="Move all running executions of this version.",
 )
-@click.option("--to", required=True, metavar="VERSION", help="A version, or a label such as live.")
-@click.option("--dry-run", is_flag=True, help="Only say which can move, and why the others cannot.")
+@click.option("--to", required=True, metavar="VERSION", help="The target version, or a label such as live.")
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Show which executions can move and why the others cannot, without moving any.",
+)
 @click.option(
     "--resend-unknown",
     is_flag=True,
-    help="Also move those with a write whose outcome is unknown: it is sent again under the same key.",
+    help="Also move executions with an in-doubt write, which is then resent with the same idempotency key.",
 )
 @click.option(
     "--hold-for",
     type=DurationParam(days_max=1),
     default="10m",
     show_default=True,
-    help="How long an execution is held for a step that runs.",
+    help="How long to pause an execution while waiting for its running step to end.",
 )
-@click.option("--reason", default="", help="For the history of each execution.")
-@click.option("--no-wait", is_flag=True, help="Return when the migration has begun.")
+@click.option("--reason", default="", help="A note for the history of each execution.")
+@click.option("--no-wait", is_flag=True, help="Return as soon as the migration has started.")
 @change_request_options
 @node_option
 @json_option
@@ -62,11 +70,15 @@ def migrate_command(
     """Move running executions to another workflow version.
 
     The exit status is 1 if some executions cannot be moved.
+
+    \b
+    Example:
+      thaiyyal-node workflows migrate order --from 7 --to 9 --dry-run
     """
     if "@" in workflow_id:
-        raise click.UsageError("Give the id without @, and the versions as --from 7 --to 9.")
+        raise click.UsageError("give the ID without @, and the versions as options, such as --from 7 --to 9")
     if from_version is None and not executions:
-        raise click.UsageError("Say which executions move: --from VERSION, or their ids.")
+        raise click.UsageError("choose the executions to move: give --from VERSION, or their IDs")
 
     async def migrate(client: Client) -> Migration:
         ids = [id if len(id) >= _ID_CHARS else (await client.get(id)).id for id in executions]
@@ -93,14 +105,24 @@ def migrate_command(
 @click.command("migrations")
 @click.argument("workflow_id", metavar="ID")
 @click.argument("migration_id", metavar="[MIGRATION]", required=False)
-@click.option("--stop", is_flag=True, help="Stop it, or the one that runs. What has moved stays where it is.")
+@click.option(
+    "--stop",
+    is_flag=True,
+    help="Stop MIGRATION, or the running migration. Executions that have moved stay on the new version.",
+)
 @change_request_options
 @node_option
 @json_option
 def migrations_command(
     workflow_id: str, migration_id: str | None, stop: bool, addresses: list[str], as_json: bool
 ) -> None:
-    """List the migrations of a workflow, show one, or stop it."""
+    """List the migrations of a workflow, show one, or stop it.
+
+    \b
+    Example:
+      thaiyyal-node workflows migrations order
+      thaiyyal-node workflows migrations order --stop
+    """
     if migration_id is None:
         found = call_node(addresses, lambda client: client.migrations.list(workflow_id))
         if not stop:
@@ -108,7 +130,7 @@ def migrations_command(
             return
         migration_id = next((each.id for each in found if each.status == "running"), None)
         if migration_id is None:
-            raise exits.Stop(f"no migration of {workflow_id} runs", exits.NOT_OK)
+            raise exits.Stop(f"{workflow_id} has no running migration", exits.NOT_OK)
     named = workflow_id, migration_id
     one = call_node(
         addresses, lambda client: (client.migrations.stop if stop else client.migrations.get)(*named)
@@ -132,17 +154,17 @@ def _progress() -> Callable[[Migration], None]:
 
 def _how_to_stop(migration: Migration) -> str:
     command = f"thaiyyal-node workflows migrations {migration.workflow_id} {migration.id}"
-    return f"the cluster goes on with it by itself; to see it, or with --stop to stop it: {command}"
+    return f"the migration continues on the cluster; to check it (add --stop to stop it): {command}"
 
 
 def _counts(migration: Migration) -> str:
     if migration.status == "dry_run":
-        more = {"cannot": migration.refused}
+        more = {"cannot move": migration.refused}
     else:
         more = {
             "refused": migration.refused,
-            "ended before": migration.ended,
-            "held for a step": migration.held,
+            "already ended": migration.ended,
+            "waiting for a step": migration.held,
         }
     moved = "can move" if migration.status == "dry_run" else "moved"
     rest = "".join(f", {count:,} {what}" for what, count in more.items() if count)
@@ -155,7 +177,7 @@ def _print(migration: Migration, *, as_json: bool) -> None:
         return
     if not migration.total:
         which = f"has version {migration.from_version}" if migration.from_version else "is left to move"
-        click.echo(f"{migration.workflow_id}: no live execution {which}")
+        click.echo(f"{migration.workflow_id}: no running execution {which}")
         return
     outcome = f"; {migration.outcome}" if migration.outcome else ""
     click.echo(one_line(f"{migration.workflow_id}: {_counts(migration)}{outcome}"))
@@ -169,14 +191,14 @@ def _print(migration: Migration, *, as_json: bool) -> None:
     if migration.status == "running":
         note(_how_to_stop(migration))
     elif migration.held:
-        note(f"{migration.held:,} with a step under way: judged again when that has ended")
+        note(f"{migration.held:,} with a running step, to be checked again when that step ends")
 
 
 def _print_all(workflow_id: str, migrations: tuple[Migration, ...], *, as_json: bool) -> None:
     if as_json:
         print_json({"migrations": [asdict(each) for each in migrations]})
     elif not migrations:
-        note(f"no migration of {workflow_id} is known")
+        note(f"{workflow_id} has no migrations")
     else:
         rows = [
             (
@@ -186,5 +208,5 @@ def _print_all(workflow_id: str, migrations: tuple[Migration, ...], *, as_json: 
             for each in migrations
         ]
         print_table(
-            ("ID", "STATUS", "FROM", "TO", "TOTAL", "MOVED", "REFUSED", "BEGUN", "BY", "REASON"), rows
+            ("ID", "STATUS", "FROM", "TO", "TOTAL", "MOVED", "REFUSED", "STARTED", "BY", "REASON"), rows
         )

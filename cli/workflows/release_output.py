@@ -3,24 +3,33 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from typing import Final
 
 from cli.ui.output import age_text, one_line
 from thaiyyal.api.workflows.releases import CanaryStatistics, LabelMove, Release, VersionUsage, WorkflowLabels
 from thaiyyal.models import Compatibility
+
+_TERMS: Final = {
+    "held": "paused",
+    "turned_back": "rolled back",
+    "turn_back": "automatic rollback",
+    "hold": "pause",
+    "go_on": "resume",
+}
 
 
 def compatibility_lines(found: Compatibility) -> list[str]:
     """Describe how a version affects its callers. The list is empty if nothing changes for them."""
     lines = [
         f"{what}: {', '.join(names)}"
-        for what, names in (("inputs now required", found.required), ("inputs gone", found.gone))
+        for what, names in (("inputs now required", found.required), ("inputs removed", found.gone))
         if names
     ]
     for each in found.callers:
         step = f", step {each.step}" if each.step else ""
         lines.append(f"{'breaks' if each.certain else 'may break'} {each.caller}{step}: {each.why}")
     if found.hidden_callers:
-        lines.append(f"breaks {found.hidden_callers} more, not named here")
+        lines.append(f"breaks {found.hidden_callers} more that are not listed here")
     return list(map(one_line, lines))
 
 
@@ -32,19 +41,19 @@ def label_lines(found: WorkflowLabels) -> list[str]:
         if release is not None and release.label == label.name:
             at = f"version {release.new.version} for {release.share:g} %, {at} for {100 - release.share:g} %"
         lines.append(f"{found.id}@{label.name}: {at}")
-    return lines or [f"{found.id} has no labels: it is started by version only"]
+    return lines or [f"{found.id} has no labels, so it can be started only by version number"]
 
 
 def release_lines(release: Release) -> list[str]:
     """Describe a release: its status, both versions' results, and its outcome or what it is waiting for."""
-    head = f"release of {release.name}: {release.status.replace('_', ' ')}"
+    head = f"release of {release.name}: {plain_term(release.status)}"
     if release.ended_at is not None:
         head, last = f"{head} {age_text(release.ended_at)}, at {release.share:g} %", release.outcome
     else:
         steps = ", ".join([f"{step:g}" for step in release.steps])
-        drawn = f", drawn by {release.by_key}" if release.by_key else ""
+        drawn = f", split by {release.by_key}" if release.by_key else ""
         head += f", step {release.step + 1} of {len(release.steps)} ({steps} %){drawn}{_time_left(release)}"
-        last = f"waits for {release.waits_for}"
+        last = f"waiting for {release.waits_for}"
     return [
         one_line(head),
         f"  {_version_stats_text(release.old)}",
@@ -56,12 +65,12 @@ def release_lines(release: Release) -> list[str]:
 def use_lines(use: VersionUsage) -> list[str]:
     """Describe the versions and nodes that are still in use."""
     counts = ", ".join([f"{count} of version {version}" for version, count in use.executions.items()])
-    lines = [f"live executions: {counts}"] if counts else []
+    lines = [f"running executions: {counts}"] if counts else []
     for each in use.node_labels:
         labels = ",".join([f"{name}={value}" for name, value in each.labels.items()])
         where = f" with {labels}" * bool(labels) + f" in region {each.region}" * bool(each.region)
-        by = [f"{each.executions} live execution{'s' * (each.executions > 1)}"] if each.executions else []
-        by += ["new starts"] if each.starts else []
+        by = [f"{each.executions} running execution{'s' * (each.executions > 1)}"] if each.executions else []
+        by += ["new executions"] if each.starts else []
         versions = ", ".join(map(str, each.versions))
         lines.append(
             one_line(
@@ -69,6 +78,11 @@ def use_lines(use: VersionUsage) -> list[str]:
             )
         )
     return lines
+
+
+def plain_term(value: str) -> str:
+    """Return the words for a release status or a label action of the API, such as `turned_back`."""
+    return _TERMS.get(value, value.replace("_", " "))
 
 
 def move_text(move: LabelMove) -> str:
@@ -85,8 +99,8 @@ def _time_left(release: Release) -> str:
 
 
 def _version_stats_text(side: CanaryStatistics) -> str:
-    earlier = f" ({side.earlier} from before)" if side.earlier else ""
-    running = f", {side.under_way} under way" if side.under_way else ""
+    earlier = f" ({side.earlier} from before the release)" if side.earlier else ""
+    running = f", {side.under_way} running" if side.under_way else ""
     low, high = side.interval
     interval = f" ({low * 100:.1f} to {high * 100:.1f} %)" if side.judged else ""
-    return f"version {side.version}: {side.judged} judged{earlier}{running}, {side.bad} bad{interval}"
+    return f"version {side.version}: {side.judged} evaluated{earlier}{running}, {side.bad} bad{interval}"

@@ -1,4 +1,4 @@
-"""The `workflows` subcommands for labels: `release`, `hold`, `go-on`, `rollback`, `label` and `labels`."""
+"""The `workflows` subcommands for labels: `release`, `pause-release`, `rollback` and the like."""
 
 from __future__ import annotations
 
@@ -14,7 +14,14 @@ from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import DurationParam, json_option, node_option, parse_workflow_ref
 from cli.ui.output import age_text, note, one_line, out_console, print_json, print_table
-from cli.workflows.release_output import compatibility_lines, label_lines, move_text, release_lines, use_lines
+from cli.workflows.release_output import (
+    compatibility_lines,
+    label_lines,
+    move_text,
+    plain_term,
+    release_lines,
+    use_lines,
+)
 from node.language.classification.changes import describe_classification_changes
 from thaiyyal.api.workflows.names import LIVE
 from thaiyyal.api.workflows.releases import WorkflowLabels
@@ -23,26 +30,31 @@ from thaiyyal.client import Client, ClientError
 _POLL_INTERVAL_S: Final = 1.0
 
 reason_option: Final = click.option(
-    "--reason", default="", help="Why; it is kept with the move of the label."
+    "--reason", default="", help="A note for the history of the workflow's labels."
 )
-force_option: Final = click.option("--force", is_flag=True, help="Go on although callers break.")
+force_option: Final = click.option(
+    "--force", is_flag=True, help="Continue even if the change breaks callers."
+)
 every_option: Final = click.option(
     "--every",
     "every_s",
     type=DurationParam(30),
     default="15m",
     show_default=True,
-    help="How long each step is watched, at least.",
+    help="The minimum duration of each canary step.",
 )
 min_option: Final = click.option(
     "--min",
     type=click.IntRange(1),
     default=30,
     show_default=True,
-    help="Executions of the version that are judged before it goes on.",
+    help="The number of executions of the new version to evaluate before the release advances.",
 )
 by_option: Final = click.option(
-    "--by", "by_key", metavar="inputs.NAME", help="Draw shares from this input, so that nobody changes sides."
+    "--by",
+    "by_key",
+    metavar="inputs.NAME",
+    help="Split executions by this input, so that the same value always gets the same version.",
 )
 
 
@@ -52,7 +64,9 @@ def read_shares(context: click.Context, parameter: click.Parameter, text: str | 
         return []
     parts = [part.strip().removesuffix("%").strip() for part in text.split(",")]
     if not all(re.fullmatch(r"[0-9]{1,3}(\.[0-9]{1,2})?", part) and 0 < float(part) <= 100 for part in parts):
-        raise click.BadParameter(f"{text!r}: give shares from 0.01% to 100%, as in 5%,25%,100%")
+        raise click.BadParameter(
+            f"{text!r} is not a list of percentages from 0.01% to 100%, such as 5%,25%,100%"
+        )
     return list(map(float, parts))
 
 
@@ -62,13 +76,15 @@ def read_shares(context: click.Context, parameter: click.Parameter, text: str | 
     "--steps",
     metavar="5%,25%,100%",
     callback=read_shares,
-    help="Shares of the starts; without it, all at once.",
+    help="The share of new executions at each canary step. By default, the version is released all at once.",
 )
 @every_option
 @min_option
 @by_option
-@click.option("--label", default=LIVE, show_default=True, help="The label that moves.")
-@click.option("--follow", is_flag=True, help="Stay until it has ended; exit status 1 unless it completed.")
+@click.option("--label", default=LIVE, show_default=True, help="The label to move to the version.")
+@click.option(
+    "--follow", is_flag=True, help="Wait until the release ends. Exit with status 1 unless it completes."
+)
 @reason_option
 @force_option
 @change_request_options
@@ -79,23 +95,28 @@ def release_command(name: str, follow: bool, addresses: list[str], as_json: bool
 
     With --steps, the version receives a growing share of new executions. It is rolled back automatically if it performs
     worse than the current version.
+
+    \b
+    Example:
+      thaiyyal-node workflows release order@8
+      thaiyyal-node workflows release order@8 --steps 5%,25%,100% --every 15m
     """
     id, _ = parse_workflow_ref(name)
     if "@" not in name:
         raise click.UsageError(
-            f"say which version, as in {id}@8; `thaiyyal-node workflows labels {id}` names the newest"
+            f"give a version, such as {id}@8; `thaiyyal-node workflows labels {id}` shows the newest"
         )
     found = call_node(addresses, lambda client: client.releases.release(name, **terms))
     if not follow or found.running is None:
         _print(found, as_json=as_json)
         if found.running is not None and not as_json:
-            note(f"look at it: thaiyyal-node workflows labels {id}")
+            note(f"check its progress with: thaiyyal-node workflows labels {id}")
         return
     _print_compatibility(found)
     ended, is_complete = call_node(addresses, lambda client: _follow(client, found))
     _print(ended, as_json=as_json)
     if not is_complete:
-        raise exits.Stop(f"the release of {found.running.name} has not completed", exits.NOT_OK)
+        raise exits.Stop(f"the release of {found.running.name} did not complete", exits.NOT_OK)
 
 
 async def _follow(client: Client, found: WorkflowLabels) -> tuple[WorkflowLabels, bool]:
@@ -112,13 +133,13 @@ async def _follow(client: Client, found: WorkflowLabels) -> tuple[WorkflowLabels
         for move in reversed(found.moves):
             if move.number > last_reported and move.label == label:
                 last_reported = move.number
-                note(one_line(f"{move.action.replace('_', ' ')}  {move_text(move)}  {move.reason}").rstrip())
+                note(one_line(f"{plain_term(move.action)}  {move_text(move)}  {move.reason}").rstrip())
                 if move.action in ("complete", "turn_back", "rollback", "expire"):
                     return found, move.action == "complete"
         if found.running is None:
             return found, False
         if waited != (waited := found.running.waits_for.partition(":")[0]):
-            note(f"  waits for {found.running.waits_for}")
+            note(f"  waiting for {found.running.waits_for}")
         await asyncio.sleep(_POLL_INTERVAL_S)
         found = await client.releases.labels(found.id)
 
@@ -133,6 +154,10 @@ def hold_command(name: str, reason: str, addresses: list[str], as_json: bool) ->
     """Pause a release at its current share.
 
     A paused release can still be rolled back automatically.
+
+    \b
+    Example:
+      thaiyyal-node workflows pause-release order
     """
     id, _, seen = _parse_label(name)
     _print(
@@ -148,7 +173,12 @@ def hold_command(name: str, reason: str, addresses: list[str], as_json: bool) ->
 @node_option
 @json_option
 def go_on_command(name: str, reason: str, addresses: list[str], as_json: bool) -> None:
-    """Resume a paused release, or advance a running one immediately."""
+    """Resume a paused release, or advance a running one immediately.
+
+    \b
+    Example:
+      thaiyyal-node workflows resume-release order
+    """
     id, _, seen = _parse_label(name)
     _print(
         call_node(addresses, lambda client: client.releases.resume(id, reason=reason, if_version=seen)),
@@ -163,7 +193,7 @@ def go_on_command(name: str, reason: str, addresses: list[str], as_json: bool) -
     "seen",
     metavar="VERSION",
     type=click.IntRange(1),
-    help="Only while the label is at this version.",
+    help="Roll back only if the label points to this version.",
 )
 @reason_option
 @change_request_options
@@ -173,11 +203,16 @@ def rollback_command(name: str, seen: int | None, reason: str, addresses: list[s
     """Roll a label back to its previous version, even during a release.
 
     The default label is `live`.
+
+    \b
+    Example:
+      thaiyyal-node workflows rollback order --reason "wrong tax"
     """
     id, label, number = _parse_label(name)
     if number is not None:
         raise click.UsageError(
-            f"to leave version {number}: rollback {id} --from {number}; to go to it: release {name}"
+            f"to roll back from version {number}, use `rollback {id} --from {number}`; "
+            f"to make that version live, use `release {name}`"
         )
 
     async def work(client: Client) -> tuple[WorkflowLabels, list[str]]:
@@ -202,18 +237,18 @@ async def _rollback_notes(client: Client, found: WorkflowLabels, label: str) -> 
     )
     if label == LIVE:
         lines.insert(
-            0, f"version {old} is turned back: only `workflows release {found.id}@{old}` makes it live again"
+            0, f"version {old} is rolled back; only `workflows release {found.id}@{old}` makes it live again"
         )
     payloads = [(await client.get_workflow(found.id, version=each)).payload for each in (old, new)]
     if changes := describe_classification_changes(*payloads):
         lines += [
-            "warning: this changes what is masked, found and erased",
+            "warning: this changes which personal data is masked, found and erased",
             *[f"  {one_line(each)}" for each in changes],
         ]
     lines += use_lines(use)
     if old in use.executions:
         lines.append(
-            f"they keep their version; to move them: thaiyyal-node workflows migrate {found.id} "
+            f"running executions stay on their version; to move them: thaiyyal-node workflows migrate {found.id} "
             f"--from {old} --to {new} --dry-run"
         )
     return lines
@@ -222,7 +257,7 @@ async def _rollback_notes(client: Client, found: WorkflowLabels, label: str) -> 
 @click.command("label")
 @click.argument("name", metavar="ID@VERSION")
 @click.argument("label")
-@click.option("--delete", is_flag=True, help="Delete the label of the workflow ID instead.")
+@click.option("--delete", is_flag=True, help="Delete LABEL instead of setting it.")
 @reason_option
 @force_option
 @change_request_options
@@ -231,7 +266,12 @@ async def _rollback_notes(client: Client, found: WorkflowLabels, label: str) -> 
 def label_command(
     name: str, label: str, delete: bool, addresses: list[str], as_json: bool, **move_options: Any
 ) -> None:
-    """Point a custom label, such as staging, to a version."""
+    """Point a custom label, such as staging, to a version.
+
+    \b
+    Example:
+      thaiyyal-node workflows label order@8 staging
+    """
     id, _, seen = _parse_label(name)
     if delete:
         found = call_node(
@@ -247,7 +287,12 @@ def label_command(
 @node_option
 @json_option
 def labels_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Show a workflow's labels, its release, and the label history."""
+    """Show a workflow's labels, its release, and the label history.
+
+    \b
+    Example:
+      thaiyyal-node workflows labels order
+    """
     id, _ = parse_workflow_ref(name)
     found = call_node(addresses, lambda client: client.releases.labels(id))
     if as_json:
@@ -259,12 +304,12 @@ def labels_command(name: str, addresses: list[str], as_json: bool) -> None:
     if found.moves:
         out_console().print()
         print_table(
-            ("WHEN", "LABEL", "WHAT", "VERSION", "WHO", "WHY"),
+            ("WHEN", "LABEL", "ACTION", "VERSION", "BY", "REASON"),
             [
                 (
                     age_text(move.at),
                     move.label,
-                    move.action.replace("_", " "),
+                    plain_term(move.action),
                     move_text(move),
                     one_line(move.by or "the cluster"),
                     one_line(move.reason),

@@ -31,7 +31,16 @@ from cli.common.options import (
 from cli.common.read_options import strong_option
 from cli.templates import origins
 from cli.ui.hints import repeat_command_with
-from cli.ui.output import age_text, note, one_line, out_console, print_json, print_table, strip_control_chars
+from cli.ui.output import (
+    age_text,
+    note,
+    one_line,
+    out_console,
+    print_json,
+    print_table,
+    report_result,
+    strip_control_chars,
+)
 from cli.workflows import releases
 from cli.workflows.data_flow import data_flow_lines, data_flow_warnings
 from cli.workflows.diff_and_merge import diff_command, merge_command
@@ -62,18 +71,17 @@ command.add_command(migrations_command)
     help="The workflow's ID. By default it is derived from --name, or else from the file name. The workflow_id in the "
     "file is used only for a signed file, or for standard input without --name.",
 )
-@click.option("--name", default="", help="For people.")
-@click.option("--description", default="")
+@click.option("--name", default="", help="A display name for the workflow.")
+@click.option("--description", default="", help="A description of the workflow.")
 @click.option(
     "--signature",
     "signatures",
     metavar="FILE.sig",
     multiple=True,
-    help="As ssh-keygen -Y sign -n thaiyyal-workflow writes it; the id is the file's workflow_id. May be repeated.",
+    help="A signature of the file, made with `ssh-keygen -Y sign -n thaiyyal-workflow`. The workflow is then "
+    "registered under the file's workflow_id. Can be repeated.",
 )
-@click.option(
-    "--stage", "hold", is_flag=True, help="Leave live where it is: nothing starts with this version yet."
-)
+@click.option("--stage", "hold", is_flag=True, help="Register the version without making it live.")
 @on_option
 @releases.reason_option
 @releases.force_option
@@ -96,10 +104,15 @@ def register_command(
     """Register a workflow file and make it live.
 
     Registering an equivalent definition does not create a new version.
+
+    \b
+    Example:
+      thaiyyal-node workflows register order.json
+      thaiyyal-node workflows register order.json --id order --stage
     """
     if on and signatures:
         raise click.UsageError(
-            "--on would change what was signed: write `policy.labels` into the file, and sign that"
+            "--on would invalidate the signature; set `policy.labels` in the file, and sign it again"
         )
     texts = [read_key_or_signature(path, signature_text) for path in signatures]
     content = _signed_file(file) if signatures else with_node_labels(_json_of(file), on)
@@ -154,7 +167,9 @@ def register_command(
         and call_node(addresses, partial(_lacks_nodes, workflow))
     ):
         labels = ",".join([f"{label}={value}" for label, value in on.items()])
-        note(f"warning: no node can run it, so its executions wait: start one with --labels {labels}")
+        note(
+            f"warning: no node can run this version, so its executions will wait; start a node with --labels {labels}"
+        )
     note(_next_step_hint(workflow, is_staged=hold))
 
 
@@ -184,12 +199,12 @@ def _next_step_hint(workflow: Workflow, *, is_staged: bool) -> str:
     if workflow.newest_version is None or workflow.live_version == workflow.version:
         return f"run it with: thaiyyal-node run --id {workflow.id}"
     if workflow.releasing_version == workflow.version:
-        return f"its release is under way: thaiyyal-node workflows labels {workflow.id}"
+        return f"its canary release is in progress; see: thaiyyal-node workflows labels {workflow.id}"
     live = f"live stays at version {workflow.live_version}" if workflow.live_version else "no version is live"
     if not is_staged and not workflow.turned_back:
-        return f"{live}: a known version becomes live again once all nodes are upgraded (feature level 10)"
+        return f"{live}: to make an earlier version live again, first upgrade all nodes (feature level 10)"
     return (
-        f"{'it was turned back' if workflow.turned_back else 'held'}: {live}\n"
+        f"{'this version was rolled back' if workflow.turned_back else 'staged'}: {live}\n"
         f"try it:      thaiyyal-node run --id {name}\n"
         f"release it:  thaiyyal-node workflows release {name}"
     )
@@ -209,7 +224,7 @@ def _signed_file(file: str) -> bytes:
     except ValueError as error:
         raise exits.Stop(f"{file}: {error}", exits.USAGE) from None
     if not content:
-        raise exits.Stop(f"{file}: it is empty", exits.NOT_OK)
+        raise exits.Stop(f"{file}: the file is empty", exits.NOT_OK)
     with suppress(SourceInvalid):
         print_source_warnings(file, read_source(decode_text(content)))
     return content
@@ -224,13 +239,24 @@ def _name_of(file: str) -> str:
 
 
 @command.command("list")
-@click.option("--limit", type=click.IntRange(1, 500), default=100, show_default=True)
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 500),
+    default=100,
+    show_default=True,
+    help="The maximum number of workflows.",
+)
 @cursor_option
 @strong_option
 @node_option
 @json_option
 def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: bool) -> None:
-    """List workflows with their live version, or else their newest."""
+    """List workflows with their live version, or their newest if none is live.
+
+    \b
+    Example:
+      thaiyyal-node workflows list
+    """
     workflows, more = call_node(addresses, lambda client: client.list_workflows(limit=limit, cursor=cursor))
     if as_json:
         print_json({"workflows": [_workflow_object(item) for item in workflows], "cursor": more})
@@ -260,9 +286,11 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
 
 @command.command("show")
 @click.argument("workflow_id", metavar="ID[@VERSION]")
-@click.option("--version", type=click.IntRange(1), help="The live one by default.")
+@click.option("--version", type=click.IntRange(1), help="The version to show. Defaults to the live version.")
 @click.option(
-    "--data", is_flag=True, help="Print the way of each class of data instead, and where it leaves."
+    "--data",
+    is_flag=True,
+    help="Show how each class of data flows through the workflow, and where it is sent.",
 )
 @strong_option
 @node_option
@@ -270,7 +298,13 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
 def show_command(
     workflow_id: str, version: int | None, data: bool, addresses: list[str], as_json: bool
 ) -> None:
-    """Show a workflow's definition, labels and required nodes."""
+    """Show a workflow's definition, labels and required nodes.
+
+    \b
+    Example:
+      thaiyyal-node workflows show order
+      thaiyyal-node workflows show order@3 --json
+    """
     id, pin = parse_workflow_ref(workflow_id, version)
 
     async def fetch_data_flow(client: Client) -> DataFlow:
@@ -302,7 +336,7 @@ def show_command(
         return
     note(
         f"{workflow.id} version {workflow.version}, registered {age_text(workflow.created_at)}"
-        f"{_signed_text(workflow)}{', turned back' * workflow.turned_back}  {one_line(workflow.name)}"
+        f"{_signed_text(workflow)}{', rolled back' * workflow.turned_back}  {one_line(workflow.name)}"
     )
     for line in lines + use_lines(use):
         note(line)
@@ -314,14 +348,22 @@ def show_command(
 @yes_option
 @change_request_options
 @node_option
-def delete_command(workflow_id: str, yes: bool, addresses: list[str]) -> None:
+@json_option
+def delete_command(workflow_id: str, yes: bool, addresses: list[str], as_json: bool) -> None:
     """Delete a workflow with all its versions and labels.
 
     Its running executions continue.
+
+    \b
+    Example:
+      thaiyyal-node workflows delete order --yes
     """
-    confirm(f"Delete {one_line(workflow_id)} with all its versions? Whatever starts it will fail.", yes)
+    confirm(
+        f"Delete {one_line(workflow_id)} with all its versions? Schedules and callers that start it will fail.",
+        yes,
+    )
     call_node(addresses, lambda client: client.delete_workflow(workflow_id))
-    note(f"{workflow_id} is deleted")
+    report_result(f"{workflow_id} is deleted", {"id": workflow_id, "deleted": True}, as_json=as_json)
 
 
 def _print_data_flow(flow: DataFlow, *, as_json: bool) -> None:
@@ -334,7 +376,7 @@ def _print_data_flow(flow: DataFlow, *, as_json: bool) -> None:
             out_console().print(strip_control_chars(line.replace("\n", " ")))
     else:
         note(
-            f"nothing is marked in {flow.workflow} version {flow.version}; see: thaiyyal-node privacy classify --help"
+            f"{flow.workflow} version {flow.version} has no classified data; see: thaiyyal-node privacy classify --help"
         )
     for text in data_flow_warnings(flow):
         note(f"warning: {one_line(text)}")
