@@ -191,7 +191,7 @@ async def test_a_name_that_no_workflow_or_step_has_is_noted(node):
             'in Workflow::"inline"',
         )
     )
-    notes = ["no workflow refnud is registered", "version 2 of refund has no step pay/out"]
+    notes = ["workflow refnud is not registered", "version 2 of refund has no step pay/out"]
     assert await noted(node, text) == notes
     assert (await put(node, text))["notes"] == notes
     await register(node, "refnud", NAMELESS)

@@ -163,7 +163,7 @@ def test_urls_get_the_default_port_and_path(text, origin, url):
     ],
 )
 def test_an_invalid_url_is_rejected_without_being_echoed(text):
-    with pytest.raises(ValueError, match=r"^(has|begins|needs)") as refused:
+    with pytest.raises(ValueError, match=r"^must ") as refused:
         parse_destination(text)
     assert "hunter2" not in str(refused.value)
 
