@@ -255,6 +255,9 @@ class DurationParam(click.ParamType):  # type: ignore[type-arg]  # not generic i
         return seconds
 
 
+always_json_option = click.option(
+    "--json", is_flag=True, expose_value=False, help="Print JSON, which this command always does."
+)
 cursor_option = click.option(
     "--cursor", help="Show the next page, using the cursor that the previous page printed."
 )

@@ -19,13 +19,13 @@ from thaiyyal.client import ApiError, ApprovalRequired, ChangeRequestNotExecuted
 ChangeOutcome = Execution | ApiError | ApprovalRequired | ChangeRequestNotExecuted
 
 reason_option: Callable[[Any], Any] = click.option(
-    "--reason", default="", metavar="TEXT", help="Kept in the history."
+    "--reason", default="", metavar="TEXT", help="Reason, which is recorded in the history."
 )
 by_option: Callable[[Any], Any] = click.option(
     "--by",
     default="",
     metavar="NAME",
-    help="For whom you ask: kept beside the login, which is always kept.",
+    help="Person on whose behalf you act. Your login is recorded too.",
 )
 ids_argument: Callable[[Any], Any] = click.argument("execution_ids", metavar="ID...", nargs=-1, required=True)
 
@@ -104,10 +104,11 @@ def report_unchanged(outcomes: Sequence[tuple[str, ChangeOutcome]]) -> None:
     if refused:
         raise exits.Stop(f"{len(refused)} of {len(outcomes)} were refused", exits.REFUSED)
     if not_done:
-        raise exits.Stop(f"{len(not_done)} of {len(outcomes)} were not done", exits.NOT_OK)
+        raise exits.Stop(f"{len(not_done)} of {len(outcomes)} were not carried out", exits.NOT_OK)
     if pending:
         raise exits.Stop(
-            f"{len(pending)} of {len(outcomes)} wait for others: thaiyyal-node approvals list", exits.WAITS
+            f"{len(pending)} of {len(outcomes)} are waiting for approval: thaiyyal-node approvals list",
+            exits.WAITS,
         )
 
 

@@ -60,9 +60,9 @@ def fork_options(command: Command) -> Command:
             "--at",
             metavar="EVENT",
             type=click.IntRange(1),
-            help="In place of STEP: begin with the state after this event.",
+            help="Start from the state after this event, instead of from STEP.",
         ),
-        iteration_option("Of a STEP inside loops: its round."),
+        iteration_option("Loop iteration, if STEP is inside loops."),
         click.option(
             "--inputs", metavar="JSON|@FILE", help="An object that replaces the inputs of the execution."
         ),
@@ -72,22 +72,24 @@ def fork_options(command: Command) -> Command:
             metavar="STEP=VALUE|STEP=@FILE",
             multiple=True,
             callback=parse_pairs,
-            help="Replaces the result of a step that is kept; in a loop 'discount[2]=VALUE'.",
+            help="Replace the result of a reused step. In a loop: 'discount[2]=VALUE'.",
         ),
         click.option(
             "--workflow",
             metavar="FILE",
             shell_complete=complete_file_path,
-            help="Another definition: from the first step that differs, steps run again.",
+            help="Use this definition. Steps run again from the first one that differs.",
         ),
         click.option(
-            "--version", type=click.IntRange(1), help="The same by a version of its registered workflow."
+            "--version",
+            type=click.IntRange(1),
+            help="Like --workflow, with a version of the registered workflow.",
         ),
-        click.option("--paused", is_flag=True, help="Start it held; `resume` lets it go."),
+        click.option("--paused", is_flag=True, help="Start the fork paused, until `executions resume`."),
         click.option(
             "--dry-run",
             is_flag=True,
-            help="Start nothing: say what is kept, what runs, and which writes go out again.",
+            help="Show which steps would be reused or run, and which writes would repeat.",
         ),
         yes_option,
         reason_option,
@@ -132,9 +134,9 @@ async def _resolve_step(execution_id: str, text: str, client: Client) -> StepTar
 
 def _options(arguments: ForkArguments) -> ForkOptions:
     if (arguments.from_step is None) == (arguments.at is None):
-        raise click.UsageError("say where the fork begins: either before a STEP, or --at EVENT")
+        raise click.UsageError("specify where the fork starts: either a STEP or --at EVENT")
     if arguments.path and arguments.from_step is None:
-        raise click.UsageError("--path is the round of a STEP; an event has all rounds as they were then")
+        raise click.UsageError("--path selects an iteration of STEP, so it cannot be used with --at")
     if arguments.workflow is not None and arguments.version is not None:
         raise click.UsageError("give either --workflow or --version")
     inputs = None if arguments.inputs is None else json_value(arguments.inputs, "--inputs")

@@ -52,7 +52,7 @@ async def follow(
             await _draw(client, execution.id, events, count)
         return await client.wait(execution.id)
     except asyncio.CancelledError:
-        note(f"the execution goes on; follow it with: thaiyyal-node executions watch {execution.id}")
+        note(f"the execution continues; follow it with: thaiyyal-node executions watch {execution.id}")
         raise
 
 
@@ -113,7 +113,7 @@ def finish(
         for text in refusals[:_REFUSALS_SHOWN]:
             click.echo(f"refused   {one_line(text)}")
         if refusals:
-            note(f"what would change that: thaiyyal-node why {execution.id}")
+            note(f"for details and remedies: thaiyyal-node why {execution.id}")
         if count is not None:  # It ran on a node, so `get` can fetch its files.
             print_save_hint(execution)
     exit_unless_completed(execution.status)

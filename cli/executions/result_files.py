@@ -22,7 +22,7 @@ def save_files(result: Any, target: str) -> None:
     files = list(_files_in(result, ""))
     path = Path(target)
     if not files:
-        raise exits.Stop("the result has no files; without --output it is shown", exits.NOT_OK)
+        raise exits.Stop("the result has no files; omit --output to show it", exits.NOT_OK)
     if not path.is_dir() and not target.endswith("/"):
         if len(files) > 1:
             raise exits.Stop(
@@ -33,9 +33,7 @@ def save_files(result: Any, target: str) -> None:
     try:
         path.mkdir(parents=True, exist_ok=True)
     except OSError as error:
-        raise exits.Stop(
-            f"{path} is no directory, and cannot be one: {error.strerror}", exits.NOT_OK
-        ) from None
+        raise exits.Stop(f"{path} cannot be used as a directory: {error.strerror}", exits.NOT_OK) from None
     taken: set[str] = set()
     for location, file in files:
         name = _name_of(location, file)
@@ -48,7 +46,7 @@ def save_files(result: Any, target: str) -> None:
 def print_save_hint(execution: Execution) -> None:
     """Print how to save the result's files, if it has any, because their content is not shown."""
     if next(_files_in(execution.final_output, ""), None) is not None:
-        note(f"its files: thaiyyal-node executions show {execution.id} --output DIR")
+        note(f"to save its files: thaiyyal-node executions show {execution.id} --output DIR")
 
 
 def _files_in(value: Any, location: str) -> Iterator[tuple[str, File]]:
@@ -80,9 +78,7 @@ def _write(path: Path, file: File, mode: str) -> None:
         with path.open(mode) as target:
             target.write(file)
     except FileExistsError:
-        raise exits.Stop(
-            f"{path} is there already; move it, or give another directory", exits.NOT_OK
-        ) from None
+        raise exits.Stop(f"{path} already exists; move it, or give another directory", exits.NOT_OK) from None
     except OSError as error:
         raise exits.Stop(f"{path}: {error.strerror or error}", exits.NOT_OK) from None
     note(f"{path}  {size_text(len(file))}")

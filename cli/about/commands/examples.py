@@ -45,42 +45,56 @@ command = CommandGroup()
 @command.command("list")
 @json_option
 def list_command(as_json: bool) -> None:
-    """List the example workflows."""
+    """List the example workflows.
+
+    \b
+    Example:
+      thaiyyal-node workflows examples list
+    """
     found = list(_examples())
     if as_json:
         print_json([{"name": example.name, "about": example.about} for example in found])
         return
     print_table(("EXAMPLE", "ABOUT"), [(example.name, example.about) for example in found])
-    note("\nTake one: thaiyyal-node workflows examples write order")
+    note("\nTo copy one: thaiyyal-node workflows examples write order")
 
 
 @command.command("write")
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
 @click.option("--force", is_flag=True, help="Replace files that you have changed.")
-def write_command(names: tuple[str, ...], force: bool) -> None:
+@json_option
+def write_command(names: tuple[str, ...], force: bool, as_json: bool) -> None:
     """Copy examples to ./examples, with their inputs and other files.
 
     Use the name `all` to copy every example.
+
+    \b
+    Example:
+      thaiyyal-node workflows examples write order
     """
     known = {example.name: example for example in _examples()}
     unknown = [name for name in names if name not in known and name != "all"]
     if unknown:
-        raise click.UsageError(f"there is no example {unknown[0]!r}; there are {', '.join(known)}")
+        raise click.UsageError(f"there is no example {unknown[0]!r}; the examples are {', '.join(known)}")
     chosen = [example for name, example in known.items() if name in names or "all" in names]
     files = {file for example in chosen for file in example.files} | {"README.md"}
     contents = {Path("examples", file): (_folder() / file).read_bytes() for file in sorted(files)}
     changed = [path for path, content in contents.items() if path.is_file() and path.read_bytes() != content]
     if changed and not force:
         raise exits.Stop(
-            f"{changed[0]} is there already, and not as it would be written: --force", exits.USAGE
+            f"{changed[0]} already exists with different content; add --force to replace it", exits.USAGE
         )
     try:
         for path, content in contents.items():
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(content)
-            click.echo(path)
+            if not as_json:
+                click.echo(path)
     except OSError as error:
         raise exits.Stop(f"{error.filename}: {error.strerror}", exits.NOT_OK) from None
+    if as_json:
+        print_json({"files": list(map(str, contents))})
+        return
     for line in _next_steps(chosen):
         note(line)
 
@@ -90,7 +104,7 @@ def _next_steps(chosen: list[ExampleWorkflow]) -> Iterator[str]:
     modules = sorted({module for example in chosen for module in example.modules})
     options = [f"--load examples.{module}" for module in modules]
     if any(example.calls_services for example in chosen):
-        yield "\nWith stand-ins for the services that it calls, in two terminals:"
+        yield "\nStart the mock services and a node, in two terminals:"
         yield f"  {'thaiyyal-node self python' if single_file() else 'python3'} examples/services.py"
         options += ["--http-clients examples/clients.json", "--allow-http", "--allow-localhost"]
     if options:
@@ -101,7 +115,7 @@ def _next_steps(chosen: list[ExampleWorkflow]) -> Iterator[str]:
     for example in chosen:
         yield f"  thaiyyal-node run examples/{example.name}.json -i @examples/inputs/{example.name}.json"
     if not options:
-        yield "Without a node: add --local"
+        yield "To run without a node, add --local."
 
 
 def _folder() -> Path:

@@ -1,6 +1,10 @@
 """Print a running node's software bill of materials (CycloneDX).
 
 It includes the hashes of the node's step modules.
+
+\b
+Example:
+  thaiyyal-node cluster sbom > node.cdx.json
 """
 
 from __future__ import annotations
@@ -8,7 +12,7 @@ from __future__ import annotations
 import click
 
 from cli.common.node_calls import call_node
-from cli.common.options import node_option
+from cli.common.options import always_json_option, node_option
 from cli.ui.output import note, one_line, print_json
 
 PARENT = "cluster"
@@ -16,12 +20,13 @@ PARENT = "cluster"
 
 @click.command()
 @node_option
+@always_json_option
 def command(addresses: list[str]) -> None:
     document = call_node(addresses, lambda client: client.sbom())
     print_json(dict(document))
     for component in document["components"]:
         if any(each["name"] == "thaiyyal:on_disk" for each in component.get("properties", ())):
             note(
-                f"{one_line(component['name'])} has changed on disk since the node loaded it; runners that were "
-                "started since run the new file: start the node again"
+                f"{one_line(component['name'])} has changed on disk since the node loaded it, and newer runners "
+                "use the changed file. Restart the node."
             )

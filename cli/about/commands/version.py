@@ -1,4 +1,9 @@
-"""Show the version, commit, Python and supported protocol versions."""
+"""Show the version, commit, Python and supported protocol versions.
+
+\b
+Example:
+  thaiyyal-node self version --json
+"""
 
 from __future__ import annotations
 
@@ -29,9 +34,11 @@ def command(as_json: bool) -> None:
     click.echo(f"Python {about['python']} at {sys.executable}, {about['platform']}")
     if single_file():
         packages_folder = (
-            sys.prefix if sys.prefix != sys.base_prefix else "no folder: THAIYYAL_PACKAGES names one"
+            sys.prefix
+            if sys.prefix != sys.base_prefix
+            else "no folder yet; set THAIYYAL_PACKAGES to choose one"
         )
-        click.echo(f"the single file; your own packages are in {packages_folder}")
+        click.echo(f"single-file executable; your own packages are in {packages_folder}")
     click.echo(f"speaks: {speaks}")
 
 

@@ -1,6 +1,10 @@
 """Print a link to the web console that logs you in.
 
 The token is in the part after `#`, which browsers do not send to the server.
+
+\b
+Example:
+  thaiyyal-node console
 """
 
 from __future__ import annotations
@@ -15,8 +19,8 @@ import click
 
 from cli.approvals.change_request_output import pending_approval_text
 from cli.common.node_calls import FAIL_FAST, WAIT_FOR_DIAGNOSIS, call_node
-from cli.common.options import node_option
-from cli.ui.output import note
+from cli.common.options import json_option, node_option
+from cli.ui.output import note, print_json
 from thaiyyal._transport.credentials import find_local_access
 from thaiyyal._transport.endpoints import EndpointResolver
 from thaiyyal.api.access.control import ApiToken
@@ -31,10 +35,13 @@ PROXY_TOKEN_S: Final = 12 * 3600.0
 
 @click.command()
 @node_option
-def command(addresses: list[str]) -> None:
+@json_option
+def command(addresses: list[str], as_json: bool) -> None:
     at_root = [address for address in addresses if not urlsplit(address).path]
     if not at_root:
-        raise click.UsageError(f"{addresses[0]}: the console is at the root of a host, not below a path")
+        raise click.UsageError(
+            f"{addresses[0]}: the console is served only at the root of a host, so the URL cannot have a path"
+        )
     address = _first_reachable(at_root)
     endpoint = EndpointResolver(None, None, None).to(address)
     token = endpoint.headers.get("Authorization", "").removeprefix("Bearer ")
@@ -44,11 +51,15 @@ def command(addresses: list[str]) -> None:
         own = _create_proxy_token(addresses) if token == local.token else token
         if own:
             url, token = local.public_url, own
-    click.echo(f"{url}/#/login?token={token}" if token else f"{url}/")
-    if token:
-        note("whoever has this link may do what you may; the console forgets it with its tab")
+    link = f"{url}/#/login?token={token}" if token else f"{url}/"
+    if as_json:
+        print_json({"url": link})
     else:
-        note("no credential was found for this node: the console asks for a token, if the node wants one")
+        click.echo(link)
+    if token:
+        note("anyone with this link has your permissions; the login lasts until you close the tab")
+    else:
+        note("no credential was found for this node; the console will prompt for a token if one is required")
 
 
 def _first_reachable(addresses: list[str]) -> str:
@@ -82,13 +93,11 @@ def _create_proxy_token(addresses: list[str]) -> str:
         made = call_node(addresses, renew, retry=WAIT_FOR_DIAGNOSIS)
     except (ApiError, ApprovalRequired) as error:
         why = error.detail if isinstance(error, ApiError) else pending_approval_text(error)
-        note(
-            f"no token for the way through the proxy can be made now, so this leads to the node itself: {why}"
-        )
+        note(f"cannot create a token for the proxy, so the link points directly to the node: {why}")
         return ""
     assert made.text is not None
     hours = f"{PROXY_TOKEN_S / 3600:g} hours"
-    note(f"it is good for {hours}; take it back with: thaiyyal-node access revoke {made.id}")
+    note(f"the link is valid for {hours}; to revoke it: thaiyyal-node access revoke {made.id}")
     return made.text
 
 

@@ -1,4 +1,4 @@
-"""Inspect, redrive, resolve or purge steps in the dead-letter queue.
+"""Inspect, redrive, resolve or delete steps in the dead-letter queue.
 
 A step that has no retries left becomes a dead letter if its policy has `on_exhausted: dead_letter`. With `pause`, its
 whole execution waits too.
@@ -18,6 +18,7 @@ from cli.common.node_calls import call_node
 from cli.common.options import (
     Command,
     DurationParam,
+    always_json_option,
     confirm,
     cursor_option,
     json_option,
@@ -47,28 +48,30 @@ ORDER = 30
 
 
 _FILTERS: Final = (
-    ("queue", "queue", "NAME", "Only those of this queue."),
-    ("workflow", "workflow", "ID", "Only those of this workflow."),
-    ("step", "step", "ID", "Only those of this step."),
-    ("code", "code", "CODE", "Only those with this error code."),
-    ("group", "fingerprint", "FINGERPRINT", "Only those of this group."),
-    ("tenant", "tenant", "NAME", "Only those of this tenant."),
-    ("execution", "execution", "ID", "Only those of this execution."),
+    ("queue", "queue", "NAME", "Filter by queue."),
+    ("workflow", "workflow", "ID", "Filter by workflow."),
+    ("step", "step", "ID", "Filter by step."),
+    ("code", "code", "CODE", "Filter by error code."),
+    ("group", "fingerprint", "FINGERPRINT", "Filter by group (see `dead-letters groups`)."),
+    ("tenant", "tenant", "NAME", "Filter by tenant."),
+    ("execution", "execution", "ID", "Filter by execution."),
 )
 
 
 def filter_options(command: Command) -> Command:
     """Add the options that select dead letters. The command receives them as `**filters`."""
-    command = click.option("--up-to", metavar="ID", help="Only this one and earlier ones.")(command)
+    command = click.option("--up-to", metavar="ID", help="Include only this dead letter and earlier ones.")(
+        command
+    )
     command = click.option(
-        "--newer-than", "newer_than_s", type=DurationParam(), help="Waiting no longer than this."
+        "--newer-than", "newer_than_s", type=DurationParam(), help="Maximum age, such as 2h."
     )(command)
     command = click.option(
-        "--older-than", "older_than_s", type=DurationParam(), help="Waiting for so long: 90s, 5m, 2h, 1d."
+        "--older-than", "older_than_s", type=DurationParam(), help="Minimum age, such as 90s, 5m, 2h or 1d."
     )(command)
-    command = click.option(
-        "--kind", type=click.Choice(["dead_letter", "pause"]), help="Only those of this kind."
-    )(command)
+    command = click.option("--kind", type=click.Choice(["dead_letter", "pause"]), help="Filter by kind.")(
+        command
+    )
     for option, name, metavar, text in reversed(_FILTERS):
         command = click.option(f"--{option}", name, metavar=metavar, help=text)(command)
     return command
@@ -83,13 +86,20 @@ command = CommandGroup()
 
 @command.command("list")
 @filter_options
-@click.option("--limit", type=click.IntRange(1, 500), default=20, show_default=True)
+@click.option(
+    "--limit", type=click.IntRange(1, 500), default=20, show_default=True, help="Maximum number of results."
+)
 @cursor_option
 @why_option
 @node_option
 @json_option
 def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: bool, **filters: Any) -> None:
-    """List dead letters, newest first."""
+    """List dead letters, newest first.
+
+    \b
+    Example:
+      thaiyyal-node dead-letters list --workflow order
+    """
     dead_letters, more = call_node(
         addresses,
         lambda client: client.dead_letters.list(limit=limit, cursor=cursor, **_active_filters(filters)),
@@ -139,7 +149,9 @@ def _step(dead_letter: DeadLetter) -> str:
 
 @command.command("groups")
 @filter_options
-@click.option("--limit", type=click.IntRange(1, 500), default=50, show_default=True)
+@click.option(
+    "--limit", type=click.IntRange(1, 500), default=50, show_default=True, help="Maximum number of results."
+)
 @why_option
 @node_option
 @json_option
@@ -147,6 +159,10 @@ def groups_command(limit: int, addresses: list[str], as_json: bool, **filters: A
     """Group dead letters by similar failures.
 
     A group has the same workflow, step, error code and message, ignoring numbers and ids.
+
+    \b
+    Example:
+      thaiyyal-node dead-letters groups --newer-than 1d
     """
     groups: tuple[DeadLetterGroup, ...] = call_node(
         addresses, lambda client: client.dead_letters.groups(limit=limit, **_active_filters(filters))
@@ -176,7 +192,7 @@ def groups_command(limit: int, addresses: list[str], as_json: bool, **filters: A
         ],
         drops=("FIRST", "LAST", "NEWEST"),
     )
-    note("one group: thaiyyal-node dead-letters list --group FINGERPRINT")
+    note("to list one group: thaiyyal-node dead-letters list --group FINGERPRINT")
 
 
 @command.command("show")
@@ -185,7 +201,12 @@ def groups_command(limit: int, addresses: list[str], as_json: bool, **filters: A
 @node_option
 @json_option
 def show_command(letter_id: str, addresses: list[str], as_json: bool) -> None:
-    """Show a dead letter with its errors, its input, its in-doubt writes and the writes that a redrive would send."""
+    """Show a dead letter with its errors, its input, its in-doubt writes and the writes that a redrive would send.
+
+    \b
+    Example:
+      thaiyyal-node dead-letters show dl-12
+    """
     dead_letter = call_node(addresses, lambda client: client.dead_letters.get(letter_id, inputs=True))
     if as_json:
         print_json(dict(dead_letter.raw))
@@ -201,7 +222,7 @@ def show_command(letter_id: str, addresses: list[str], as_json: bool) -> None:
         ("step", f"{_step(dead_letter)} ({dead_letter.step_type})"),
         ("queue", dead_letter.queue),
         ("tenant", dead_letter.tenant),
-        ("waits since", f"{dead_letter.time} ({age_text(dead_letter.time)})"),
+        ("waiting since", f"{dead_letter.time} ({age_text(dead_letter.time)})"),
         ("is purged", dead_letter.expires_at or "never"),
         ("attempts", f"{dead_letter.attempts}, generation {dead_letter.generation} of the idempotency key"),
         ("group", dead_letter.fingerprint),
@@ -218,7 +239,7 @@ def show_command(letter_id: str, addresses: list[str], as_json: bool) -> None:
     if dead_letter.item is not None:
         rows.append(("loop", value_text(dead_letter.item, width=200)))
     if dead_letter.input_fixed_because:
-        rows.append(("no edited input", dead_letter.input_fixed_because))
+        rows.append(("input not editable", dead_letter.input_fixed_because))
     if dead_letter.value_refused_because:
         rows.append(("no value", dead_letter.value_refused_because))
     out_console().print(dead_letter.id, style="bold")
@@ -234,14 +255,19 @@ def show_command(letter_id: str, addresses: list[str], as_json: bool) -> None:
 
 
 _ids = click.argument("letter_ids", metavar="[ID]...", nargs=-1)
-_all_option = click.option("--all", "everything", is_flag=True, help="Every dead letter there is.")
-_dry_run_option = click.option("--dry-run", is_flag=True, help="Say how many, show some, and do nothing.")
+_all_option = click.option("--all", "everything", is_flag=True, help="Select all dead letters.")
+_dry_run_option = click.option(
+    "--dry-run", is_flag=True, help="Show the number of matches and a sample, and change nothing."
+)
 
 
 @command.command("redrive")
 @_ids
 @click.option(
-    "--input", "edited", metavar="JSON", help="For one ID: what its step gets; @FILE, - for standard input."
+    "--input",
+    "edited",
+    metavar="JSON",
+    help="New input for the step of a single ID: JSON, @FILE, or - for standard input.",
 )
 @filter_options
 @_all_option
@@ -264,11 +290,15 @@ def redrive_command(
 
     The attempt count is reset. A write that is in doubt keeps its idempotency key, and a refused write gets a new one.
     With --input, the key is always new, so the command warns first if a write may then take effect twice.
+
+    \b
+    Example:
+      thaiyyal-node dead-letters redrive --workflow order --dry-run
     """
     options: dict[str, Any] = {}
     if edited is not None:
         if len(letter_ids) != 1:
-            raise click.UsageError("--input goes with exactly one ID")
+            raise click.UsageError("--input requires exactly one ID")
         options["input"] = json_value(edited, "--input")
     _check_selection(letter_ids, filters, everything=everything, dry_run=dry_run)
 
@@ -290,13 +320,22 @@ def redrive_command(
 @command.command("resolve")
 @click.argument("letter_id", metavar="ID")
 @click.option(
-    "--value", "text", metavar="JSON", required=True, help="The result; @FILE, - for standard input."
+    "--value",
+    "text",
+    metavar="JSON",
+    required=True,
+    help="The step's result: JSON, @FILE, or - for standard input.",
 )
 @change_request_options
 @node_option
 @json_option
 def resolve_command(letter_id: str, text: str, addresses: list[str], as_json: bool) -> None:
-    """Supply the result of a step instead of running it again, such as an in-doubt write that took effect."""
+    """Supply the result of a step instead of running it again, such as an in-doubt write that took effect.
+
+    \b
+    Example:
+      thaiyyal-node dead-letters resolve dl-12 --value '{"id": "ch_1"}'
+    """
     value = json_value(text, "--value")
     _change_each(addresses, (letter_id,), lambda client, id: client.dead_letters.resolve(id, value), as_json)
 
@@ -310,7 +349,7 @@ def resolve_command(letter_id: str, text: str, addresses: list[str], as_json: bo
 @change_request_options
 @node_option
 @json_option
-def purge_command(
+def delete_command(
     letter_ids: tuple[str, ...],
     everything: bool,
     dry_run: bool,
@@ -319,24 +358,36 @@ def purge_command(
     as_json: bool,
     **filters: Any,
 ) -> None:
-    """Discard the given dead letters, or all that match the filters.
+    """Delete the given dead letters, or all that match the filters.
 
     Their steps fail, and their executions end with those errors.
+
+    \b
+    Example:
+      thaiyyal-node dead-letters delete --older-than 30d
     """
     _check_selection(letter_ids, filters, everything=everything, dry_run=dry_run)
     if letter_ids:
         _change_each(addresses, letter_ids, lambda client, id: client.dead_letters.purge(id), as_json)
         return
-    _change_all(addresses, "purge", filters, everything=everything, dry_run=dry_run, yes=yes, as_json=as_json)
+    _change_all(
+        addresses, "delete", filters, everything=everything, dry_run=dry_run, yes=yes, as_json=as_json
+    )
 
 
 @command.command("export")
 @filter_options
-@click.option("--inputs", is_flag=True, help="With what the steps get.")
+@click.option("--inputs", is_flag=True, help="Include the input of each step.")
 @why_option
 @node_option
+@always_json_option
 def export_command(inputs: bool, addresses: list[str], **filters: Any) -> None:
-    """Print all matching dead letters as JSON lines, newest first."""
+    """Print all matching dead letters as JSON lines, newest first.
+
+    \b
+    Example:
+      thaiyyal-node dead-letters export --inputs > dead-letters.jsonl
+    """
 
     async def request(client: Client) -> int:
         count = 0
@@ -353,9 +404,9 @@ def _check_selection(
 ) -> None:
     named = _active_filters(filters).keys() - {"up_to"}
     if letter_ids and (named or everything or dry_run):
-        raise click.UsageError("give either IDs, or options that say which")
+        raise click.UsageError("give either IDs or filters, not both")
     if not letter_ids and not named and not everything and not dry_run:
-        raise click.UsageError("say which: IDs, --queue, --group …, or --all")
+        raise click.UsageError("select dead letters with IDs, filters such as --queue or --group, or --all")
 
 
 def _change_each(
@@ -402,7 +453,9 @@ def _change_all(
                 }
             )
             return
-        out_console().print(f"{found.matched} would be {_DONE[action]}, up to {found.up_to}")
+        out_console().print(
+            f"{found.matched} would be {_DONE[action]}" + f", up to {found.up_to}" * bool(found.matched)
+        )
         if found.sample:
             _print_dead_letters(found.sample)
         return
@@ -421,4 +474,4 @@ def _change_all(
         out_console().print(f"{found.done} of {found.matched} {_DONE[action]}")
 
 
-_DONE: Final = {"redrive": "redriven", "purge": "purged"}
+_DONE: Final = {"redrive": "redriven", "delete": "deleted"}

@@ -1,7 +1,11 @@
 """Cancel executions.
 
 No further step starts once the command returns. An execution stays `cancelling` until its running writes have finished,
-and stores their results. Use `terminate` to stop it immediately.
+and stores their results. Use `executions terminate` to stop it immediately.
+
+\b
+Example:
+  thaiyyal-node executions cancel ID --reason "duplicate order"
 """
 
 from __future__ import annotations

@@ -1,7 +1,14 @@
-"""Start a new execution that reuses the results of another one up to STEP, or up to the event --at.
+"""Rerun an execution from a step or an event, as a new execution.
+
+The fork reuses the results before STEP, or up to the event --at. Steps that ran in one task with STEP run again.
 
 The fork has its own idempotency keys, so a write that it repeats may take effect twice. The command warns about such
 writes first, and asks for confirmation on a terminal. The original execution does not change.
+
+\b
+Examples:
+  thaiyyal-node executions fork ID charge --dry-run
+  thaiyyal-node executions fork ID --at 12 --inputs '{"amount": 20}'
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Show everything that happened to an execution."""
+"""Show everything that happened to an execution.
+
+\b
+Example:
+  thaiyyal-node executions history ID
+"""
 
 from __future__ import annotations
 

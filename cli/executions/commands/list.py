@@ -1,4 +1,9 @@
-"""List executions, newest first."""
+"""List executions, newest first.
+
+\b
+Example:
+  thaiyyal-node executions list --status failed --workflow order
+"""
 
 from __future__ import annotations
 
@@ -22,11 +27,13 @@ PARENT = "executions"
     "--status",
     metavar="STATUS",
     type=click.Choice(get_args(Status)),
-    help=f"Only executions that are {', '.join(get_args(Status)[:-1])} or {get_args(Status)[-1]}.",
+    help=f"Filter by status: {', '.join(get_args(Status)[:-1])} or {get_args(Status)[-1]}.",
 )
-@click.option("--workflow", metavar="ID", help="Only executions of this workflow.")
-@click.option("--tag", metavar="NAME=VALUE", help="Only executions with this tag.")
-@click.option("--limit", type=click.IntRange(1, 500), default=20, show_default=True)
+@click.option("--workflow", metavar="ID", help="Filter by workflow.")
+@click.option("--tag", metavar="NAME=VALUE", help="Filter by tag.")
+@click.option(
+    "--limit", type=click.IntRange(1, 500), default=20, show_default=True, help="Maximum number of results."
+)
 @cursor_option
 @strong_option
 @why_option

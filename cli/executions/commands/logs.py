@@ -1,6 +1,10 @@
 """Show the logs of an execution's steps.
 
 They include standard output, standard error, Python's logging and ctx.log. With --json, each line is one object.
+
+\b
+Example:
+  thaiyyal-node logs ID --step charge --follow
 """
 
 from __future__ import annotations
@@ -24,8 +28,8 @@ _STYLES = {"stdout": "", "stderr": "yellow", "log": ""}
 
 @click.command()
 @click.argument("execution_id", metavar="ID")
-@click.option("--follow", "-f", is_flag=True, help="Go on as lines come, to the end of the execution.")
-@click.option("--step", metavar="STEP", help="Only lines of this step.")
+@click.option("--follow", "-f", is_flag=True, help="Stream new lines until the execution ends.")
+@click.option("--step", metavar="STEP", help="Show only the lines of this step.")
 @why_option
 @node_option
 @json_option
@@ -43,7 +47,7 @@ def command(execution_id: str, follow: bool, step: str | None, addresses: list[s
     for missing in lines.missing:
         note(f"warning: logs may be missing. {missing.message}")
     if not lines and not lines.missing and not as_json:
-        note("its steps have printed nothing" if step is None else f"step {step} has printed nothing")
+        note("the execution has no log lines" if step is None else f"step {step} has no log lines")
 
 
 def _show(line: StepLine, *, as_json: bool) -> None:

@@ -1,6 +1,11 @@
 """Pause executions, so that no new steps start.
 
-Running steps finish, timers still fire, and signals are still accepted. The steps that follow wait for `resume`.
+Running steps finish, timers still fire, and signals are still accepted. Later steps wait for
+`executions resume`.
+
+\b
+Example:
+  thaiyyal-node executions pause ID --reason "checking the address"
 """
 
 from __future__ import annotations

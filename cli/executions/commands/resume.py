@@ -1,4 +1,9 @@
-"""Resume paused executions."""
+"""Resume paused executions.
+
+\b
+Example:
+  thaiyyal-node executions resume ID
+"""
 
 from __future__ import annotations
 

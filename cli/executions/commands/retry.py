@@ -2,6 +2,10 @@
 
 A write that has succeeded is not sent again, and a write that is in doubt keeps its idempotency key. Loops and child
 executions continue where they failed. `thaiyyal-node why ID` lists the writes that a retry would send.
+
+\b
+Example:
+  thaiyyal-node executions retry ID
 """
 
 from __future__ import annotations

@@ -1,6 +1,12 @@
 """Run a workflow and show its result.
 
-WORKFLOW is a file as the editor exports it, or YAML; `-` reads standard input.
+WORKFLOW is a JSON or YAML file, or `-` for standard input.
+
+\b
+Examples:
+  thaiyyal-node run workflows/order.json -i quantity=3
+  thaiyyal-node run --id order --no-wait
+  thaiyyal-node run order.yaml --local
 """
 
 from __future__ import annotations
@@ -51,7 +57,7 @@ ORDER = 40
     help="Run a registered workflow instead of a file: order, order@8, order@staging.",
 )
 @click.option(
-    "--version", type=click.IntRange(1), help="Of the registered workflow; the live one by default."
+    "--version", type=click.IntRange(1), help="Version of the registered workflow.  [default: the live one]"
 )
 @click.option(
     "--input",
@@ -60,8 +66,8 @@ ORDER = 40
     metavar="NAME=VALUE|NAME=@FILE|@FILE",
     multiple=True,
     callback=parse_pairs,
-    help="An input. JSON where it is JSON (3, true, [1]), else text. NAME=@FILE: what the file has; @@ for an at-sign. "
-    "@FILE: an object of inputs.",
+    help="An input, parsed as JSON if valid (3, true, [1]) and otherwise as text. NAME=@FILE reads it from a file, "
+    "@FILE reads an object of inputs, and @@ is a literal @.",
 )
 @click.option(
     "--file",
@@ -69,31 +75,40 @@ ORDER = 40
     metavar="NAME=PATH",
     multiple=True,
     callback=parse_files,
-    help="An input that is a file as it is: a picture, a PDF.",
+    help="A binary input, such as an image or a PDF.",
 )
-@click.option("--tag", "tags", metavar="NAME=VALUE", multiple=True, callback=parse_text_pairs)
-@click.option("--priority", type=click.IntRange(0, 9), help="9 is the most urgent.  [default: 5]")
-@click.option("--key", metavar="TEXT", help="Idempotency key: the same key starts nothing twice.")
-@click.option("--no-wait", is_flag=True, help="Print the execution's id and end at once.")
+@click.option(
+    "--tag",
+    "tags",
+    metavar="NAME=VALUE",
+    multiple=True,
+    callback=parse_text_pairs,
+    help="A tag for finding the execution later.",
+)
+@click.option("--priority", type=click.IntRange(0, 9), help="Priority, where 9 is the highest.  [default: 5]")
+@click.option(
+    "--key", metavar="TEXT", help="Idempotency key. Repeating it does not start a second execution."
+)
+@click.option("--no-wait", is_flag=True, help="Print the execution's ID without waiting for the result.")
 @click.option(
     "--samples",
     "sample_file",
     metavar="SAMPLE.json",
     shell_complete=complete_file_path,
-    help="A trial: steps with an effect take their results from this file, and nothing is sent. "
-    "The exit status is 1 unless it ends as the file expects.",
+    help="Do a test run, in which steps with side effects take their results from this file. "
+    "The exit status is 1 if the outcome differs from what the file expects.",
 )
 @click.option("--local", is_flag=True, help="Run in this process, without a node; nothing is stored.")
 @click.option(
-    "--load", "modules", metavar="MODULE", multiple=True, help="With --local: step types of your own."
+    "--load", "modules", metavar="MODULE", multiple=True, help="With --local: load a module of Python steps."
 )
 @click.option(
     "--allow-http/--no-allow-http",
     default=None,
-    help="With --local: let http steps make requests, https too.",
+    help="With --local: allow http steps to make requests.",
 )
 @click.option(
-    "--allow-localhost/--no-allow-localhost", default=None, help="With --local: loopback addresses."
+    "--allow-localhost/--no-allow-localhost", default=None, help="With --local: allow requests to localhost."
 )
 @click.option("--http-proxy", metavar="URL", help="With --local: a proxy for http steps, or `environment`.")
 @run_options
@@ -122,14 +137,16 @@ def command(
     if (file is None) == (workflow_id is None):
         raise click.UsageError("give either a workflow file or --id of a registered workflow")
     if file is not None and file != "-" and "." not in file and not Path(file).exists():
-        raise exits.Stop(f"there is no file {file}; if it is a registered workflow: --id {file}", exits.USAGE)
+        raise exits.Stop(
+            f"there is no file {file}; to run a registered workflow, use --id {file}", exits.USAGE
+        )
     if workflow_id is not None:
         workflow_id, version = parse_workflow_ref(workflow_id, version)
     if files:
         pairs = InputPairs() if pairs is None else pairs
         twice = next((name for name in files if name in pairs), None)
         if twice is not None:
-            raise click.UsageError(f"{twice!r} is given by --input and by --file")
+            raise click.UsageError(f"{twice!r} is given with both --input and --file")
         pairs.update(files)
     text: str | None = None
     inputs: dict[str, Any] | None = pairs
@@ -146,15 +163,15 @@ def command(
         }
         if conflicting := [name for name, given in others.items() if given]:
             raise click.UsageError(
-                f"{conflicting[0]} does not go with --samples: a trial sends nothing, and is waited for"
+                f"{conflicting[0]} cannot be used with --samples, because a test run sends nothing"
             )
         if modules and not local:
-            raise click.UsageError("--load goes with --local; else with `start`")
+            raise click.UsageError("--load requires --local; for a node, pass it to `start`")
         from cli.editor.sample_runs import finish_test_run, read_sample_file, run_sample_locally, with_inputs
 
         sample = with_inputs(read_sample_file(sample_file), inputs)
         if local and text is None:
-            raise click.UsageError("--local runs a file")
+            raise click.UsageError("--local requires a workflow file")
 
         async def run_sample_on_node(client: Client) -> SampleVerdict:
             if workflow_id is None:
@@ -172,7 +189,7 @@ def command(
         return
     if local:
         if text is None or no_wait:
-            raise click.UsageError("--local runs a file, and waits for its result")
+            raise click.UsageError("--local requires a workflow file, and cannot be used with --no-wait")
         from cli.executions.local_run import run_locally
 
         execution = run_locally(
@@ -187,7 +204,7 @@ def command(
         return
     if modules or allow_http or allow_localhost or http_proxy:
         raise click.UsageError(
-            "--load, --allow-http, --allow-localhost and --http-proxy go with --local; else with `start`"
+            "--load, --allow-http, --allow-localhost and --http-proxy require --local; for a node, pass them to `start`"
         )
 
     count = StepCount()

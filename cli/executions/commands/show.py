@@ -1,4 +1,10 @@
-"""Show an execution, its steps and its result."""
+"""Show an execution, its steps and its result.
+
+\b
+Examples:
+  thaiyyal-node executions show ID
+  thaiyyal-node executions show ID --wait 60 --json
+"""
 
 from __future__ import annotations
 
@@ -21,9 +27,15 @@ PARENT = "executions"
 @click.command()
 @click.argument("execution_id", metavar="ID")
 @click.option(
-    "--wait", "wait_s", type=click.FloatRange(0), default=0.0, help="Wait so many seconds for its end."
+    "--wait",
+    "wait_s",
+    type=click.FloatRange(0),
+    default=0.0,
+    help="Seconds to wait for the execution to end.",
 )
-@click.option("--output", "-o", "save", metavar="DIR|FILE", help="Write the files of its result there.")
+@click.option(
+    "--output", "-o", "save", metavar="DIR|FILE", help="Save the files in the result to this folder or file."
+)
 @strong_option
 @why_option
 @node_option
@@ -45,7 +57,7 @@ def command(execution_id: str, wait_s: float, save: str | None, addresses: list[
     if save is not None:
         if not execution.is_terminal:
             raise exits.Stop(
-                f"the execution is {execution.status}: --wait 60 waits for its result", exits.NOT_OK
+                f"the execution is {execution.status}; add --wait 60 to wait for its result", exits.NOT_OK
             )
         save_files(result, save)
         if not as_json:

@@ -8,6 +8,10 @@ its form fields and an optional "comment" to the same object. The answer is reco
 
 An approval in a loop needs --path unless only its first iteration is waiting, so a repeated command cannot decide the
 next item. `thaiyyal-node why ID` shows the command for each waiting iteration.
+
+\b
+Example:
+  thaiyyal-node executions signal ID paid --payload '{"amount": 20}'
 """
 
 from __future__ import annotations
@@ -28,8 +32,8 @@ PARENT = "executions"
 @click.command()
 @click.argument("execution_id", metavar="ID")
 @click.argument("name")
-@click.option("--payload", metavar="JSON|@FILE", default="null", help="The value that the step gets.")
-@click.option("--key", metavar="TEXT", help="Under one key the execution takes the signal once.")
+@click.option("--payload", metavar="JSON|@FILE", default="null", help="Value that the step receives.")
+@click.option("--key", metavar="TEXT", help="Idempotency key. Repeating it does not send a second signal.")
 @iteration_option("The loop iteration that receives the signal. It must be waiting.")
 @click.option(
     "--step", metavar="STEP", help="The step that receives the signal. With --path, approval:STEP implies it."
@@ -66,5 +70,9 @@ def command(
     signal = execution.raw.get("signal")
     if signal is None:  # Older nodes do not send this field.
         return
-    waits = f"; it waits for {', '.join(signal['waits'])} now" if signal["waits"] else ""
-    note(f"taken by the step that waited for it{waits}" if signal["taken"] else f"kept for later{waits}")
+    waits = f"; the execution now waits for {', '.join(signal['waits'])}" if signal["waits"] else ""
+    note(
+        f"delivered to the waiting step{waits}"
+        if signal["taken"]
+        else f"stored until a step waits for it{waits}"
+    )

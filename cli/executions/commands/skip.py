@@ -1,6 +1,10 @@
-"""Skip a step that waits or has failed: a value is taken as its result.
+"""Skip a waiting or failed step, and supply its result.
 
 The step does not run. Use this command to resolve an in-doubt write after you have confirmed that it took effect.
+
+\b
+Example:
+  thaiyyal-node executions skip ID charge --value '{"id": "ch_1"}'
 """
 
 from __future__ import annotations
@@ -19,8 +23,8 @@ PARENT = "executions"
 @click.command()
 @click.argument("execution_id", metavar="ID")
 @click.argument("step")
-@click.option("--value", metavar="JSON|@FILE", default="null", help="Taken as the step's result.")
-@click.option("--path", metavar="0,2", default="", help="Of a step inside loops: its loop path.")
+@click.option("--value", metavar="JSON|@FILE", default="null", help="Value to use as the step's result.")
+@click.option("--path", metavar="0,2", default="", help="Loop iteration, if the step is inside loops.")
 @reason_option
 @by_option
 @change_request_options

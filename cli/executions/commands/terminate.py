@@ -1,7 +1,11 @@
-"""End executions at once, with the executions that they wait for.
+"""End executions immediately, including the child executions that they wait for.
 
 Running steps are stopped and their results are discarded. Each interrupted write is recorded as in doubt, because it
-may have taken effect. Use `cancel` to wait for running writes instead.
+may have taken effect. Use `executions cancel` to wait for running writes instead.
+
+\b
+Example:
+  thaiyyal-node executions terminate ID --reason "runaway loop"
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Show the time, memory, bytes and calls that steps have used."""
+"""Show the time, memory, bytes and calls that steps have used.
+
+\b
+Example:
+  thaiyyal-node cost usage --by day --since 7d
+"""
 
 from __future__ import annotations
 
@@ -16,12 +21,20 @@ PARENT = "cost"
 
 
 @click.command()
-@click.option("--by", type=click.Choice(["workflow", "tenant", "day"]), default="workflow", show_default=True)
+@click.option(
+    "--by",
+    type=click.Choice(["workflow", "tenant", "day"]),
+    default="workflow",
+    show_default=True,
+    help="Group the rows by this.",
+)
 @period_option("--since", "since", to_day, metavar="DAY", help="First day (UTC).  [default: 30 days ago]")
 @period_option("--before", "until", to_day, metavar="DAY")
-@click.option("--workflow", metavar="ID", help="Only this one.")
-@click.option("--tenant", metavar="NAME", help="Only this one.")
-@click.option("--limit", type=click.IntRange(1, 1000), default=100, show_default=True, help="Lines.")
+@click.option("--workflow", metavar="ID", help="Filter by workflow.")
+@click.option("--tenant", metavar="NAME", help="Filter by tenant.")
+@click.option(
+    "--limit", type=click.IntRange(1, 1000), default=100, show_default=True, help="Maximum number of rows."
+)
 @node_option
 @json_option
 def command(

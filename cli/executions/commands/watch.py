@@ -1,6 +1,10 @@
 """Follow an execution step by step until it ends.
 
 With --json, or if the output is not a terminal, the command prints one event per line.
+
+\b
+Example:
+  thaiyyal-node executions watch ID
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 The output also lists denied access, in-doubt writes, and the writes that a retry would send with their
 idempotency keys.
+
+\b
+Example:
+  thaiyyal-node why ID
 """
 
 from __future__ import annotations
@@ -59,12 +63,10 @@ def command(execution_id: str, addresses: list[str], as_json: bool) -> None:
     if any(reason["code"] == BREAKPOINT for reason in why["reasons"]):
         click.echo(
             with_node(
-                f"to look, and to continue, skip or fork: thaiyyal-node debug inspect {why['execution_id']}"
+                f"to inspect, continue, skip or fork it: thaiyyal-node debug inspect {why['execution_id']}"
             )
         )
-        click.echo(
-            with_node(f"to let it go on: thaiyyal-node debug breakpoints continue {why['execution_id']}")
-        )
+        click.echo(with_node(f"to resume it: thaiyyal-node debug breakpoints continue {why['execution_id']}"))
     for refusal in why.get("refused", ()):
         click.echo(f"refused: {one_line(refusal['text'])}")
         # Suggested rule text has user content, so it must not be rewritten as a command.

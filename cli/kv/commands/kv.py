@@ -8,7 +8,7 @@ from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
 from cli.common.files import json_or_text
 from cli.common.node_calls import call_node
-from cli.common.options import json_option, node_option
+from cli.common.options import cursor_option, json_option, node_option
 from cli.common.read_options import why_option
 from cli.ui.hints import repeat_command_with
 from cli.ui.output import json_text, note, print_json, print_table
@@ -20,7 +20,7 @@ ORDER = 70
 command = CommandGroup()
 
 _stale_option = click.option(
-    "--stale", is_flag=True, help="As this node has it, also without a leader; it may be old."
+    "--stale", is_flag=True, help="Read this node's copy, which works without a leader but may be outdated."
 )
 
 
@@ -31,7 +31,12 @@ _stale_option = click.option(
 @node_option
 @json_option
 def get_command(key: str, stale: bool, addresses: list[str], as_json: bool) -> None:
-    """Print the value of KEY as JSON. Add --json to include its revision."""
+    """Print the value of KEY as JSON. Add --json to include its revision.
+
+    \b
+    Example:
+      thaiyyal-node kv show flags/checkout
+    """
     found = call_node(addresses, lambda client: client.kv.get(key, stale=stale))
     print_json(_object(found) if as_json else found.value)
 
@@ -40,21 +45,23 @@ def get_command(key: str, stale: bool, addresses: list[str], as_json: bool) -> N
 @click.argument("key")
 @click.argument("value")
 @click.option(
-    "--if-revision", type=int, help="Only in place of the value of this revision; 0: only a new one."
+    "--if-revision",
+    type=int,
+    help="Write only if the current revision is this one. 0 means that the key must not exist.",
 )
 @click.option(
     "--class",
     "classes",
     multiple=True,
     metavar="CLASS",
-    help="Mask it for who may not read this class; `none` takes a class away.",
+    help="Data class, which masks the value for users without access. `none` removes it.",
 )
 @click.option(
     "--subject",
     "subjects",
     multiple=True,
     metavar="NAME",
-    help="Whom it is about, for `privacy find` and `privacy erase`; '' for nobody.",
+    help="Data subject, for `privacy find` and `privacy erase`. '' removes it.",
 )
 @change_request_options
 @node_option
@@ -68,7 +75,12 @@ def set_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Store VALUE under KEY, as JSON if it is valid and otherwise as text."""
+    """Store VALUE under KEY, as JSON if it is valid and otherwise as text.
+
+    \b
+    Example:
+      thaiyyal-node kv set flags/checkout true
+    """
     about = list(filter(None, subjects)) if subjects else None
     stored = call_node(
         addresses,
@@ -84,8 +96,10 @@ def set_command(
 
 @command.command("list")
 @click.argument("prefix", default="")
-@click.option("--limit", type=click.IntRange(1, 500), default=100, show_default=True)
-@click.option("--cursor", help="Where the page before ended.")
+@click.option(
+    "--limit", type=click.IntRange(1, 500), default=100, show_default=True, help="Maximum number of results."
+)
+@cursor_option
 @_stale_option
 @why_option
 @node_option
@@ -93,7 +107,12 @@ def set_command(
 def list_command(
     prefix: str, limit: int, cursor: str | None, stale: bool, addresses: list[str], as_json: bool
 ) -> None:
-    """List the values whose key starts with PREFIX, sorted by key."""
+    """List the values whose key starts with PREFIX, sorted by key.
+
+    \b
+    Example:
+      thaiyyal-node kv list flags/
+    """
     values, next_cursor = call_node(
         addresses, lambda client: client.kv.list(prefix=prefix, limit=limit, cursor=cursor, stale=stale)
     )
@@ -103,7 +122,7 @@ def list_command(
     if not values:
         note(
             "no values"
-            + (" match" if prefix or cursor else " yet; keep one with: thaiyyal-node kv set KEY VALUE")
+            + (" match" if prefix or cursor else " yet; store one with: thaiyyal-node kv set KEY VALUE")
         )
         return
     rows = [(value.key, value.revision, value.changed_at, json_text(value.value)) for value in values]
@@ -114,12 +133,22 @@ def list_command(
 
 @command.command("delete")
 @click.argument("key")
-@click.option("--if-revision", type=click.IntRange(1), help="Only the value of this revision.")
+@click.option(
+    "--if-revision", type=click.IntRange(1), help="Delete only if the current revision is this one."
+)
 @change_request_options
 @node_option
-def delete_command(key: str, if_revision: int | None, addresses: list[str]) -> None:
-    """Delete the value of KEY."""
+@json_option
+def delete_command(key: str, if_revision: int | None, addresses: list[str], as_json: bool) -> None:
+    """Delete the value of KEY.
+
+    \b
+    Example:
+      thaiyyal-node kv delete flags/checkout
+    """
     call_node(addresses, lambda client: client.kv.delete(key, if_revision=if_revision))
+    if as_json:
+        print_json({"deleted": key})
 
 
 def _object(value: Value) -> dict[str, object]:

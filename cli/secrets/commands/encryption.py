@@ -20,22 +20,33 @@ command = CommandGroup()
 
 
 @command.command("create-key")
-def new_key_command() -> None:
+@json_option
+def new_key_command(as_json: bool) -> None:
     """Generate and print a new master key, without contacting a node.
 
     \b
+    Example:
       (umask 077; thaiyyal-node cluster encryption create-key > master.key)
     """
     from node.identity.master_keys import KEY_BYTES, new_key_text
 
-    click.echo(new_key_text(secrets.token_bytes(KEY_BYTES)))
+    key = new_key_text(secrets.token_bytes(KEY_BYTES))
+    if as_json:
+        print_json({"master_key": key})
+    else:
+        click.echo(key)
 
 
 @command.command("status")
 @node_option
 @json_option
 def status_command(addresses: list[str], as_json: bool) -> None:
-    """Show which master keys the node has, and which are still needed."""
+    """Show which master keys the node has, and which are still needed.
+
+    \b
+    Example:
+      thaiyyal-node cluster encryption status
+    """
     _show(call_node(addresses, lambda client: client.cluster.encryption()), as_json=as_json)
 
 
@@ -47,15 +58,19 @@ def rewrap_command(addresses: list[str], as_json: bool) -> None:
     """Re-encrypt data keys and secrets with the newest master key.
 
     Afterwards, the older master keys are no longer needed. If the command is interrupted, run it again to continue.
+
+    \b
+    Example:
+      thaiyyal-node cluster encryption rewrap
     """
     found = call_node(addresses, lambda client: client.cluster.rewrap_keys())
     _show(found, as_json=as_json)
     if not as_json:
-        note(f"{found['rewrapped']} sealed anew")
+        note(f"{found['rewrapped']} re-encrypted")
 
 
 @command.command("rotate-data-key")
-@click.option("--tenant", help="Whose; without it your own.")
+@click.option("--tenant", help="Tenant whose key to rotate.  [default: your own]")
 @change_request_options
 @node_option
 @json_option
@@ -63,6 +78,10 @@ def new_data_key_command(tenant: str | None, addresses: list[str], as_json: bool
     """Rotate a tenant's data key.
 
     New values are encrypted with the new key. Existing values stay readable.
+
+    \b
+    Example:
+      thaiyyal-node cluster encryption rotate-data-key --tenant shop
     """
     _show(call_node(addresses, lambda client: client.cluster.rotate_data_key(tenant)), as_json=as_json)
 
@@ -75,6 +94,10 @@ def new_link_key_command(addresses: list[str], as_json: bool) -> None:
     """Rotate the key for signed links.
 
     All existing links that steps created with `link(…)` stop working.
+
+    \b
+    Example:
+      thaiyyal-node cluster encryption rotate-link-key
     """
     _show(call_node(addresses, lambda client: client.cluster.rotate_link_key()), as_json=as_json)
 
@@ -93,6 +116,6 @@ def _show(found: Mapping[str, Any], *, as_json: bool) -> None:
         )
         for key in dict.fromkeys([*masters, *in_use])
     ]
-    print_table(("MASTER KEY", "STATE", "SEALS", ""), rows)
+    print_table(("MASTER KEY", "STATE", "ENCRYPTS", ""), rows)
     tenants = ", ".join(f"{name} ({count})" for name, count in sorted(found["tenants"].items()))
-    note(f"tenants whose values are sealed (data keys): {tenants or 'none'}")
+    note(f"tenants with encrypted values (number of data keys): {tenants or 'none'}")

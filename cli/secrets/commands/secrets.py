@@ -24,18 +24,20 @@ command = CommandGroup()
 @click.argument("name")
 @change_request_options
 @node_option
-def set_command(name: str, addresses: list[str]) -> None:
+@json_option
+def set_command(name: str, addresses: list[str], as_json: bool) -> None:
     """Create or replace a secret.
 
     The value is read from standard input, or from a prompt on a terminal. One trailing line break is removed.
 
     \b
+    Examples:
       thaiyyal-node secrets set BILLING_TOKEN
       thaiyyal-node secrets set BILLING_TOKEN < token.txt
     """
     value = _read_value()
     call_node(addresses, lambda client: client.set_secret(name, value))
-    note(f"kept: steps read it by {{{{ secrets.{name} }}}}")
+    _report({"name": name}, f"stored; steps can read it as {{{{ secrets.{name} }}}}", as_json=as_json)
 
 
 def _read_value() -> str:
@@ -49,7 +51,7 @@ def _read_value() -> str:
         value = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
     except UnicodeDecodeError:
         raise exits.Stop(
-            "the secret is no text in UTF-8; keep other bytes as base64 (`base64 FILE | …`)", exits.REFUSED
+            "the secret is not valid UTF-8; encode binary data as base64 (`base64 FILE | …`)", exits.REFUSED
         ) from None
     return value.removesuffix("\n").removesuffix("\r")
 
@@ -59,46 +61,59 @@ def _read_value() -> str:
 @click.argument("place")
 @change_request_options
 @node_option
-def link_command(name: str, place: str, addresses: list[str]) -> None:
+@json_option
+def link_command(name: str, place: str, addresses: list[str], as_json: bool) -> None:
     """Link a secret name to an external secret store.
 
     The value is fetched when a step reads it. The link replaces any secret with the same name.
 
+    PLACE is STORE:PATH. The operator declares the stores with `start --secret-stores`.
+
     \b
+    Examples:
       thaiyyal-node secrets link refund_db vault:database/creds/refunds
       thaiyyal-node secrets link BILLING_TOKEN 'vault:secret/billing#token'
       thaiyyal-node secrets link mail file:mail
-
-    PLACE is STORE:PATH. The operator declares the stores with `start --secret-stores`.
     """
     call_node(addresses, lambda client: client.link_secret(name, place))
-    note(f"linked: steps read it by {{{{ secrets.{name} }}}} or ctx.secret({name!r})")
+    text = f"linked; steps can read it as {{{{ secrets.{name} }}}} or ctx.secret({name!r})"
+    _report({"name": name, "place": place}, text, as_json=as_json)
 
 
 @command.command("unlink")
 @click.argument("name")
 @change_request_options
 @node_option
-def unlink_command(name: str, addresses: list[str]) -> None:
+@json_option
+def unlink_command(name: str, addresses: list[str], as_json: bool) -> None:
     """Remove a link to an external secret.
 
     The value stays in its store. Steps that read the secret will fail.
+
+    \b
+    Example:
+      thaiyyal-node secrets unlink refund_db
     """
     call_node(addresses, lambda client: client.unlink_secret(name))
-    note("unlinked")
+    _report({"unlinked": name}, "unlinked", as_json=as_json)
 
 
 @command.command("list")
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool) -> None:
-    """List secret names and linked locations. Values are never shown."""
+    """List secret names and linked locations. Values are never shown.
+
+    \b
+    Example:
+      thaiyyal-node secrets list
+    """
     found = call_node(addresses, lambda client: client.secrets())
     if as_json:
         print_json([dict(secret) for secret in found])
         return
     if not found:
-        note("no secrets yet; keep one with: thaiyyal-node secrets set NAME")
+        note("no secrets yet; create one with: thaiyyal-node secrets set NAME")
         return
     columns = 4 if any(secret.get("place") for secret in found) else 3
     print_table(
@@ -112,7 +127,20 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 @click.argument("name")
 @change_request_options
 @node_option
-def delete_command(name: str, addresses: list[str]) -> None:
-    """Delete a secret. Steps that read it will fail."""
+@json_option
+def delete_command(name: str, addresses: list[str], as_json: bool) -> None:
+    """Delete a secret. Steps that read it will fail.
+
+    \b
+    Example:
+      thaiyyal-node secrets delete BILLING_TOKEN
+    """
     call_node(addresses, lambda client: client.delete_secret(name))
-    note("deleted")
+    _report({"deleted": name}, "deleted", as_json=as_json)
+
+
+def _report(result: dict[str, str], text: str, *, as_json: bool) -> None:
+    if as_json:
+        print_json(result)
+    else:
+        note(text)

@@ -117,6 +117,17 @@ def test_a_secret_is_set_from_a_file_as_windows_saves_it(served):
         assert read(served, "{{ secrets.saved }}") == f"pä {encoding}"
 
 
+def test_the_commands_print_what_they_changed_as_json(served):
+    for words, printed in (
+        ("set shown", {"name": "shown"}),
+        ("delete shown", {"deleted": "shown"}),
+        ("link shown file:db", {"name": "shown", "place": "file:db"}),
+        ("unlink shown", {"unlinked": "shown"}),
+    ):
+        done = CliRunner().invoke(commands, f"secrets {words} --json --node {served.address}", "hunter2")
+        assert json.loads(done.output) == printed
+
+
 def test_stored_and_linked_secrets_share_one_namespace(served):
     def places():
         return [each["place"] for each in client.secrets() if each["name"] == "both"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 from pathlib import Path
 
@@ -23,6 +24,8 @@ async def test_the_url_has_the_token_in_its_fragment(
     monkeypatch.setenv("THAIYYAL_API_TOKEN", "tna1-mine")
     result = await command("console", "--node", served.address)
     assert result.out == f"{served.address}/#/login?token=tna1-mine\n"
+    as_json = await command("console", "--node", served.address, "--json")
+    assert json.loads(as_json.out) == {"url": result.out.strip()}
 
 
 async def test_the_url_points_to_a_reachable_node(

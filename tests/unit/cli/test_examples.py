@@ -66,3 +66,12 @@ async def test_a_modified_copy_is_overwritten_only_with_force(command: Command) 
 async def test_an_unknown_name_gets_the_known_ones(command: Command) -> None:
     status, _, err = await command("examples", "write", "ordr")
     assert (status, "there are crawl, digest, etl" in err) == (2, True)
+
+
+async def test_write_lists_its_files_as_json(
+    command: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    _, out, _ = await command("workflows", "examples", "write", "order", "--json")
+    written = {str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*") if path.is_file()}
+    assert set(json.loads(out)["files"]) == written >= {"examples/order.json"}

@@ -33,3 +33,9 @@ async def test_values_are_set_shown_listed_and_deleted(served: Served, command: 
     status, _, err = await command("kv", "get", "flags/a", "--node", served.address)
     assert status != 0
     assert "not_found" in err
+
+
+async def test_delete_prints_the_key_as_json(served: Served, command: Command) -> None:
+    await command("kv", "set", "flag", "1", "--node", served.address)
+    _, out, _ = await command("kv", "delete", "flag", "--json", "--node", served.address)
+    assert json.loads(out) == {"deleted": "flag"}
