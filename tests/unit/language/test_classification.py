@@ -139,7 +139,7 @@ def test_validate_says_that_a_class_of_a_step_alone_may_be_an_editors() -> None:
 def test_v1_ignores_classification_and_warns() -> None:
     plan = planned(step("a", "number", "health", value=1), language=1, **CLASSIFIED)
     assert (plan.classification, plan.definition.inputs) == (None, {})
-    warned_paths = [found.path for found in lint_workflow(plan) if "data mark" in found.message]
+    warned_paths = [found.path for found in lint_workflow(plan) if "privacy classify" in found.message]
     assert warned_paths == ["subject", "inputs.iban.class", "nodes[0].class"]
 
 
@@ -253,7 +253,7 @@ def test_stored_classification_propagates_through_v1_workflows() -> None:
 )
 def test_validate_warns_of_what_stays_readable(kind: str, field: str, value: Any) -> None:
     node = step("b", kind, **{field: value})
-    assert "reads payment, and" in warned(node, **CLASSIFIED)[f"nodes[0].data.{field}"]
+    assert "reads data classified as payment, but" in warned(node, **CLASSIFIED)[f"nodes[0].data.{field}"]
     harmless = json.loads(json.dumps(node).replace("iban", "amount"))
     assert warned(computes("a", "inputs.iban"), harmless, edges="a>b", **CLASSIFIED) == {}
 

@@ -22,7 +22,7 @@ from tests.unit.language.v2.step_runs import run_step
 
 # Warnings have no codes. Tests below also assert that these phrases occur, so rewording one makes them fail.
 NEVER_RUNS = "never runs"
-FAILS = " fails: "
+FAILS = " will fail: "
 
 
 def warnings(payload: Any) -> dict[str, str]:
@@ -295,7 +295,7 @@ def test_a_delay_until_an_invalid_time() -> None:
 )
 def test_invalid_patterns_zones_and_units(expression: str, text: Transcribed) -> None:
     found = warnings(level2([node("s", "expression", expression=expression)]))["nodes[0].data"]
-    assert found.startswith("'s' fails: ")
+    assert found.startswith("'s' will fail: ")
     assert found == text
 
 

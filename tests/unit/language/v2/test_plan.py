@@ -211,7 +211,7 @@ def test_loops_nest_sixteen_deep_and_no_deeper() -> None:
     nodes, pairs = nest(16)
     assert len(plan_of(nodes, *pairs).bodies) == 16
     nodes, pairs = nest(17)
-    assert "over 16 deep" in problems(nodes, *pairs)["nodes[16]"]
+    assert "more than 16 levels deep" in problems(nodes, *pairs)["nodes[16]"]
 
 
 # --- guards

@@ -124,7 +124,7 @@ async def test_an_http_step_sends_a_link_intact_in_query_and_body() -> None:
     [
         ("boss", {"link": True}, None),
         ("approval:boss", {"link": True, "title": "Refund?", "approvers": ["ann"]}, None),
-        ("boss", {}, "decides nothing until the approval 'boss' says \"link\": true"),
+        ("boss", {}, "cannot decide the approval 'boss' unless that step sets \"link\": true"),
         ("approval:boss", {"title": "Refund?"}, 'sets "link": true'),
         ("approval:boss", {"approvers": ["ann"]}, 'sets "link": true'),
         ("bos", {"link": True}, "did you mean 'boss'?"),

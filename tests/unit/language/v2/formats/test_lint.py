@@ -56,7 +56,7 @@ def test_rows_are_followed_through_steps_that_hand_them_on() -> None:
 
 def test_unknown_formats_and_ineffective_options() -> None:
     assert warnings(("p", "parse", {"input_type": "PDF"}))["nodes[1].data.input_type"].startswith(
-        "'p' fails: 'PDF' is"
+        "'p' will fail: 'PDF' is"
     )
     assert warnings(("p", "parse", {"input_type": "json", "types": {}})) == {
         "nodes[1].data.types": transcribed("CSV, EXCEL, TSV, XML", "JSON")
