@@ -6,6 +6,7 @@ import asyncio
 import os
 import shlex
 import time
+import tomllib
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -17,7 +18,7 @@ from cli.project.master_key import create_master_key, has_node_data
 from cli.project.sync import ProblemLine, sync_project
 from cli.server.config_file import ConfigInvalid
 from cli.server.dev_cluster import DevCluster
-from cli.server.dev_options import project_values
+from cli.server.dev_options import Values, project_values
 from cli.ui.hints import with_program_name
 from cli.ui.output import note, out_console, strip_control_chars
 from thaiyyal._transport.credentials import find_local_access
@@ -27,6 +28,13 @@ POLL_S: Final = 0.15
 """The interval between scans of the files. Polling also works on network and container mounts, unlike inotify."""
 RETRY_S: Final = 2.0
 """The interval between attempts to register files that failed, for example because a secret is missing."""
+
+_REMOVALS: Final = {
+    "workflows": "apply --prune",
+    "schedules": "schedules delete {name}",
+    "calendars": "schedules calendars delete {name}",
+}
+"""The command that removes a deleted file's resource from the node, by folder."""
 
 _FileStates = dict[Path, tuple[int, ...]]
 
@@ -49,12 +57,15 @@ def ensure_master_key(project: Project, data_dir: Path) -> None:
 class ProjectWatcher:
     """Keeps a node in sync with a project's files, and reports each change and each new error once."""
 
-    def __init__(self, project: Project, client: Client, report: Callable[[str], None]) -> None:
+    def __init__(
+        self, project: Project, client: Client, settings: Values, report: Callable[[str], None]
+    ) -> None:
+        """Prepare to watch. `settings` is the `[dev]` table that the node started with."""
         self._project = project
         self._client = client
         self._report = report
         self._synced = self._scanned = self._scan()
-        self._settings = self._read_settings()
+        self._settings = settings
         self._errors: list[str] = []
         self._retry_at = 0.0
 
@@ -63,9 +74,9 @@ class ProjectWatcher:
         try:
             lines = await sync_project(self._client, self._project)
             errors: list[str] = [line for line in lines if isinstance(line, ProblemLine)]
-        except (ClientError, OSError) as error:
+        except (ClientError, OSError, exits.Stop) as error:
             lines = errors = [f"Cannot register the project, and will try again: {error}"]
-        for line in lines:
+        for line in dict.fromkeys(lines):
             if line not in self._errors:
                 self._report(line)
         self._errors, self._retry_at = errors, time.monotonic() + RETRY_S
@@ -87,24 +98,26 @@ class ProjectWatcher:
         before, self._synced = self._synced, self._scanned
         saved = tuple(f"{self._name(path)}:" for path, now in self._synced.items() if now != before.get(path))
         self._errors = [line for line in self._errors if not line.startswith(saved)]
+        project = self._project
         for path in sorted(before.keys() - self._synced.keys()):
-            if not path.is_relative_to(self._project.steps):
+            if removal := _REMOVALS.get(path.relative_to(project.root).parts[0]):
+                command = removal.format(name=shlex.quote(path.stem))
                 self._report(
-                    f"{self._name(path)} was deleted. `thaiyyal-node apply --prune` removes it from the node."
+                    f"{self._name(path)} was deleted. To remove it from the node: thaiyyal-node {command}"
                 )
-        if (settings := self._read_settings()) != self._settings:
-            self._settings = settings
-            is_invalid = isinstance(settings, str)
-            self._report(
-                settings if is_invalid else "thaiyyal.toml: restart `dev` to apply the changes in [dev]."
-            )
+        if before.get(project.config) != self._synced.get(project.config):
+            self._check_settings()
 
-    def _read_settings(self) -> Any:
-        """Return the `[dev]` table, or the error in it."""
+    def _check_settings(self) -> None:
+        """Report an error in the `[dev]` table, or that it differs from the one that the node started with."""
+        name = self._name(self._project.config)
         try:
-            return project_values(self._project)
+            if project_values(self._project) != self._settings:
+                self._report(f"{name}: restart `dev` to apply the changes in [dev].")
         except ConfigInvalid as error:
-            return error.message.replace(str(self._project.config), self._name(self._project.config), 1)
+            # The sync reports a file that cannot be read or parsed.
+            if not isinstance(error.__context__, OSError | UnicodeError | tomllib.TOMLDecodeError):
+                self._report(error.message.replace(str(self._project.config), name, 1))
 
     def _name(self, path: Path) -> str:
         return os.path.relpath(path)
@@ -127,10 +140,11 @@ class ProjectCluster(DevCluster):
     def __init__(self, project: Project, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         self._project = project
+        self._settings = project_values(project)
 
     async def _serve(self) -> None:
         async with Client([child.api for child in self._children]) as client:
-            watcher = ProjectWatcher(self._project, client, _print_line)
+            watcher = ProjectWatcher(self._project, client, self._settings, _print_line)
             await watcher.sync()
             self._print_welcome()
             while True:

@@ -14,7 +14,7 @@ from cli.aliases import invoked_by_old_name
 from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.options import json_option
-from cli.server.config_examples import example, reference
+from cli.server.config_examples import example
 from cli.server.config_file import OLD_KEYS
 from cli.server.reload import RELOADABLE_SETTINGS
 from cli.server.settings import default_config_paths, file_of, settings_of
@@ -107,17 +107,11 @@ def check_command(file: Path, as_json: bool) -> None:
 
 
 @command.command("example")
-@json_option
-def example_command(as_json: bool) -> None:
+def example_command() -> None:
     """Print an example file that describes every setting and its default.
 
     \b
     Example:
       thaiyyal-node cluster config example > config.toml
     """
-    if as_json:
-        print_json(
-            [{"section": title, **row._asdict()} for title, rows in reference().items() for row in rows]
-        )
-    else:
-        click.echo(example())
+    click.echo(example())

@@ -12,7 +12,7 @@ the [dev] table of thaiyyal.toml. Press Ctrl-C to stop.
 \b
 Example:
   thaiyyal-node dev
-  thaiyyal-node dev --nodes 3 --encrypt-payloads
+  thaiyyal-node dev --nodes 3 --verbose
 """
 
 from __future__ import annotations

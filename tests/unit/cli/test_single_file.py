@@ -163,7 +163,9 @@ def test_commands_in_messages_use_the_invoked_file_name(
     monkeypatch.setattr(hints, "single_file", lambda: tmp_path)
     monkeypatch.setattr(sys, "argv", [str(file)])
     monkeypatch.setenv("PATH", "/nowhere")
-    assert hints.with_node(hints.with_node(text)) == f"`{file} python -m pip install 'thaiyyal-node[otel]'`"
+    assert (
+        hints.with_node(hints.with_node(text)) == f"`{file} self python -m pip install 'thaiyyal-node[otel]'`"
+    )
     monkeypatch.setenv("PATH", str(tmp_path))
     assert hints.program_name() == "node-x86_64"
     (tmp_path / "thaiyyal-node").symlink_to(file)

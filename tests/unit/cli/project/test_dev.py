@@ -189,7 +189,7 @@ class Watched:
         self.printed: list[str] = []
         monkeypatch.setattr(dev_project, "sync_project", self._sync)
         monkeypatch.setattr(dev_project, "RETRY_S", 0.0)
-        self.watcher = ProjectWatcher(project, cast(Client, None), self.printed.append)
+        self.watcher = ProjectWatcher(project, cast(Client, None), {}, self.printed.append)
 
     async def _sync(self, client: Client, project: Project) -> list[str]:
         self.syncs += 1
@@ -257,8 +257,9 @@ async def test_an_unreachable_node_is_reported_once_and_retried(watched: Watched
 
 
 async def test_only_a_change_of_the_dev_table_asks_for_a_restart(project: Project, watched: Watched) -> None:
-    project.config.write_text('name = "x"\n')
-    await watched.settle()
+    for text in ("not TOML, which the sync reports", 'name = "x"\n'):
+        project.config.write_text(text)
+        await watched.settle()
     assert watched.printed == []
     project.config.write_text("[dev]\nslots = 2\n")
     await watched.settle()
