@@ -45,6 +45,7 @@ T = TypeVar("T")
 
 RULES_FILE: Final = "access.cedar"
 _NAME: Final = re.compile(r"[A-Za-z0-9._~-]{1,100}")
+_WRONG_ENDINGS: Final = (".toml", ".json5", ".jsonc", ".json.txt", ".yaml.txt", ".yml.txt")
 _CALENDAR_KEYS: Final = ("open", "country", "ics", "closed", "last_day", "zone")
 
 
@@ -120,6 +121,11 @@ def read_project(project: Project, on: dict[str, str]) -> ProjectFiles:
     files.calendars = dict(_read_resources(files, "calendar", project.calendars, _parse_calendar))
     files.schedules = dict(_read_resources(files, "schedule", project.schedules, _parse_schedule))
     _read_rules(files, project.root / RULES_FILE)
+    for folder in (project.workflows, project.calendars, project.schedules):
+        misnamed = [path for path in source_files(folder) if path.name.lower().endswith(_WRONG_ENDINGS)]
+        files.other_problems += [
+            f"{path}: only .json, .yaml and .yml files are read here" for path in misnamed
+        ]
     return files
 
 

@@ -1,0 +1,251 @@
+"""`plan`, `apply` and `sync_project` for projects that have no packages, and so start no processes.
+
+tests/process/cluster/test_project_apply.py covers Python steps, integrations and secrets.
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from cli.project.layout import Project
+from cli.project.steps_package import build_wheel, read_steps
+from cli.project.sync import ProblemLine, sync_project
+from tests.support.nodes.embedded_node import Tenant
+
+ORDER = {
+    "language": 2,
+    "workflow_id": "order",
+    "inputs": {"count": {"type": "number", "default": 1}},
+    "nodes": [{"id": "a", "type": "number", "data": {"value": 1}}],
+}
+NIGHTLY = "workflow: order\nwhen:\n  every: 1d\n"
+CONNECTION = '[connections.api]\ntype = "http"\nbase_url = "https://api.example.com"\n'
+RULE = '@id("{0}") permit (principal in Group::"{0}", action == Action::"executions:read", resource);\n'
+
+
+def write(files: dict[str, object]) -> None:
+    for name, content in files.items():
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).write_text(content if isinstance(content, str) else json.dumps(content, indent=1))
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Project:
+    monkeypatch.chdir(tmp_path)
+    write({"thaiyyal.toml": "", "workflows/first.json": ORDER})
+    return Project(tmp_path)
+
+
+def run(tenant: Tenant, *words: str, status: int = 0, field: str = "result") -> dict[str, str]:
+    """Run a command, and return one field of each item that has something to do."""
+    done = tenant.cli(*words, "--json")
+    assert done.returncode == status, done.stderr
+    found = json.loads(done.stdout)
+    items = {each["id"]: each for each in found["workflows"]}
+    items |= {f"{each['kind']} {each['name']}": each for each in found["resources"]}
+    return {name: each[field] for name, each in items.items() if each[field] not in ("none", "unchanged")}
+
+
+def as_author(tenant: Tenant) -> Tenant:
+    with tenant.client() as client:
+        return Tenant(
+            tenant.node, tenant.name, tenant.address, client.access.create_token("ci", role="author").text
+        )
+
+
+def test_a_project_is_applied_in_dependency_order_and_a_second_apply_changes_nothing(
+    tenant: Tenant, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write(
+        {
+            "thaiyyal.toml": CONNECTION + '[[budgets]]\nworkflow = "order"\nday = 12.50\nwarn = "80%"\n',
+            "calendars/office.yaml": "open: MON-FRI\nclosed: [2099-12-24 Christmas Eve]\n",
+            "schedules/a-report.yaml": NIGHTLY + "after: [nightly]\ninputs: {count: 2.0}\n",
+            "schedules/nightly.yaml": NIGHTLY + "calendar: office\n",
+            "access.cedar": RULE.format("support"),
+        }
+    )
+    monkeypatch.setenv("THAIYYAL_TENANT", tenant.name)
+    tenant = Tenant(
+        tenant.node, tenant.name, tenant.address, tenant.node.token
+    )  # Budgets need a cluster admin.
+    monkeypatch.chdir("schedules")  # FOLDER defaults to the project above.
+    names = [
+        "order",
+        "connection api",
+        "calendar office",
+        "schedule nightly",
+        "schedule a-report",
+        "access rules",
+    ]
+    names.append(f"budget {tenant.name}:day:order")
+    assert run(tenant, "plan", "--check", status=1, field="state") == dict.fromkeys(names, "new")
+    assert list(run(tenant, "apply")) == names
+    assert run(tenant, "apply") == {}
+    assert tenant.cli("plan", "--check").returncode == 0
+    with tenant.client() as client:
+        client.cost.delete_budget(tenant.name, "day", workflow="order")
+        for name in ("a-report", "nightly"):
+            client.schedules.delete(name)
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "line"),
+    [
+        ("thaiyyal.toml", '\nintegration = ["sqlite"]\n', 2),
+        ("thaiyyal.toml", '\nintegrations = ["sqlight"]\n', 2),
+        ("thaiyyal.toml", '[dev]\nintegrations = ["sqlite"]\n', 2),
+        ("thaiyyal.toml", CONNECTION + "token = hush-hush\n", 4),
+        ("thaiyyal.toml", CONNECTION + 'token = "hush-hush"\n', 4),
+        ("thaiyyal.toml", CONNECTION + 'token = "hush-hush {{ secrets.A }}"\n', 4),
+        ("thaiyyal.toml", CONNECTION + 'user = "{{ secrets.A }}"\n', 4),
+        ("thaiyyal.toml", CONNECTION + 'tokn = "hush-hush"\n', 4),
+        ("thaiyyal.toml", CONNECTION + 'allow = ["no/place"]\n', 4),
+        ("thaiyyal.toml", CONNECTION.replace("https://", "https://me:hush-hush@"), 3),
+        ("thaiyyal.toml", CONNECTION.replace('"http"', '"htp"'), 2),
+        ("thaiyyal.toml", "[[budgets]]\nday = 1\n[[budgets]]\nmonth = -1\n", 4),
+        ("thaiyyal.toml", '[[budgets]]\nday = 1\nnotify = "nobody"\n', 3),
+        ("workflows/second.yaml", "language: 2\nnodes:\n  - {id: a, type: nmber}\n", 3),
+        ("workflows/second.yaml", "nodes: []\nworkflow_id: a b\n", 2),
+        ("schedules/a.yaml", "workflow: order\nwhen:\n  cron: never\n", 3),
+        ("schedules/a.yaml", "workflow: order\nwhen:\n  at: [2001-01-01T00:00]\n", 3),
+        ("schedules/a.yaml", NIGHTLY.replace("order", "first"), 1),
+        ("schedules/a.yaml", NIGHTLY + "calender: office\n", 4),
+        ("schedules/a.yaml", NIGHTLY + "calendar: office\n", 4),
+        ("schedules/a.yaml", NIGHTLY + "after: [a]\n", 4),
+        ("schedules/a.yaml", NIGHTLY + "inputs:\n  count: many\n", 5),
+        ("calendars/a.yaml", "open: MON\nclosed: [tomorrow]\n", 2),
+        ("access.cedar", RULE.format("a") + "permit (nobody);\n", 2),
+        ("steps/my-steps.py", "", 1),
+    ],
+)
+def test_an_invalid_file_is_named_with_its_line_and_nothing_is_changed(
+    tenant: Tenant, name: str, content: str, line: int
+) -> None:
+    write({name: content})
+    done = tenant.cli("apply")
+    assert done.returncode == 1
+    assert f"{name}:{line}:" in done.stderr
+    assert "hush" not in done.stdout + done.stderr
+    assert tenant.request("GET", "/v1/workflows")["workflows"] == []
+
+
+def test_changing_a_schedule_retains_its_pause_and_its_webhook_url(tenant: Tenant) -> None:
+    write({"schedules/hook.json": {"workflow": "order", "when": {"hook": True}}})
+    run(tenant, "apply")
+    with tenant.client() as client:
+        client.schedules.pause("hook")
+        before = client.schedules.get("hook")
+        write({"schedules/hook.json": {"workflow": "order", "when": {"hook": True}, "priority": 7}})
+        assert run(tenant, "apply") == {"schedule hook": "applied"}
+        after = client.schedules.get("hook")
+    assert (after.definition["priority"], after.address, after.paused) == (7, before.address, before.paused)
+
+
+def test_an_access_rule_is_removed_only_with_force(tenant: Tenant) -> None:
+    with tenant.client() as client:
+        client.access.put_rules(RULE.format("by-hand"))
+        assert run(tenant, "apply") == {"order": "live"}  # The project has no rules file.
+        write({"access.cedar": RULE.format("support")})
+        assert run(tenant, "apply", status=1) == {"access rules": "not_done"}
+        assert run(tenant, "apply", "--force") == {"access rules": "applied"}
+        assert [each["id"] for each in client.access.rules()["rules"]] == ["support"]
+
+
+def test_prune_deletes_only_workflows(tenant: Tenant) -> None:
+    write({"workflows/eu/refund.json": ORDER | {"workflow_id": ""}, "calendars/office.yaml": "open: MON"})
+    run(tenant, "apply")
+    Path("workflows/eu/refund.json").unlink()
+    Path("calendars/office.yaml").unlink()
+    assert run(tenant, "apply") == {}
+    assert run(tenant, "apply", "--prune") == {"refund": "deleted"}
+    assert tenant.request("GET", "/v1/calendars/office")["name"] == "office"
+
+
+def test_an_author_applies_a_project_and_an_approval_blocks_only_its_dependents(tenant: Tenant) -> None:
+    author = as_author(tenant)
+    with tenant.client() as client:
+        client.access.put_rules(
+            '@id("orders") @agree("1 of role:admin") forbid (principal, action == Action::"workflows:write", '
+            'resource == Workflow::"order") unless { principal in Role::"admin" };'
+        )
+    write({"thaiyyal.toml": CONNECTION, "schedules/hook.json": {"workflow": "order", "when": {"hook": True}}})
+    assert run(author, "apply", status=7) == {
+        "connection api": "applied",
+        "order": "waits",
+        "schedule hook": "not_done",
+    }
+
+
+def test_missing_secrets_are_listed_and_only_a_signed_webhook_needs_its_own_first(tenant: Tenant) -> None:
+    data = {"url": "https://api.example.com/secrets.txt", "headers": {"x-key": "{{ secrets.IN_STEP }}"}}
+    step = {"id": "a", "type": "http", "data": data}
+    write(
+        {
+            "thaiyyal.toml": CONNECTION + 'token = "{{ secrets.IN_CONNECTION }}"\n',
+            "workflows/first.json": ORDER | {"nodes": [step]},
+            "schedules/push.json": {"workflow": "order", "when": {"hook": True, "signed": "github"}},
+        }
+    )
+    missing = json.loads(tenant.cli("plan", "--json").stdout)["missing_secrets"]
+    assert missing == ["IN_CONNECTION", "IN_STEP", "hook_push"]
+    assert "thaiyyal-node secrets set IN_STEP" in tenant.cli("plan").stderr
+    assert set(run(tenant, "apply", status=1).values()) == {"not_done"}
+    Path("schedules/push.json").unlink()
+    assert run(tenant, "apply") == {"order": "live", "connection api": "applied"}
+
+
+def test_a_plain_folder_uses_file_names_and_the_workflows_folder_uses_ids(tenant: Tenant) -> None:
+    write({"other/first.json": ORDER})
+    for folder, id in (("other", "first"), ("workflows", "order")):
+        found = json.loads(tenant.cli("plan", folder, "--json").stdout)
+        assert (list(found), found["workflows"][0]["id"]) == (["differs", "workflows"], id)
+    run(tenant, "apply")
+    assert tenant.cli("workflows", "export", "workflows").returncode == 0
+    assert [path.name for path in Path("workflows").iterdir()] == ["first.json"]
+
+
+def test_a_file_with_a_wrong_extension_is_not_silently_ignored(tenant: Tenant) -> None:
+    write({"schedules/nightly.yaml.txt": NIGHTLY, "schedules/README.md": "Notes"})
+    done = tenant.cli("plan")
+    assert (done.returncode, "nightly.yaml.txt" in done.stderr, "README" in done.stderr) == (1, True, False)
+
+
+async def test_sync_applies_the_valid_files_and_retains_the_last_good_version(
+    tenant: Tenant, project: Project
+) -> None:
+    async with tenant.async_client() as client:
+        assert len(await sync_project(client, project)) == 1
+        assert await sync_project(client, project) == []
+        write({"workflows/first.json": "{\n,}", "workflows/second.json": ORDER | {"workflow_id": "refund"}})
+        write({"thaiyyal.toml": "\nnme = 1\n" + CONNECTION})
+        lines = await sync_project(client, project)
+        problems = [line for line in lines if isinstance(line, ProblemLine)]
+        assert [line.split(":")[:2] for line in problems] == [
+            ["thaiyyal.toml", "2"],
+            ["workflows/first.json", "2"],
+        ]
+        assert await sync_project(client, project) == problems
+        assert [each.id for each in (await client.list_workflows())[0]] == ["order", "refund"]
+        assert (await client.connections.get("api")).type == "http"
+
+
+async def test_sync_does_not_overwrite_a_manual_change(tenant: Tenant, project: Project) -> None:
+    async with tenant.async_client() as client:
+        await sync_project(client, project)
+        await client.register_workflow(ORDER | {"inputs": {}}, workflow_id="order")
+        assert [type(line) for line in await sync_project(client, project)] == [ProblemLine]
+        assert (await client.get_workflow("order")).version == 2
+
+
+def test_the_wheel_depends_only_on_the_content_of_the_steps(project: Project, tmp_path: Path) -> None:
+    def wheel(source: bytes) -> bytes:
+        write({"steps/.hidden": repr(source), "steps/__pycache__/a.pyc": repr(source)})
+        Path("steps/a.py").write_bytes(source)
+        steps = read_steps(project, "My Shop")
+        return build_wheel(steps, steps.next_version([]), tmp_path).read_bytes()
+
+    assert wheel(b"a = 1\n") == wheel(b"a = 1\r\n") != wheel(b"a = 2\n")

@@ -1,0 +1,207 @@
+"""`apply` and `sync_project` for a project with Python steps, an integration and secrets."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from cli.project import steps_package
+from cli.project.layout import Project
+from cli.project.sync import ProblemLine, sync_project
+from tests.features.integrations.connections.rig import echoing, key_file
+from tests.features.project.test_apply import write
+from tests.support.nodes.cluster_process import running_cluster
+from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node, run_cli
+from tests.waiting import eventually
+from thaiyyal.client import ApiError, ExecutionFailed
+
+pytestmark = pytest.mark.timeout(300)
+
+STEP = """from thaiyyal import step_type
+
+from steps._rates import RATE
+
+
+@step_type("shop.tax", effect="pure")
+def tax(*, net: int) -> int:
+    return net * RATE
+"""
+LINES = """import asyncio
+from thaiyyal import Event, trigger
+
+@trigger("shop.once")
+async def once(*, topic: str, position: str | None):
+    if position is None:
+        yield Event({}, position="1")
+    await asyncio.sleep(3600)
+"""
+
+
+def flow(type: str, **data: object) -> dict[str, object]:
+    return {"language": 2, "nodes": [{"id": "a", "type": type, "data": data}]}
+
+
+def api_connection(url: str, place: str) -> str:
+    fields = f'base_url = "{url}"\ntoken = "{{{{ secrets.TOKEN }}}}"\nallow = ["{place}"]\n'
+    return f'name = "shop"\n[connections.api]\ntype = "http"\n{fields}'
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Project:
+    (tmp_path / "shop").mkdir()
+    monkeypatch.chdir(tmp_path / "shop")
+    write({"thaiyyal.toml": "", "steps/tax.py": STEP, "steps/_rates.py": "RATE = 1"})
+    write({"workflows/tax.json": flow("shop.tax", net=10)})
+    return Project(tmp_path / "shop")
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Iterator[EmbeddedNode]:
+    with embedded_node(tmp_path / "data", "--allow-http", *key_file(tmp_path / "key")) as running:
+        yield running
+
+
+def ok(done: subprocess.CompletedProcess[str]) -> str:
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def test_a_project_runs_on_three_nodes_and_a_step_changes_while_one_is_dead(tmp_path: Path) -> None:
+    options = ["--allow-http", *key_file(tmp_path / "key")]
+    with echoing() as service, running_cluster(tmp_path / "nodes", options=options) as cluster:
+        database = '[connections.db]\ntype = "sqlite"\npath = "shop.db"\nmode = "create"\n'
+        write(
+            {
+                "thaiyyal.toml": api_connection(service.url, service.place) + database,
+                "workflows/query.json": flow("sqlite.query", connection="db", sql="select 42 as n"),
+                "workflows/call.json": flow("http", client="api", url="/"),
+            }
+        )
+        nodes = ["--node", ",".join(each.address for each in cluster.alive())]
+        assert json.loads(ok(run_cli("plan", "--json", *nodes)))["missing_secrets"] == ["TOKEN"]
+        ok(run_cli("apply", *nodes))
+        ok(run_cli("secrets", "set", "TOKEN", *nodes, stdin="hush-hush"))
+        ok(run_cli("plan", "--check", *nodes))
+        with cluster.client() as client:
+            assert client.run(workflow_id="query").final_output["rows"] == [{"n": 42}]
+            assert "hush" not in json.dumps(client.run(workflow_id="call").raw)
+            assert service.logins == ["Bearer hush-hush"]
+            assert client.run(workflow_id="tax").final_output == 10
+
+            dead = cluster.leader()
+            dead.kill()
+            write({"steps/_rates.py": "RATE = 2"})
+            ok(run_cli("apply", *nodes))
+            assert client.run(workflow_id="tax").final_output == 20
+            assert client.run(workflow_id="tax", version=1).final_output == 10
+            dead.start()
+            eventually(
+                lambda: {each.state for each in client.packages.get("project-shop").nodes} == {"ready"}
+            )
+
+
+def test_a_workflow_is_checked_against_steps_that_the_cluster_lacks(node: EmbeddedNode) -> None:
+    write({"workflows/tax.json": flow("shop.tax", net="ten")})
+    done = node.cli("apply")
+    assert (done.returncode, "workflows/tax.json:8:" in done.stderr) == (1, True)
+    assert node.request("GET", "/v1/packages")["packages"] == []
+
+    write({"workflows/tax.json": flow("shop.tax", net=10)})
+    ok(node.cli("apply"))
+    write({"steps/tax.py": STEP.replace("shop.tax", "shop.vat")})
+    assert node.cli("apply").returncode == 1  # The old version, which has the step, must not be used.
+
+
+async def test_a_broken_step_is_reported_and_the_last_good_version_runs(
+    node: EmbeddedNode, project: Project
+) -> None:
+    async with node.async_client() as client:
+        await sync_project(client, project)
+        for name, content, line in (
+            ("steps/_rates.py", "\nRATE = (", 2),
+            ("steps/_rates.py", "\n\nRATE = 1 / 0", 3),
+            ("steps/_rates.py", "import msgspec", 1),  # It is installed here, but not in a package host.
+        ):
+            write({name: content})
+            [problem] = await sync_project(client, project)
+            assert isinstance(problem, ProblemLine)
+            assert problem.startswith(f"{name}:{line}: ")
+        assert (await client.run(workflow_id="tax")).final_output == 10
+        write({"steps/_rates.py": "RATE = 1"})
+        assert await sync_project(client, project) == []
+
+
+def test_old_versions_are_deleted_unless_another_tenant_may_roll_back_to_them(
+    node: EmbeddedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(steps_package, "versions_max", 2)
+    production = {"THAIYYAL_TENANT": "production"}
+    for rate, env in enumerate([production, production, {}, {}, {}, {}], 1):
+        write({"steps/_rates.py": f"RATE = {rate}"})
+        ok(node.cli("apply", env=env))
+    with node.client() as client:
+        assert [each.version[0] for each in client.packages.list()] == ["6", "5", "2", "1"]
+        write({"steps/_rates.py": "RATE = 2"})
+        ok(node.cli("plan", "--check", env=production))
+        write({"steps/_rates.py": "RATE = 5"})  # A revert becomes the newest version, for inline workflows.
+        ok(node.cli("apply"))
+        assert client.run(flow("shop.tax", net=1)).final_output == 5
+
+
+def test_a_trigger_gets_new_code_and_retains_its_position(node: EmbeddedNode) -> None:
+    write(
+        {
+            "steps/lines.py": LINES,
+            "schedules/a.json": {"workflow": "tax", "when": {"shop.once": {"topic": "a"}}},
+        }
+    )
+    ok(node.cli("apply"))
+    with node.client() as client:
+        eventually(lambda: [each for each in client.schedules.get("a").trigger.partitions if each.position])
+        write({"steps/_rates.py": "RATE = 2"})
+        ok(node.cli("apply"))
+        ok(node.cli("plan", "--check"))
+        trigger = client.schedules.get("a").trigger
+        assert (trigger.package[:15], trigger.partitions[0].position) == ("project-shop==2", "1")
+    write({"schedules/a.json": {"workflow": "tax", "when": {"shop.once": {"topic": "b"}}}})
+    assert node.cli("apply", "--force").returncode == 1
+
+
+def test_a_connection_follows_its_secret_and_the_rules_for_it(node: EmbeddedNode) -> None:
+    def error_code() -> str:
+        with pytest.raises(ExecutionFailed) as failed:
+            client.run(flow("http", client="api", url="/"))
+        return failed.value.execution.error.code
+
+    with echoing() as service, node.client() as client:
+        write({"thaiyyal.toml": api_connection(service.url, service.place)})
+        ok(node.cli("apply"))
+        assert error_code() == "secret_missing"
+        for value in ("first-value", "second-value"):
+            client.set_secret("TOKEN", value)
+            client.run(flow("http", client="api", url="/"))
+        assert service.logins == ["Bearer first-value", "Bearer second-value"]
+
+        client.connections.set("api", {"token": "literal-value"})
+        assert client.connections.test("api").ok
+        ok(node.cli("apply"))
+        assert client.connections.test("api").ok
+        assert service.logins[2:] == ["Bearer literal-value", "Bearer second-value"]
+
+        author = client.access.create_token("ci", role="author").text
+        client.access.put_rules(
+            'permit (principal in Workflow::"other", action == Action::"secret", resource == Secret::"TOKEN");'
+            'forbid (principal, action == Action::"workflows:write", resource == Secret::"TOKEN");'
+        )
+        assert error_code() == "step_refused"
+        assert client.connections.test("api").nodes[0].code == "step_refused"
+        assert len(service.logins) == 4
+    with type(client)(node.address, token=author) as other, pytest.raises(ApiError) as refused:
+        other.connections.set(
+            "api", {"base_url": "https://other.example.com", "token": "{{ secrets.TOKEN }}"}
+        )
+    assert refused.value.status == 403
