@@ -64,6 +64,7 @@ nav: # An entry without a title uses the first heading of its page.
           - guides/test-a-change.md
       - Release:
           - guides/versions.md
+          - guides/deploy-a-project.md
           - guides/git.md
           - guides/canary-release.md
           - guides/deploy-python-code.md
@@ -217,6 +218,7 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/console.md
           - reference/editor.md
           - reference/workflow-validation.md
+          - reference/project.md
           - reference/git.md
           - reference/template-format.md
           - reference/importers.md
