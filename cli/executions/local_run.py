@@ -321,7 +321,7 @@ class _LocalAttempt:
 
     def ask(self, step: str, what: str, thing: str) -> Any:
         argument = "" if what == "certificate" else repr(thing)
-        text = f"ctx.{what}({argument}) needs a node: run the workflow without --local"
+        text = f"ctx.{what}({argument}) requires a node: run the workflow without --local"
         raise StepFailed(text, code="needs_node", retryable=False)
 
     async def await_answer(self, step: str, what: str, thing: str) -> Any:

@@ -20,11 +20,11 @@ import click
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
-from cli.common.options import node_option
+from cli.common.options import json_option, node_option
 from cli.integrations.package_upload import add_package
 from cli.templates.browse import fetch_template, full_name, short_name, template_argument
 from cli.templates.bundled_wheels import build_bundled_wheel
-from cli.ui.output import note, one_line
+from cli.ui.output import note, one_line, print_json
 from node.features.templates.format.requirements import FIRST_PARTY_PREFIX
 from thaiyyal import Client
 from thaiyyal.api.templates.calls import JsonObject
@@ -36,19 +36,26 @@ _PACKAGE: Final = re.compile(r"[a-z0-9][a-z0-9-]*(==[0-9][0-9A-Za-z.!+_-]*)?")
 @template_argument
 @change_request_options
 @node_option
-def add_packages_command(name: str, addresses: list[str]) -> None:
-    """Add the missing packages that a template needs.
+@json_option
+def add_packages_command(name: str, addresses: list[str], as_json: bool) -> None:
+    """Add the missing integrations that a template needs.
 
     Requires a cluster admin. A package is code that can read the connections of every tenant that uses it, so add only
     packages that you trust.
+
+    \b
+    Example:
+      thaiyyal-node templates add-integrations orders-to-sheet
     """
     template = fetch_template(addresses, name)
     pins = [each.pin for each in call_node(addresses, lambda client: client.packages.list())]
     installed = {*pins, *(each.partition("==")[0] for each in pins)}
     missing = [each for each in template["needs"]["packages"] if each not in installed]
     add_packages(addresses, template, missing)
-    if not missing:
-        note(f"the cluster has all packages that {short_name(template)} needs")
+    if as_json:
+        print_json({"template": full_name(template), "added": missing})
+    elif not missing:
+        note(f"the cluster already has all integrations that {short_name(template)} needs")
 
 
 def is_cluster_admin(addresses: list[str]) -> bool:
@@ -59,9 +66,9 @@ def is_cluster_admin(addresses: list[str]) -> bool:
 def describe_package_source(template: JsonObject, package: str) -> str:
     """Return the package name with its source and signer, so that the user can decide whether to trust it."""
     if package.startswith(FIRST_PARTY_PREFIX):
-        return f"{package} (comes with this program)"
+        return f"{package} (bundled)"
     signer = template["signer"]
-    signed = f"signed by {signer['fingerprint']}" if signer else "which nobody has signed"
+    signed = f"signed by {signer['fingerprint']}" if signer else "unsigned"
     return f"{package} (from the catalogue {template['catalogue']}, {signed})"
 
 
@@ -78,16 +85,16 @@ def add_packages(addresses: list[str], template: JsonObject, packages: Sequence[
     for package in packages:
         if not _PACKAGE.fullmatch(package):
             text = (
-                f"{full_name(template)} asks for {package[:200]!r}, which is neither NAME nor NAME==VERSION"
+                f"{full_name(template)} requires {package[:200]!r}, which is neither NAME nor NAME==VERSION"
             )
-            raise exits.Stop(f"{text}: tell whoever keeps the catalogue", exits.NOT_OK)
+            raise exits.Stop(f"{text}: contact the maintainer of the catalogue", exits.NOT_OK)
     with tempfile.TemporaryDirectory(prefix="thaiyyal-packages-") as scratch:
         for package in packages:
             if wheel := build_bundled_wheel(package, Path(scratch)):
                 added = add_package(addresses, str(wheel))
             elif package.startswith(FIRST_PARTY_PREFIX):
-                text = f"{package} does not come with this program, and a catalogue is not believed under such a name"
-                how = "an admin who has the sources of that release adds it: thaiyyal-node integrations add FOLDER"
+                text = f"{package} is not bundled, and packages with this prefix never come from a catalogue"
+                how = "an admin can add it from the sources of that release: thaiyyal-node integrations add FOLDER"
                 raise exits.Stop(one_line(f"{text}; {how}"), exits.NOT_OK)
             else:
                 note(one_line(f"adding {describe_package_source(template, package)}"))
@@ -98,7 +105,7 @@ def add_packages(addresses: list[str], template: JsonObject, packages: Sequence[
                 added = add_package(addresses, requirement, folders=[folder], lock=lock, no_index=True)
             note(f"{added.pin} is added")
             for node, reason in added.lacking.items():
-                note(one_line(f"warning: {node} lacks it: {reason}"))
+                note(one_line(f"warning: not installed on {node}: {reason}"))
 
 
 async def _download(catalogue: str, package: str, folder: Path, client: Client) -> Path | None:
@@ -110,7 +117,7 @@ async def _download(catalogue: str, package: str, folder: Path, client: Client) 
     files = [each for each in files if re.fullmatch(r"\w[\w.+!-]*", each)]
     wheels = [each for each in files if each.endswith(".whl")]
     if not any(re.sub(r"[_.]+", "-", each.partition("-")[0]).lower() == name for each in wheels):
-        text = f"the catalogue {catalogue} has no wheel of {package}; an admin who knows where it comes from adds it"
+        text = f"the catalogue {catalogue} has no wheel for {package}; an admin who knows a trusted source can add it"
         raise exits.Stop(
             one_line(f"{text}: thaiyyal-node integrations add {shlex.quote(package)}"), exits.NOT_OK
         )
@@ -130,7 +137,7 @@ async def _download(catalogue: str, package: str, folder: Path, client: Client) 
         )
     except ValueError as error:
         raise exits.Stop(
-            one_line(f"packages/{locks[0]} of {catalogue} is no lock: {error}"), exits.NOT_OK
+            one_line(f"packages/{locks[0]} of {catalogue} is not a valid lock file: {error}"), exits.NOT_OK
         ) from None
     for file in sorted(locked.intersection(wheels)):
         await fetch(file)

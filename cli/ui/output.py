@@ -420,8 +420,13 @@ def print_execution(execution: Execution, *, steps: bool = False, count: StepCou
             if hint := node_option_hint(execution.error.message):
                 note(hint)
         if execution.error.code == "unknown_step_type" and '"language": 2' not in execution.error.message:
+            from cli.integrations.bundled import for_step_type
+
+            integration = for_step_type(execution.error.message.rpartition(" ")[2])
             note(
-                "to use your own step type, put it in a project's steps/ folder, or start each node with --load MODULE"
+                f"this step needs the {integration.name} integration: {integration.add_command}"
+                if integration
+                else "to use your own step type, put it in a project's steps/ folder, or start nodes with --load MODULE"
             )
     if execution.usage is not None:
         console.print(f"used      {usage_text(execution.usage)}")

@@ -65,7 +65,7 @@ class ConnectionHandle:
         except HostInvalid as error:
             raise HostFailed(str(error), code="address_refused", field="host", retryable=False) from None
         if len(self.reached) >= reached_max and (host, port) not in self.reached:
-            text = f"the connection has asked for too many hosts (limit: reached_max={reached_max})"
+            text = f"the connection has contacted too many hosts (limit: reached_max={reached_max})"
             raise HostFailed(text, code="address_refused", retryable=False)
         session, step = self.access_session, self.access_session.kind.step_id
         if authorizer is not None:

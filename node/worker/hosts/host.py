@@ -109,7 +109,7 @@ class HostLease:
 
     def _on_stop_timeout(self) -> None:
         if self.is_running:
-            self.host.kill("a call in it did not end when it was asked to")
+            self.host.kill("a call did not stop after it was cancelled")
 
     def release(self) -> None:
         """Release the lease, whose call must not be running. Idempotent."""
@@ -181,18 +181,18 @@ class PackageHost:
         except OSError as error:
             self.fail_start(str(error))
             return
-        self._kill_after(settings.start_timeout_s, f"it was not loaded after {settings.start_timeout_s:g} s")
+        self._kill_after(settings.start_timeout_s, f"it did not load within {settings.start_timeout_s:g} s")
 
     def end(self) -> None:
         """Stop the host. If it is idle, it gets a grace period to close its connections."""
         self.is_leaving = self.is_ending = True
         if self.process is None:
-            self.fail_start("it is needed no more")
+            self.fail_start("it is no longer needed")
         elif self.is_ready and not self.leases:
             self._close_request = self._send_request("close")
-            self._kill_after(self.owner.settings.host_stop_grace_s, "it is needed no more")
+            self._kill_after(self.owner.settings.host_stop_grace_s, "it is no longer needed")
         else:
-            self.kill("its node stops, or its package is removed")
+            self.kill("its node is stopping, or its package was deleted")
 
     def check_liveness(self, now: float, within_s: float) -> None:
         """Ping the host, and kill it if it did not respond to the previous ping.
@@ -202,7 +202,7 @@ class PackageHost:
         if now - self._pinged_at < within_s:
             return
         if not self._has_responded:
-            self.kill(f"it has not answered for {within_s:g} s: a trigger blocks its event loop")
+            self.kill(f"it has not responded for {within_s:g} s: a trigger blocks its event loop")
         self._pinged_at, self._has_responded = now, False
         self._send_request("ping")
 
@@ -223,14 +223,16 @@ class PackageHost:
         self._timer = asyncio.get_running_loop().call_later(seconds, self.kill, reason)
 
     def fail_start(self, why: str, code: str = "host_not_started") -> None:
-        self._on_gone(HostFailed(f"the package {self.key.pin} does not start: {why}", code=code))
+        self._on_gone(HostFailed(f"the package {self.key.pin} failed to start: {why}", code=code))
 
     def on_death(self, status: int) -> None:
         if not self.is_ready:
             self.fail_start(self.kill_reason or f"{exit_text(status)} {self._last_output}".strip())
             return
         how = (
-            f"was ended: {self.kill_reason}" if self.kill_reason else f"ended by itself: {exit_text(status)}"
+            f"was stopped: {self.kill_reason}"
+            if self.kill_reason
+            else f"exited unexpectedly: {exit_text(status)}"
         )
         if not self.is_ending:
             log.warning(
@@ -272,7 +274,7 @@ class PackageHost:
                 lease.is_running = True  # The call has no valid response, and is lost with the host.
                 raise
         elif number == self._close_request:
-            self.kill("it is needed no more")
+            self.kill("it is no longer needed")
         else:
             self._has_responded = True
 
@@ -308,7 +310,7 @@ class PackageHost:
         try:
             resolver, *listeners = receive_sockets(handoff, rights.ports)
         except SocketsInvalid as error:
-            self.kill(f"its sockets are of no use: {error}")
+            self.kill(f"its sockets are invalid: {error}")
             return False
         self._egress_proxy = EgressProxy(
             access_broker=self.owner.access_broker,
@@ -370,7 +372,7 @@ class PackageHost:
                 )
             )
         else:
-            self.kill("it asks for too many addresses at once")
+            self.kill("it made too many concurrent address requests")
 
     async def _serve_address_request(
         self, handle: ConnectionHandle, request_number: int, target: str, port: int | None
@@ -395,7 +397,5 @@ class PackageHost:
                 error.message, code, retryable, "ConnectionFailed", getattr(error, "field", "")
             )
         except ValueError as error:
-            failure = wire.Failure(
-                f"that is no address: {error}", "address_refused", False, "ConnectionFailed"
-            )
+            failure = wire.Failure(f"invalid address: {error}", "address_refused", False, "ConnectionFailed")
         self.process.send_frame(wire.REACHED, handle.number, pack([request_number, found, failure]))

@@ -98,7 +98,7 @@ class HostManager:
                 msgspec.json.encode(description | {"name": name, "version": version}), type=PackageDescription
             )
         except (ValueError, msgspec.MsgspecError) as error:
-            raise HostFailed(f"what {name} says of itself cannot be read: {error}", retryable=False) from None
+            raise HostFailed(f"the description of {name} is invalid: {error}", retryable=False) from None
 
     async def test(self, pin: str, connection: DecryptedConnection) -> str:
         """Open the connection afresh, run its `test`, and return the resulting message."""
@@ -140,7 +140,7 @@ class HostManager:
                 try:
                     if await self._resolve_source(source, session) != (key, opened):
                         raise HostFailed(
-                            "the connection, or the rules, have changed", code="connection_changed"
+                            "the connection or the policies have changed", code="connection_changed"
                         )
                 except ThaiyyalError as error:
                     reading.fail(HostFailed(error.message, code=error.code))
@@ -188,7 +188,7 @@ class HostManager:
             policy, SandboxWorkload(session.tenant, session.workflow, (session.kind.step_id,), "", "")
         ).rights
         if len(rights.ports) > ports_max:
-            text = f"the rules name {len(rights.ports)} ports for the step (limit: ports_max={ports_max})"
+            text = f"the policies name {len(rights.ports)} ports for the step (limit: ports_max={ports_max})"
             raise HostFailed(text, code="host_not_started", retryable=False)
         return HostKey(pin, session.tenant, rights)
 
@@ -197,7 +197,7 @@ class HostManager:
         self.access_broker.check(session, session.kind.step_id, "use", name)
         found = self.connections.opened(session.tenant, name)
         if found.type != type_name:
-            text = f"the connection {name} is of type {found.type}; name one of type {type_name}"
+            text = f"the connection {name} is of type {found.type}, but type {type_name} is required"
             raise HostFailed(text, code="connection_missing", retryable=False)
         for secret in found.referenced_secrets:
             self.access_broker.check(session, session.kind.step_id, "secret", secret)
@@ -209,7 +209,7 @@ class HostManager:
         if host is not None and not host.is_leaving:
             return host
         if self._is_closed:
-            raise HostFailed("the node stops", code="host_not_started")
+            raise HostFailed("the node is stopping", code="host_not_started")
         host = self._serving[key] = PackageHost(key, self)
         self._all.append(host)
         host.run(self._find_folder(host, folder))

@@ -61,14 +61,12 @@ class HostOperation(HostLease):
                 raise self._error
             return msgspec.convert(self._value, kind)
         except TimeoutError:
-            why = (
-                "has not answered"
-                if self.host.is_ready
-                else "has found no place among the hosts of this node"
-            )
+            why = "did not respond" if self.host.is_ready else "did not get a free host slot on this node"
             raise HostFailed(f"{self.host.key.pin} {why} within {answer_s_max:g} s", code="timeout") from None
         except msgspec.ValidationError as error:
-            raise HostFailed(f"{self.host.key.pin} has answered wrongly: {error}", retryable=False) from None
+            raise HostFailed(
+                f"{self.host.key.pin} sent an invalid response: {error}", retryable=False
+            ) from None
         finally:
             self.abandon()
 
@@ -84,7 +82,7 @@ class HostOperation(HostLease):
 
     def on_frame(self, kind: int, body: bytes) -> None:
         if kind == wire.SAY:
-            raise ValueError("nothing is said to this")
+            raise ValueError("unexpected message for this operation")
         self._value = unpack(body)
         self._end(None if kind == wire.RESULT else self.output_filter.decode_failure(body))
 
@@ -162,7 +160,7 @@ class HostTriggerReader(HostOperation):
         elif body == b"null":
             self._is_at_end = self._error is None
         elif self._credits <= 0:
-            raise ValueError("more events than there is room for")
+            raise ValueError("more events than the prefetch limit")
         elif self._error is None:
             self._credits -= 1
             try:

@@ -82,7 +82,7 @@ class HostOutputFilter:
             ]
         if found:
             why = f"the trigger has put the secret {found[0]} into {what}, which is stored"
-            advice = "correct the package, or change the secret if it is an ordinary word"
+            advice = "fix the package, or change the secret if it is an ordinary word"
             raise HostFailed(f"{why}; {advice}", code="trigger_invalid", retryable=False)
 
     @property

@@ -105,7 +105,7 @@ class HostProcess(ChildProcess):
                 self._events.on_frame(*frame)
         except (ValueError, msgspec.MsgspecError, RecursionError):
             self._stop_reading()
-            self._events.kill("it sent what is no message")
+            self._events.kill("it sent an invalid message")
 
     def _on_output_line(self, stream: str, text: str) -> None:
         self._events.on_output(stream, text)

@@ -186,8 +186,10 @@ def _packed(call: list[Any]) -> bytes:
     try:
         body = pack(call)
     except NotPlain as error:
-        raise StepFailed(f"the step cannot be given {error}", code="invalid_data", retryable=False) from None
+        raise StepFailed(
+            f"the step's input cannot contain {error}", code="invalid_data", retryable=False
+        ) from None
     if len(body) > wire.body_bytes_max:
-        text = f"the step is given {len(body)} bytes (limit: {wire.body_bytes_max}); pass them in parts"
+        text = f"the step's input has {len(body)} bytes (limit: {wire.body_bytes_max}); split it into parts"
         raise StepFailed(text, code="invalid_data", retryable=False)
     return body

@@ -25,9 +25,9 @@ class Result(TypedDict):
     """An answer.
 
     Attributes:
-        data: What was asked for.
-        errors: With `partial`, the service's errors.
-        extensions: What the service says besides, such as the cost.
+        data: The `data` of the response.
+        errors: The errors in the response, if `partial` is set.
+        extensions: The `extensions` of the response, such as the query cost.
     """
 
     data: dict[str, Any]
@@ -39,13 +39,13 @@ class GraphQL(Connection):
     """A GraphQL service over HTTP.
 
     Attributes:
-        url: Such as https://api.example.com/graphql.
+        url: The endpoint URL, such as https://api.example.com/graphql.
         token: Sent as `Authorization: Bearer …`.
-        header: A header that takes the token as it is instead, such as X-Api-Key.
-        headers: Further headers. They are not secret.
-        tls: Whether the certificate of an https address is checked.
-        ca: The certificate of an authority of your own, as PEM.
-        timeout_s: For one request.
+        header: Send the plain token in this header instead, such as X-Api-Key.
+        headers: Additional request headers. They are not treated as secrets.
+        tls: Whether to verify the server's certificate for an https URL.
+        ca: The certificate of a private CA, as PEM text.
+        timeout_s: The timeout for each request, in seconds.
     """
 
     url: str
@@ -87,7 +87,9 @@ class GraphQL(Connection):
         if result is None and answer.has_rate_limit_message:
             raise rate_limited(f"{self._web.host} reports a rate limit ({excerpt(answer.body)})", answer)
         if result is None:
-            error = Unanswered(f"{self._web.host} answers no GraphQL ({excerpt(answer.body)}): check url")
+            error = Unanswered(
+                f"{self._web.host} did not return a GraphQL response ({excerpt(answer.body)}): check url"
+            )
             raise with_retry_after(error, requested_delay_s(answer.headers))
         if result["errors"] and not (partial and result["data"]):
             raise _failure(result, answer, is_mutation=is_mutation)
@@ -98,12 +100,12 @@ class GraphQL(Connection):
 async def query(
     *, query: Code, variables: dict[str, Any] | None = None, partial: bool = False, connection: GraphQL
 ) -> Result:
-    """Asks a query.
+    """Runs a GraphQL query.
 
     Args:
-        query: One operation, with its fragments. Values go into `variables`.
-        variables: By their names, without the `$`.
-        partial: Take an answer that has errors beside its data.
+        query: A single operation with its fragments. Pass values in `variables`.
+        variables: The variables by name, without the `$`.
+        partial: Accept a response that has errors as well as data.
     """
     return await connection.ask(_request("query", query, variables or {}), {}, partial=partial)
 
@@ -118,13 +120,13 @@ async def mutate(
     connection: GraphQL,
     ctx: StepContext,
 ) -> Result:
-    """Runs a mutation. The step's idempotency key is sent as the header Idempotency-Key.
+    """Runs a GraphQL mutation. The step's idempotency key is sent in the Idempotency-Key header.
 
     Args:
-        mutation: One operation, with its fragments. Values go into `variables`.
-        variables: By their names, without the `$`.
-        key_variable: A variable that gets the idempotency key, for services that take it as an argument.
-        partial: Take an answer that has errors beside its data.
+        mutation: A single operation with its fragments. Pass values in `variables`.
+        variables: The variables by name, without the `$`.
+        key_variable: The variable that receives the idempotency key, for services that take it as an argument.
+        partial: Accept a response that has errors as well as data.
     """
     key = header_key(ctx)
     request = _request(
@@ -143,7 +145,7 @@ def _request(kind: str, document: str, variables: Json) -> Json:
     try:
         operation = get_operation_ast(parse(document, max_tokens=100_000))
     except (GraphQLSyntaxError, RecursionError) as error:
-        raise invalid(f"{kind} is no GraphQL: {excerpt(str(error))}") from None
+        raise invalid(f"{kind} is not valid GraphQL: {excerpt(str(error))}") from None
     if operation is None or operation.operation.value != kind:
         raise invalid(f"give exactly one {kind}: graphql.query takes a query, graphql.mutate a mutation")
     declared = {each.variable.name.value: each for each in operation.variable_definitions or ()}
@@ -196,7 +198,7 @@ def _failure(result: Result, answer: Answer, *, is_mutation: bool) -> StepFailed
     if is_limited and not (is_mutation and has_run):
         return rate_limited(text, answer, _refill_s(result["extensions"]))
     if result["data"]:
-        text += "; other fields may have succeeded, and partial takes such an answer"
+        text += "; other fields may have succeeded, and `partial` accepts such a response"
     elif has_run:
         text += "; fields before it may have run"
     elif codes & {"UNAUTHENTICATED", "invalid-jwt"}:

@@ -19,13 +19,13 @@ _OF_THE_STEP: Final[Any] = object()
 
 @step_type("javascript.run", effect="pure")
 async def run(value: Any = None, *, code: Code, input: Any = _OF_THE_STEP, time_limit: float = 10) -> Any:
-    """Runs JavaScript, without files or network, and gives what it returns.
+    """Runs JavaScript code without file or network access, and returns its result.
 
     Args:
-        value: What the code has as `input`, unless that field is set.
+        value: The value of `input` in the code, unless the `input` field is set.
         code: The body of a function of `input`, such as `return input.price * 2`.
-        input: What the code has as `input`. Without it: the step's input.
-        time_limit: The seconds that it may take, up to 300.
+        input: The value of `input` in the code. Defaults to the step's input.
+        time_limit: The time limit in seconds, up to 300.
     """
     if not 0 < time_limit <= time_limit_s_max:
         raise invalid(f"time_limit is {time_limit}: give seconds above 0, up to {time_limit_s_max}")

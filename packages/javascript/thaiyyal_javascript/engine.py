@@ -107,7 +107,7 @@ async def _answer(question: dict[str, Any]) -> dict[str, Any]:
         except JSEvalException as error:
             found = re.match(r".*?:(\d+): (.*)", str(error))
             text = f"line {min(int(found[1]), lines_count)}: {found[2]}" if found else str(error)
-            return {"code": "invalid_data", "error": f"the code is no JavaScript: {text[:500]}"}
+            return {"code": "invalid_data", "error": f"the code is not valid JavaScript: {text[:500]}"}
         said = json.loads(await around(script, question["input"], question["mark"]))
     lines = [_whole(each) for each in said["lines"]]
     if "thrown" in said:

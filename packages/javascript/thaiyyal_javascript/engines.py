@@ -47,7 +47,7 @@ async def answer_to(question: dict[str, Any], time_limit_s: float) -> dict[str, 
             if isinstance(error, TimeoutError):
                 raise _overran(f"{time_limit_s:g} s: look for an endless loop, or raise time_limit") from None
             if isinstance(error, ConnectionError):
-                raise _overran(f"{memory_bytes_max >> 20} MiB: give it less at a time") from None
+                raise _overran(f"{memory_bytes_max >> 20} MiB: pass it less data at a time") from None
             raise
         if answer["is_spent"]:
             engine.kill()
@@ -114,8 +114,8 @@ async def _ready() -> _Engine:
         engine.kill()
     if 0 <= (addresses := resource.getrlimit(resource.RLIMIT_AS)[0]) < _ADDRESSES_BYTES_MIN:
         raise StepFailed(
-            f"JavaScript cannot start: this host may reserve {addresses >> 20} MiB of addresses; V8 needs more. "
-            "Run it on a node that knows `reserves_addresses` of packages, and has no `ulimit -v`",
+            f"JavaScript cannot start: this host is limited to {addresses >> 20} MiB of address space; V8 needs more. "
+            "Run it on a node that supports `reserves_addresses`, and has no `ulimit -v`",
             code="unavailable",
             retryable=False,
         )
@@ -126,7 +126,7 @@ async def _ready() -> _Engine:
     except BaseException as error:
         engine.kill()
         if isinstance(error, TimeoutError | ConnectionError):
-            text = "the process for JavaScript has not started: see whether the machine has memory left"
+            text = "the JavaScript process did not start: check that the machine has free memory"
             raise StepFailed(text, code="unavailable") from None
         raise
     return engine

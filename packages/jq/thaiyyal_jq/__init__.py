@@ -23,14 +23,14 @@ def run(
     time_limit: float = 10,
     ctx: StepContext,
 ) -> Any:
-    """Computes a value by a program in jq.
+    """Transforms JSON with a jq program.
 
     Args:
-        program: Such as `.orders | map(.total) | add`.
-        input: What `.` is. Without it: the step's input.
+        program: The jq program, such as `.orders | map(.total) | add`.
+        input: The value of `.`. Defaults to the step's input.
         variables: Values by name, which the program reads as `$name`.
-        all: With true the result is always an array of the program's outputs.
-        time_limit: Seconds of processor time, up to 300.
+        all: Always return an array of the program's outputs.
+        time_limit: The CPU time limit in seconds, up to 300.
 
     Returns:
         The program's output; null if it has none, an array if it has several.

@@ -26,7 +26,7 @@ def _compiled(program: str, names: tuple[str, ...]) -> Any:
     """
     bound = "".join(f'.[1]["{name}"] as ${name} | ' for name in names)
     if "\0" in program:
-        raise SyntaxError("the program has a character NUL")
+        raise SyntaxError("the program has a NUL character")
     try:
         compiled = jq.compile(f"{_BEFORE}{bound}.[0] | (\n{program}\n\n) | tojson")
     except ValueError as error:
@@ -43,7 +43,7 @@ def _explained(error: str, program: str) -> str:
     if found is None:
         return error
     if re.search("unexpected (import|include|module)", found[1]):
-        return "there are no modules: write their definitions into the program"
+        return "modules are not supported: write their definitions into the program"
     line = int(found[2]) - 1
     if line > program.count("\n") + 1:
         return "the program ends too early"

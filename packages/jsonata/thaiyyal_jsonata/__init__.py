@@ -22,16 +22,16 @@ def run(
     time_limit: float = 10,
     ctx: StepContext,
 ) -> Any:
-    """Computes a value by an expression in JSONata.
+    """Transforms JSON with a JSONata expression.
 
     Args:
-        expression: Such as `$sum(orders.total)`.
-        input: What `$` is. Without it: the step's input.
+        expression: The JSONata expression, such as `$sum(orders.total)`.
+        input: The value of `$`. Defaults to the step's input.
         variables: Values by name, which the expression reads as `$name`.
-        time_limit: Seconds of processor time, up to 300.
+        time_limit: The CPU time limit in seconds, up to 300.
 
     Returns:
-        Its value; null if it has none.
+        The value of the expression, or null if it has none.
     """
     given = input if "input" in ctx.data else _brought
     return _JSONATA.evaluate(time_limit, expression=expression, input=given, variables=variables or {})

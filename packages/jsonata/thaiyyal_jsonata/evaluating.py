@@ -12,7 +12,7 @@ sys.setrecursionlimit(10_000)  # One JSONata call uses about ten Python frames.
 
 
 def _no_value(found: object) -> None:
-    raise TypeError("the result has a function or a regular expression in it, which is no value")
+    raise TypeError("the result contains a function or a regular expression, which JSON cannot hold")
 
 
 def _with_place(error: JException) -> str:

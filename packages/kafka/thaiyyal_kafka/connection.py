@@ -45,10 +45,10 @@ class Kafka(_Broker):
     """A Kafka cluster.
 
     Attributes:
-        host: One of its brokers, which names the others.
-        port: That broker's port.
-        more_hosts: Brokers to ask while that one is down, each as `host` or `host:port`.
-        mechanism: How user and password are shown (SASL).
+        host: The host name of a bootstrap broker.
+        port: The port of that broker.
+        more_hosts: Fallback bootstrap brokers, each as `host` or `host:port`.
+        mechanism: The SASL mechanism for the user name and password.
     """
 
     port: int = 9092
@@ -58,10 +58,12 @@ class Kafka(_Broker):
     def addresses(self) -> Sequence[tuple[str, int]]:
         found = [(self.host, self.port)]
         if not re.fullmatch(r"[\w.\-]+|[\da-fA-F.]*(:[\da-fA-F.]*){2,}", self.host):
-            raise wrong("host", "host is the name of one broker, without its port; others go into more_hosts")
+            raise wrong("host", "host must name one broker, without a port; put others in more_hosts")
         for text in self.more_hosts or ():
             if not (parts := re.fullmatch(r"([\w.\-]+|\[[\da-fA-F:.]+\])(?::(\d{1,5}))?", text)):
-                raise wrong("more_hosts", f"{text!r} is no broker such as kafka-2.example.com:9092")
+                raise wrong(
+                    "more_hosts", f"{text!r} is not a broker address such as kafka-2.example.com:9092"
+                )
             found.append((parts[1].strip("[]"), int(parts[2] or self.port)))
         return found
 
@@ -99,7 +101,7 @@ class Kafka(_Broker):
         """Return a topic's metadata, after checking that its brokers' addresses are allowed. Raises StepFailed."""
         if not _TOPIC.fullmatch(name):
             raise invalid(
-                f"{name[:300]!r} is no name of a topic: up to 249 letters, digits, `.`, `_` and `-`"
+                f"{name[:300]!r} is not a valid topic name: use up to 249 letters, digits, `.`, `_` and `-`"
             )
         now = time.monotonic()
         self._topics = {
@@ -145,15 +147,13 @@ class Kafka(_Broker):
         """Check that all advertised brokers are allowed and that one responds, before the library connects."""
         named = await self._greet_any(self.addresses())
         if not named:
-            raise ConnectionFailed("Kafka names no broker: it may just be starting")
+            raise ConnectionFailed("Kafka lists no brokers: it may still be starting")
         await self._check(named)
         try:
             if not set(named) & set(self.addresses()):
                 await self._greet_any(named)
         except ConnectionFailed as error:
-            text = (
-                f"Kafka sends its clients on to other addresses (advertised.listeners), and {error.message}"
-            )
+            text = f"Kafka redirects clients to other addresses (advertised.listeners), and {error.message}"
             raise ConnectionFailed(text) from None
 
     async def _greet_any(self, brokers: Sequence[tuple[str, int]]) -> list[tuple[str, int]]:
@@ -234,12 +234,12 @@ class Kafka(_Broker):
                 for each in self._errors:
                     # The library would retry the login until the timeout.
                     if each.code() == KafkaError._AUTHENTICATION:
-                        raise ConnectionFailed(f"Kafka lets us in no longer: {each.str()}")
+                        raise ConnectionFailed(f"Kafka no longer accepts the login: {each.str()}")
             return answer.result()
         except KafkaException as error:
             told = [each for each in self._errors if each.code() != KafkaError._ALL_BROKERS_DOWN]
             why = (told or error.args)[-1].str()
-            raise refusal(error.args[0], topic) or _NoAnswer(f"Kafka gives no answer: {why}") from None
+            raise refusal(error.args[0], topic) or _NoAnswer(f"Kafka does not respond: {why}") from None
         finally:
             answer.cancel()
 
@@ -271,9 +271,9 @@ class Kafka(_Broker):
 def refusal(error: KafkaError, topic: str) -> StepFailed | None:
     """Return the step error for a missing or forbidden topic, or None for any other error."""
     if error.code() in _UNKNOWN:
-        return StepFailed(f"Kafka has no topic {topic}: make it, or correct the name", code="not_found")
+        return StepFailed(f"Kafka has no topic {topic}: create it, or correct the name", code="not_found")
     if error.code() in _FORBIDDEN:
-        text = f"Kafka keeps the topic {topic} from this user: grant Describe, and Read or Write"
+        text = f"Kafka denies this user access to the topic {topic}: grant Describe, and Read or Write"
         return StepFailed(text, code="permission_denied", retryable=False)
     return None
 

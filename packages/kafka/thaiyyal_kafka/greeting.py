@@ -63,10 +63,13 @@ class Greeting:
         code = self._number("h")
         if code == _UNSUPPORTED_MECHANISM:
             offered = ", ".join(self._text() for _ in range(self._number("i")))
-            raise wrong("mechanism", f"Kafka offers no login by {mechanism}: choose from {offered[:200]}")
+            raise wrong(
+                "mechanism", f"Kafka does not support the mechanism {mechanism}: choose from {offered[:200]}"
+            )
         if code:
             raise wrong(
-                "user", "Kafka takes no login at this port: leave user and password out, or change the port"
+                "user",
+                "Kafka does not accept a login on this port: omit user and password, or change the port",
             )
 
     async def _scram(self, digest: str, *, user: str, password: str) -> None:
@@ -75,7 +78,7 @@ class Greeting:
         challenge = await self._show(f"n,,n={name},r={nonce}")
         told = dict(part.split("=", 1) for part in challenge.split(","))
         if not told["r"].startswith(nonce) or not 4096 <= int(told["i"]) <= iterations_max:
-            raise ValueError("no challenge of SCRAM")
+            raise ValueError("invalid SCRAM challenge")
         salting = (digest, password.encode(), b64decode(told["s"]), int(told["i"]))
         key = hmac.digest(await asyncio.to_thread(hashlib.pbkdf2_hmac, *salting), b"Client Key", digest)
         final = f"c=biws,r={told['r']}"
@@ -96,7 +99,7 @@ class Greeting:
         self._writer.write(len(frame).to_bytes(4) + frame)
         size = int.from_bytes(await self._reader.readexactly(4))
         if size > answer_bytes_max:
-            raise ValueError("no answer of Kafka")
+            raise ValueError("not a Kafka response")
         self._answer = io.BytesIO((await self._reader.readexactly(size))[4:])
 
     def _number(self, kind: str) -> Any:

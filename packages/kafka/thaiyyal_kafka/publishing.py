@@ -22,9 +22,9 @@ class Published(TypedDict):
     """Where the message is.
 
     Attributes:
-        topic: Its topic.
-        partition: Its partition.
-        offset: Its place in the partition.
+        topic: The topic of the message.
+        partition: The partition that stores the message.
+        offset: The offset of the message in that partition.
     """
 
     topic: str
@@ -44,16 +44,16 @@ async def publish(
     partition: int | None = None,
     ctx: StepContext,
 ) -> Published:
-    """Writes a message to a topic, and ends when all replicas in sync have it.
+    """Publishes a message to a topic, and waits until all in-sync replicas have it.
 
     Args:
-        connection: The cluster.
-        topic: One that exists.
+        connection: The Kafka connection.
+        topic: The name of an existing topic.
         value: The message; null is a tombstone, which deletes its key from a compacted topic.
-        key: Messages with the same key go to the same partition, and so keep their order.
-        headers: Further headers, by name.
-        format: `auto` sends texts and files as they are, and everything else as JSON.
-        partition: Instead of the one that the key leads to.
+        key: The message key. Messages with the same key go to the same partition, which preserves their order.
+        headers: Additional message headers, by name.
+        format: `auto` sends strings and files unchanged, and other values as JSON.
+        partition: The partition to use instead of the one that the key selects.
     """
     parts: dict[str, Any] = {
         "value": None if value is None and format != "json" else write_body(value, format)[0],
@@ -75,7 +75,7 @@ async def publish(
     except KafkaException as raised:
         if refused := _refused(raised.args[0]):
             raise _not_sent(refused) from None
-        raise ConnectionFailed(f"Kafka takes no message: {raised.args[0].str()}") from None
+        raise ConnectionFailed(f"Kafka does not accept the message: {raised.args[0].str()}") from None
     if failure is not None:
         # The library retries internally and reports only the last error, so an earlier send may have been stored.
         raise refusal(failure, topic) or _refused(failure) or unconfirmed(failure.str())

@@ -22,7 +22,7 @@ quiet_s_max: Final = 5.0  # After this idle time, the trigger checks that the to
 
 _POSITION: Final = re.compile(r"(\d{1,18})(?:@(\w+)\.(\w*))?")
 _YEAR_9999_MS: Final = 253_370_764_800_000
-_ELSEWHERE: Final = "say where to go on with `thaiyyal-node schedules seek`"
+_ELSEWHERE: Final = "choose a new position with `thaiyyal-node schedules seek`"
 
 
 async def partitions(*, connection: Kafka, topic: str) -> list[str]:
@@ -41,14 +41,14 @@ async def messages(
     position: str | None,
     ctx: TriggerContext,
 ) -> AsyncIterator[Event | Progress]:
-    """Each message of a topic; those of a transaction once it is committed.
+    """Starts an execution for each message in a topic. Transactional messages are read after their commit.
 
     Args:
-        connection: The cluster.
-        topic: All its partitions are read, also those that are added.
-        format: How `value` is read. `auto` is the first of JSON, text and bytes that fits.
-        tombstones: Whether a message without a value starts something.
-        skip_lost: Go on when Kafka has deleted messages that were not read. Otherwise the partition waits for a person.
+        connection: The Kafka connection.
+        topic: The topic name. All partitions are read, including ones that are added later.
+        format: How to decode `value`. `auto` tries JSON, then text, then bytes.
+        tombstones: Whether a message without a value starts an execution.
+        skip_lost: Continue if Kafka has deleted unread messages. Otherwise, the partition waits for an operator.
     """
     feed = Feed(topic, int(partition))
     topic_id = (await connection.topic(topic)).id
@@ -73,7 +73,7 @@ async def messages(
         while True:
             taken = await fetcher.take(feed, quiet_s_max)
             if (await connection.topic(topic)).id != topic_id:
-                text = f"the topic {topic} was made anew, and will be read from its beginning"
+                text = f"the topic {topic} was recreated, and will be read from the start"
                 raise StepFailed(text, code="topic_changed")
             for each in taken:
                 if (error := each.error()) is not None:

@@ -50,7 +50,7 @@ class Language:
         for name in variables:
             if not _NAME.fullmatch(name):
                 raise invalid(
-                    f"variables: {name[:80]!r} is no name: take letters, digits and _, without the $"
+                    f"variables: {name[:80]!r} is not a valid name: use letters, digits and _, without the $"
                 )
         asked = json_text([time_limit_s, {**request, "variables": variables}]).encode() + b"\n"
         with self._turns:
@@ -83,11 +83,11 @@ class Language:
 
     def _overran(self, status: int, time_limit_s: float) -> StepFailed:
         if status == -signal.SIGPROF:
-            text = (
-                f"has computed for {time_limit_s:g} s without an end: see that it ends, or raise time_limit"
-            )
+            text = f"did not finish within {time_limit_s:g} s of CPU time: check that it ends, or raise time_limit"
         else:
-            text = f"has ended without a result; a program may take {memory_bytes_max >> 20} MiB of memory"
+            text = (
+                f"has ended without a result; a program may use up to {memory_bytes_max >> 20} MiB of memory"
+            )
         return StepFailed(f"{self._name} {text}", code="limit_exceeded", retryable=False)
 
 

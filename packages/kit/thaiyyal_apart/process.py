@@ -23,7 +23,10 @@ def _answer(evaluate: Callable[..., str], line: bytes, result_bytes_max: int) ->
         result = evaluate(**request).encode(errors="replace")
         if len(result) <= result_bytes_max:
             return b"value " + result
-        kind, text = "result_too_large", f"the result has more than {result_bytes_max >> 20} MiB: give less"
+        kind, text = (
+            "result_too_large",
+            f"the result has more than {result_bytes_max >> 20} MiB: return less data",
+        )
     except MemoryError:
         kind, text = "memory", ""
     except RecursionError:

@@ -17,14 +17,14 @@ class _Broker(Connection):
     """A message broker.
 
     Attributes:
-        host: Its name or address.
-        user: Who logs in.
-        password: That of the user.
-        tls: `verify` checks the broker's certificate, `unverified` only encrypts, `off` does neither.
-        ca: The certificate (PEM) of the authority to trust, instead of those of the system.
-        certificate: Our own (PEM), where the broker asks for one.
-        private_key: The key (PEM, without a passphrase) of our certificate.
-        timeout_s: How long the broker may take to answer.
+        host: The broker's host name or IP address.
+        user: The user name.
+        password: The user's password.
+        tls: `verify` checks the broker's certificate, `unverified` only encrypts, and `off` disables TLS.
+        ca: The CA certificate to trust, as PEM text. Defaults to the system's CAs.
+        certificate: The client certificate as PEM text, if the broker requires one.
+        private_key: The private key of the client certificate, as PEM text without a passphrase.
+        timeout_s: The timeout for each response from the broker, in seconds.
     """
 
     host: str
@@ -47,12 +47,14 @@ class _Broker(Connection):
         if not self.certificate and not self.private_key:
             return
         if self.tls_context is None:
-            raise wrong("tls", 'a certificate is shown by TLS: set tls to "verify"')
+            raise wrong("tls", 'a client certificate requires TLS: set tls to "verify"')
         try:
             with _as_file(self.certificate) as certificate, _as_file(self.private_key) as key:
                 self.tls_context.load_cert_chain(certificate, key, password="")
         except OSError:
-            text = "certificate and private_key are no pair: give both as PEM, the key without a passphrase"
+            text = (
+                "certificate and private_key do not match: give both as PEM, and the key without a passphrase"
+            )
             raise wrong("private_key" if self.certificate else "certificate", text) from None
 
     async def streams(self, host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -69,13 +71,13 @@ class _Broker(Connection):
         field, wanted = (
             ("tls", "TLS") if self.tls == "off" else ("certificate", "a certificate that it trusts")
         )
-        text = f"{self.host} has not answered as a broker does: check the port, and whether it wants {wanted}"
+        text = f"{self.host} did not respond like a broker: check the port, and whether it requires {wanted}"
         return ConnectionFailed(text, field=field)
 
     def not_let_in(self) -> ConnectionFailed:
         if not self.user:
-            return wrong("user", f"{self.host} wants a login: give user and password")
-        return wrong("password", f"{self.host} does not let {self.user} in: check user and password")
+            return wrong("user", f"{self.host} requires a login: give user and password")
+        return wrong("password", f"{self.host} rejected the login of {self.user}: check user and password")
 
 
 def wrong(field: str, text: str) -> ConnectionFailed:
@@ -86,7 +88,9 @@ def no_handshake(host: str, error: OSError) -> ConnectionFailed:
     if isinstance(error, ssl.SSLCertVerificationError):
         return not_trusted(host, error.verify_message)
     if isinstance(error, ssl.SSLError) and "ALERT" in (error.reason or ""):
-        return wrong("certificate", f"{host} refuses TLS ({error.reason}): it may want a certificate")
+        return wrong(
+            "certificate", f"{host} refuses TLS ({error.reason}): it may require a client certificate"
+        )
     # The error is retryable, because a broker that is shutting down fails in the same way.
     return ConnectionFailed(not_offered(host).message, field="tls")
 

@@ -42,7 +42,7 @@ def content_of(value: Any) -> bytes:
     The result of a `read` step is replaced with its file or text first.
     """
     if (value := what_was_read(value)) is None:
-        raise invalid("there is nothing to write: give content, or lead an edge to this step")
+        raise invalid("there is nothing to write: set content, or connect an edge to this step")
     if isinstance(value, bytes):
         return value
     return (value if isinstance(value, str) else as_json(value, "content")).encode()
@@ -54,7 +54,7 @@ def as_json(value: Any, field: str) -> str:
     def shown(part: Any) -> str:
         if isinstance(part, date):
             return part.isoformat()
-        raise invalid(f"{field} has a file within it, which JSON cannot hold: make a text of it first")
+        raise invalid(f"{field} contains a file, which JSON cannot hold: convert it to a string first")
 
     return json.dumps(value, ensure_ascii=False, allow_nan=False, default=shown, separators=(",", ":"))
 

@@ -34,7 +34,7 @@ def not_begun(error: StepFailed) -> ConnectionFailed:
     """
     # A server can be read-only briefly during a failover.
     is_passing = error.retryable or error.code == "read_only"
-    return ConnectionFailed(f"the write was not begun: {error.message}", retryable=is_passing)
+    return ConnectionFailed(f"the write was not started: {error.message}", retryable=is_passing)
 
 
 @contextmanager
@@ -55,7 +55,5 @@ def repeating(what: str, ctx: StepContext) -> Iterator[None]:
 
 
 def unanswered(reason: object) -> StepFailed:
-    text = (
-        f"the write was sent and not answered ({reason}): another attempt finds out, and does nothing twice"
-    )
+    text = f"the write was sent and not answered ({reason}): a retry finds out the outcome, and does not write twice"
     return StepFailed(text, code="outcome_unknown")

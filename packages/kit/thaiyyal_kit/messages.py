@@ -127,7 +127,9 @@ def warning(text: str) -> Progress:
 
 def unconfirmed(why: object) -> StepFailed:
     text = f"the broker has not confirmed the message ({why}); it may have arrived. Another attempt has the same "
-    return StepFailed(f"{text}header {KEY_HEADER}, by which readers can tell", code="outcome_unknown")
+    return StepFailed(
+        f"{text}header {KEY_HEADER}, so consumers can detect a duplicate", code="outcome_unknown"
+    )
 
 
 def _for_json(value: Any) -> Any:

@@ -32,7 +32,7 @@ def writing(what: str) -> Iterator[None]:
     except StepFailed as error:
         if not isinstance(error, Unanswered) and error.code != "result_too_large":
             raise
-        text = f"{error.message}; {what} may have taken effect: look there before you repeat it"
+        text = f"{error.message}; {what} may have taken effect: check the server before you retry"
         in_doubt = StepFailed(text, code="outcome_unknown", retryable=error.retryable)
         raise with_retry_after(in_doubt, retry_after_of(error)) from error
 
@@ -85,7 +85,7 @@ def reason_of(error: BaseException) -> str:
     """Return a short description of the error's cause, even if a library has wrapped it."""
     for cause in _causes(error):
         if isinstance(cause, TimeoutError):
-            return "no answer within timeout_s"
+            return "no response within timeout_s"
         if isinstance(cause, ssl.SSLError):
             return f"TLS: {getattr(cause, 'reason', None) or cause}"
         if isinstance(cause, ConnectionError) and cause.errno:

@@ -30,7 +30,7 @@ def context(tls: Tls, ca: str | None) -> ssl.SSLContext | None:
         try:
             made.load_verify_locations(cadata=authorities(ca))
         except (ssl.SSLError, TypeError, ValueError) as error:
-            text = "ca is no certificate: give the text of a PEM file, from -----BEGIN CERTIFICATE----- on"
+            text = "ca is not a certificate: give the text of a PEM file, starting with -----BEGIN CERTIFICATE-----"
             raise ConnectionFailed(text, field="ca", retryable=False) from error
     return made
 
@@ -51,8 +51,8 @@ def authorities(ca: str) -> str:
 def not_trusted(host: str, reason: object) -> ConnectionFailed:
     """Return the error for a server certificate that failed verification."""
     return ConnectionFailed(
-        f"the certificate of {host} is not trusted ({reason}): give its authority's certificate as ca, "
-        "and as host a name that it is made out to",
+        f"the certificate of {host} is not trusted ({reason}): set ca to the certificate of its CA, "
+        "and set host to a name that the certificate covers",
         field="ca",
         retryable=False,
     )
@@ -60,7 +60,5 @@ def not_trusted(host: str, reason: object) -> ConnectionFailed:
 
 def not_offered(host: str) -> ConnectionFailed:
     """Return the error for a server that does not support TLS."""
-    text = (
-        f'{host} offers no TLS: turn it on there, or set tls to "off" if the network between can be trusted'
-    )
+    text = f'{host} offers no TLS: turn it on there, or set tls to "off" if you trust the network'
     return ConnectionFailed(text, field="tls", retryable=False)

@@ -53,7 +53,7 @@ class Web:
     ) -> None:
         parts = urlsplit(url)
         if not re.fullmatch(r"https?://[!-~]+", url) or not parts.hostname or "@" in parts.netloc:
-            text = "url is no address such as https://example.com/path, in ASCII, without spaces or a user"
+            text = "url must be like https://example.com/path, in ASCII, without spaces or credentials"
             raise ConnectionFailed(text, field="url", retryable=False)
         if parts.scheme == "https" and tls == "off":
             text = 'tls is "off", but url begins with https: change one of them'
@@ -136,7 +136,9 @@ class Web:
         said = f"{self.host} answers {answer.status}" + (f" ({excerpt(answer.body)})" if answer.body else "")
         match answer.status:
             case status if 300 <= status < 400:
-                text = f"{self.host} answers {status}, and redirects are not followed: give the final address as url"
+                text = (
+                    f"{self.host} answers {status}, and redirects are not followed: set url to the final URL"
+                )
                 return ConnectionFailed(text, field="url", retryable=False)
             case 429:
                 return rate_limited(said, answer)
@@ -156,7 +158,7 @@ def rate_limited(message: str, answer: Answer, default_s: int = 0) -> StepFailed
     default_s = _GITHUB_DEFAULT_DELAY_S if answer.has_rate_limit_message else default_s
     delay_s = requested_delay_s(answer.headers) or default_s
     when = f"in {delay_s} s" if delay_s else "later"
-    error = StepFailed(f"{message}: try again {when}, by a retry policy", code="rate_limited")
+    error = StepFailed(f"{message}: try again {when}, with a retry policy", code="rate_limited")
     return with_retry_after(error, delay_s)
 
 

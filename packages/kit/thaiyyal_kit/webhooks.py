@@ -18,10 +18,10 @@ class _Webhook(Connection):
     """A webhook.
 
     Attributes:
-        url: The address of the webhook. Whoever knows it can post.
-        tls: Whether the certificate of an https address is checked.
-        ca: The certificate of an authority of your own, as PEM.
-        timeout_s: For one message.
+        url: The webhook URL. Anyone who knows it can post.
+        tls: Whether to verify the server's certificate for an https URL.
+        ca: The certificate of a private CA, as PEM text.
+        timeout_s: The timeout for each message, in seconds.
     """
 
     url: Secret
@@ -62,7 +62,5 @@ def shown(fact: Any) -> str:
 def checked_links(links: Mapping[str, str] | None) -> Mapping[str, str]:
     for label, url in (links or {}).items():
         if not label or not re.fullmatch(r"https?://\S+", url):
-            raise invalid(
-                f"the link {label!r} needs a label, and an address that begins with https:// or http://"
-            )
+            raise invalid(f"the link {label!r} needs a label, and a URL that starts with https:// or http://")
     return links or {}

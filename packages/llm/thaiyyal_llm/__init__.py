@@ -67,18 +67,18 @@ async def chat(
     connection: Llm,
     ctx: StepContext,
 ) -> Reply:
-    """Asks a model for a text.
+    """Generates text with a language model.
 
     Args:
-        prompt: The question, or the text to work on.
-        system: Instructions.
-        history: What was said before.
-        images: Files for a model that can see.
-        model: By default that of the connection.
-        max_tokens: The longest answer.
-        temperature: 0 for the likeliest answer, more for more variety.
-        partial: Take an answer that was cut off; `complete` is then false.
-        options: Further fields of the request, such as seed.
+        prompt: The question, or the text to process.
+        system: The system prompt, with instructions for the model.
+        history: The earlier messages of the conversation.
+        images: Image files, for a model with vision support.
+        model: The model name. Defaults to the connection's model.
+        max_tokens: The maximum length of the response, in tokens.
+        temperature: 0 gives the most likely response. Higher values give more variety.
+        partial: Accept a truncated response, for which `complete` is false.
+        options: Additional request fields, such as `seed`.
     """
     if taken := sorted({"stream", "messages", "model", "n", "tools"}.intersection(options or ())):
         raise invalid(f"options cannot set {taken[0]}: leave it out")
@@ -106,7 +106,7 @@ async def chat(
         why = excerpt(str(refusal or "its content filter"))
         raise StepFailed(f"the model declines ({why}): change the prompt", code="refused", retryable=False)
     if end in ("error", "abort", "insufficient_system_resource"):
-        raise _unusable(f"the service has broken off its answer ({end})")
+        raise _unusable(f"the service aborted its response ({end})")
     is_cut = end in ("length", "model_length", "max_tokens")
     if is_cut and not partial:
         why = "the answer was cut off: raise max_tokens, shorten the prompt, or ask for less"
@@ -114,7 +114,7 @@ async def chat(
     if text is None and is_cut:  # The response ended while the model was still reasoning.
         text = ""
     if not isinstance(text, str):
-        raise _unusable("the answer is no text")
+        raise _unusable("the answer is not text")
     return {"text": text, "complete": not is_cut, "model": answer.get("model", ""), "tokens": tokens}
 
 
@@ -132,22 +132,24 @@ async def extract(
     connection: Llm,
     ctx: StepContext,
 ) -> Extracted:
-    """Asks a model for a value of a given shape, and checks that it has it.
+    """Extracts structured data with a language model, and validates it against a schema.
 
     Args:
-        prompt: The text to work on.
-        schema: The JSON Schema of an object. A property with `enum` sorts into classes.
-        system: Instructions.
-        images: Files for a model that can see.
-        model: By default that of the connection.
-        max_tokens: The longest answer.
-        temperature: 0 for the likeliest answer, more for more variety.
-        options: Further fields of the request, such as seed.
+        prompt: The text to process.
+        schema: The JSON Schema of the resulting object. Use a property with `enum` for classification.
+        system: The system prompt, with instructions for the model.
+        images: Image files, for a model with vision support.
+        model: The model name. Defaults to the connection's model.
+        max_tokens: The maximum length of the response, in tokens.
+        temperature: 0 gives the most likely response. Higher values give more variety.
+        options: Additional request fields, such as `seed`.
     """
     try:
         Draft202012Validator.check_schema(schema)
     except SchemaError as error:
-        raise invalid(f"schema is no JSON Schema at {error.json_path}: {excerpt(error.message)}") from None
+        raise invalid(
+            f"schema is not a valid JSON Schema at {error.json_path}: {excerpt(error.message)}"
+        ) from None
     # A server that enforces the schema by a grammar does not show it to the model.
     told = f"Answer with JSON of this schema: {json.dumps(schema, ensure_ascii=False)}"
     shape = {"type": "json_schema", "json_schema": {"name": "value", "schema": schema}}
@@ -173,17 +175,17 @@ async def extract(
     except Unresolvable as error:
         raise invalid(f"schema refers to {error.ref}, which is not within it: put it under $defs") from None
     except (ValueError, RecursionError):
-        raise _unusable(f"the answer is no JSON ({excerpt(reply['text'])})") from None
+        raise _unusable(f"the answer is not JSON ({excerpt(reply['text'])})") from None
     return {"value": value, "model": reply["model"], "tokens": reply["tokens"]}
 
 
 @step_type("llm.embed", effect="read")
 async def embed(*, texts: list[str], model: str | None = None, connection: Llm, ctx: StepContext) -> Embedded:
-    """Gives a vector for each text, in their order.
+    """Returns an embedding vector for each text, in the same order.
 
     Args:
-        texts: At most 256.
-        model: By default that of the connection.
+        texts: The texts to embed, up to 256.
+        model: The model name. Defaults to the connection's model.
     """
     if len(texts) > texts_max:
         raise invalid(f"there are {len(texts):,} texts: give at most {texts_max} to one step")
@@ -200,7 +202,7 @@ async def embed(*, texts: list[str], model: str | None = None, connection: Llm, 
         vectors = [by_index[at] for at in range(len(texts))]
         return {"vectors": vectors, "model": answer.get("model", ""), "tokens": _tokens(answer)}
     except (LookupError, TypeError, AttributeError):
-        raise _unusable("the answer has not a vector for each text") from None
+        raise _unusable("the answer does not have a vector for each text") from None
 
 
 def _image(file: bytes) -> dict[str, Any]:
@@ -210,7 +212,7 @@ def _image(file: bytes) -> dict[str, Any]:
                 "type": "image_url",
                 "image_url": {"url": f"data:image/{kind};base64,{b64encode(file).decode()}"},
             }
-    raise invalid("one of images is no picture: give files in PNG, JPEG, GIF or WebP")
+    raise invalid("images contains an unsupported file: use PNG, JPEG, GIF or WebP")
 
 
 def _joined(parts: list[Any], kind: str) -> str | None:
@@ -225,4 +227,4 @@ def _tokens(answer: Any) -> Tokens:
 
 
 def _unusable(why: str) -> StepFailed:
-    return StepFailed(f"{why}: try again, by a retry policy, or take another model", code="invalid_answer")
+    return StepFailed(f"{why}: try again, with a retry policy, or use another model", code="invalid_answer")

@@ -28,16 +28,16 @@ _PROBE_BYTES_MAX: Final = 4096
 
 
 class Llm(Connection):
-    """A language model behind OpenAI's API, such as those of OpenAI, llama.cpp, vLLM or Ollama.
+    """A language model with an OpenAI-compatible API, such as OpenAI, llama.cpp, vLLM or Ollama.
 
     Attributes:
-        url: What stands before /chat/completions, such as https://api.openai.com/v1.
+        url: The base URL, without /chat/completions, such as https://api.openai.com/v1.
         token: The API key.
-        model: For steps that name none.
-        headers: Further headers. They are not secret.
-        tls: Whether the certificate of an https address is checked.
-        ca: The certificate of an authority of your own, as PEM.
-        timeout_s: For one answer.
+        model: The default model for steps that do not name one.
+        headers: Additional request headers. They are not treated as secrets.
+        tls: Whether to verify the server's certificate for an https URL.
+        ca: The certificate of a private CA, as PEM text.
+        timeout_s: The timeout for each response, in seconds.
     """
 
     url: str
@@ -109,7 +109,7 @@ class Llm(Connection):
         return response
 
     def not_understood(self) -> ConnectionFailed:
-        text = f"{self.web.host} does not answer as OpenAI's API does: check url, which mostly ends with /v1"
+        text = f"{self.web.host} does not respond like OpenAI's API: check url, which usually ends with /v1"
         return ConnectionFailed(text, field="url", retryable=False)
 
 

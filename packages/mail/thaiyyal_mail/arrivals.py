@@ -43,13 +43,13 @@ async def received(
     position: str | None,
     ctx: TriggerContext,
 ) -> AsyncIterator[Event | Progress]:
-    """Starts an execution for each mail that comes into a folder.
+    """Starts an execution for each email that arrives in a folder.
 
     Args:
-        folder: Its name on the server.
-        sender: Only mails from this address, or from a domain such as `@example.com`.
-        subject: Only mails whose subject has this in it.
-        every_s: The pause between two looks.
+        folder: The name of the folder on the server.
+        sender: Only emails from this address, or from a domain such as `@example.com`.
+        subject: Only emails whose subject contains this text.
+        every_s: The polling interval, in seconds.
     """
     if not 0.1 <= every_s <= 1500:  # servers end a session after 30 idle minutes
         raise invalid(f"every_s is {every_s}: give 0.1 to 1500")
@@ -92,8 +92,8 @@ class _Reader:
         at = self.at = self.at or _beginning(begin, validity, last)
         if at.validity != validity:
             raise StepFailed(
-                f"the server has numbered {self._folder} anew (UIDVALIDITY {at.validity}, now {validity}), so old "
-                f"mails cannot be told from new ones: let the trigger begin anew; it had come to {at.time}",
+                f"the server has renumbered {self._folder} (UIDVALIDITY {at.validity}, now {validity}), so old "
+                f"and new emails look the same: set a new start position; the trigger had reached {at.time}",
                 code="position_lost",
                 retryable=False,
             )
@@ -121,7 +121,7 @@ class _Reader:
             if self._failures[uid] < tries_max:
                 return None, False
             mail, is_sound = Mail(id=str(place), received=None, size=None, **parse_head(b"")), False
-            mail["problems"].append(f"the server does not give it out: {error}")
+            mail["problems"].append(f"the server does not return it: {error}")
         self.pass_to(uid)
         if mail is not None and mail["received"] is not None:
             self.at = replace(self.at, time=mail["received"].isoformat())
@@ -157,7 +157,7 @@ def _position(text: str) -> Position:
         return Position(**json.loads(text))
     except (ValueError, TypeError):
         raise invalid(
-            f"{text!r} is no position of this trigger: give one that it has shown, or begin at a time"
+            f"{text!r} is not a position of this trigger: use one that it has shown, or start at a time"
         ) from None
 
 
@@ -170,7 +170,7 @@ def _beginning(begin: str, validity: int, last: int) -> Position:
         moment = datetime.fromisoformat(begin)
     except ValueError:
         raise invalid(
-            f"{begin!r} is no beginning: give earliest, latest, or a time such as 2026-05-01T08:00Z"
+            f"{begin!r} is not a valid start: use earliest, latest, or a time such as 2026-05-01T08:00Z"
         ) from None
     since = moment.replace(tzinfo=moment.tzinfo or UTC).isoformat()
     return Position(validity, 0, since, since, last)

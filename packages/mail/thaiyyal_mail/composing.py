@@ -182,7 +182,7 @@ def _file(given: Any, at: int) -> File:
         charsets = ["utf-8"]
     if not isinstance(content, bytes):
         raise invalid(
-            f'attachment {at} is no file: give one, {{"name": …, "file": …}} or {{"name": …, "text": …}}'
+            f'attachment {at} is not a file: use a file, {{"name": …, "file": …}} or {{"name": …, "text": …}}'
         )
     name = _one_line(
         named.get("name") or getattr(content, "name", None) or f"attachment-{at}", "a file's name"

@@ -28,10 +28,10 @@ class Moved(TypedDict):
 
 @step_type("mail.read", effect="read")
 async def read(*, mail: str, connection: Imap) -> Mail:
-    """Reads a mail, also one that was too large for the trigger. It is not marked as seen.
+    """Reads an email, even one that was too large for the trigger. It is not marked as read.
 
     Args:
-        mail: Its `id`.
+        mail: The `id` of the email.
     """
 
     def work(session: Session, place: Place) -> Mail:
@@ -55,17 +55,17 @@ async def mark(
     connection: Imap,
     ctx: StepContext,
 ) -> Marked:
-    """Sets or clears marks of a mail. Those that are left out stay as they are.
+    """Sets or clears the flags of an email. Flags that you omit are unchanged.
 
     Args:
-        mail: Its `id`.
+        mail: The `id` of the email.
         seen: Whether it is shown as read.
         flagged: Whether it has a flag or star.
         answered: Whether it is shown as answered.
     """
     marks = {rb"\Seen": seen, rb"\Flagged": flagged, rb"\Answered": answered}
     if set(marks.values()) == {None}:
-        raise invalid("no mark is named: give seen, flagged or answered")
+        raise invalid("no flag is given: set seen, flagged or answered")
 
     def work(session: Session, place: Place) -> None:
         for flag, is_set in marks.items():
@@ -81,11 +81,11 @@ async def mark(
 
 @step_type("mail.move")
 async def move(*, mail: str, to: str, connection: Imap) -> Moved:
-    """Moves a mail into another folder. Its `id` is then void.
+    """Moves an email to another folder. Its `id` is no longer valid afterwards.
 
     Args:
-        mail: Its `id`.
-        to: The folder. It is made if it is missing.
+        mail: The `id` of the email.
+        to: The destination folder, which is created if necessary.
     """
     checked_folder(to)
 
@@ -111,7 +111,9 @@ async def move(*, mail: str, to: str, connection: Imap) -> Moved:
 async def _on(connection: Imap, mail: str, work: Callable[[Session, Place], _T], *, readonly: bool) -> _T:
     named = re.fullmatch(r"(.+):([0-9]{1,20}):([1-9][0-9]{0,9})", mail)
     if named is None:
-        raise invalid(f"{excerpt(mail)!r} names no mail: give the id from mail.received, not the message_id")
+        raise invalid(
+            f"{excerpt(mail)!r} is not an email ID: use the id from mail.received, not the message_id"
+        )
     place = Place(named[1], int(named[2]), int(named[3]))
     async with connection.turns, connection.session() as session:
         folder = await session.run(session.select, place.folder, readonly)
@@ -123,5 +125,5 @@ async def _on(connection: Imap, mail: str, work: Callable[[Session, Place], _T],
 
 
 def _gone(place: Place) -> StepFailed:
-    text = f"the mail {place} is not there any more: it was moved or deleted, or its folder was made anew"
+    text = f"the mail {place} no longer exists: it was moved or deleted, or its folder was recreated"
     return StepFailed(text, code="not_found", retryable=False)

@@ -30,12 +30,12 @@ class Mail(Content):
     """A mail in a folder.
 
     Attributes:
-        id: What mail.read, mail.mark and mail.move take.
-        sender: Who it says that it is from. Anybody can claim any sender.
-        reply_to: Where answers go: the sender, unless the mail names another.
-        automatic: A program has sent it: do not answer it.
-        text: Its plain text, or the words of its HTML.
-        problems: What could not be read. Empty for a sound mail.
+        id: The ID to pass to mail.read, mail.mark and mail.move.
+        sender: The sender in the From header, which anyone can forge.
+        reply_to: The address for replies. It is the sender, unless the email names another address.
+        automatic: Whether the email was sent automatically. Do not reply to such an email.
+        text: The plain text body, or the text extracted from the HTML body.
+        problems: The parts that could not be read. Empty for a well-formed email.
     """
 
     id: str
@@ -55,17 +55,17 @@ class Place(NamedTuple):
 
 
 class Imap(Connection):
-    """An account whose mail is read by IMAP.
+    """An email account that is read over IMAP.
 
     Attributes:
-        host: The server's name.
-        port: Mostly 993 or 143.
-        user: The account.
-        password: Its password, or one made for apps.
-        tls: Whether TLS is used, and the certificate checked.
-        starttls: Whether TLS begins after the greeting. By default only on port 143.
-        ca: The certificate of an authority of your own, as PEM.
-        timeout_s: For each answer of the server.
+        host: The server's host name.
+        port: The port, usually 993 or 143.
+        user: The user name.
+        password: The user's password, or an app password.
+        tls: Whether to use TLS, and whether to verify the server's certificate.
+        starttls: Whether to use STARTTLS. By default, it is used only on port 143.
+        ca: The certificate of a private CA, as PEM text.
+        timeout_s: The timeout for each response from the server, in seconds.
     """
 
     host: str
@@ -149,7 +149,7 @@ class Session:
     def _give_password(self) -> None:
         account = self._account
         if account.context is None and self.client.has_capability("LOGINDISABLED"):
-            text = f'{account.host} takes passwords only with TLS: set tls to "verify"'
+            text = f'{account.host} accepts passwords only over TLS: set tls to "verify"'
             raise ConnectionFailed(text, field="tls", retryable=False)
         both = account.user + account.password
         by_login = both.isascii() and both.isprintable() and not self.client.has_capability("AUTH=PLAIN")
@@ -158,9 +158,9 @@ class Session:
         except imaplib.IMAP4.error as error:
             if "[UNAVAILABLE]" in str(error) or isinstance(error.__context__, imaplib.IMAP4.abort):
                 raise ConnectionFailed(
-                    f"{account.host} lets nobody in now ({reason_of(error)}): try again"
+                    f"{account.host} does not accept logins now ({reason_of(error)}): try again"
                 ) from None
-            text = f"{account.host} does not let {account.user} in ({excerpt(str(error))}): check user and password"
+            text = f"{account.host} rejected the user {account.user} ({excerpt(str(error))}): check user and password"
             raise ConnectionFailed(text, field="password", retryable=False) from None
 
     def select(self, folder: str, readonly: bool = True) -> dict[bytes, Any]:
@@ -213,7 +213,7 @@ class Session:
 
 def checked_folder(name: str) -> str:
     if not 0 < len(name) <= 500 or min(name) < " ":
-        raise invalid(f"{excerpt(name)!r} is no name of a folder: give one line, such as INBOX")
+        raise invalid(f"{excerpt(name)!r} is not a valid folder name: use one line, such as INBOX")
     return name
 
 

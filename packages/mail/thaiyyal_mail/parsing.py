@@ -154,7 +154,9 @@ def _tree(raw: bytes) -> Message:
         def attach(self, payload: Any) -> None:
             payload.depth = self.depth + 1
             if next(parts) > parts_max or payload.depth > depth_max:
-                raise ValueError(f"it has more than {parts_max} parts, or {depth_max} within each other")
+                raise ValueError(
+                    f"it has more than {parts_max} parts, or more than {depth_max} levels of nesting"
+                )
             super().attach(payload)
 
     return message_from_bytes(raw, Part, policy=_AsItCame(linesep="\r\n", max_line_length=None))
@@ -194,7 +196,7 @@ def _decoded(raw: bytes, charset: str, problems: list[str]) -> str:
         text = raw.decode(name, "replace")
     except (LookupError, ValueError):
         name, text = "utf-8", raw.decode(errors="replace")
-    problems.append("a text is not in the charset that it names, and may have wrong letters")
+    problems.append("a text part does not match its declared charset, and may have wrong characters")
     is_western = name == "utf-8" and text.replace("\ufffd", "").isascii()
     return _clean(raw.decode("cp1252", "replace") if is_western else text)
 

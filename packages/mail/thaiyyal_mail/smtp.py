@@ -27,18 +27,18 @@ _BROKEN: Final = (aiosmtplib.SMTPException, OSError)
 
 
 class Smtp(Connection):
-    """A server that sends mail.
+    """An SMTP server for sending email.
 
     Attributes:
-        host: The server's name.
-        port: Mostly 587 or 465.
-        user: The account. Without one, nobody signs in.
-        password: Of the account.
-        sender: Whom mails are from, such as `Shop <shop@example.com>`. By default the user.
-        tls: Whether TLS is used, and the certificate checked.
-        starttls: Whether TLS begins after the greeting. By default on every port but 465.
-        ca: The certificate of an authority of your own, as PEM.
-        timeout_s: For each answer of the server.
+        host: The server's host name.
+        port: The port, usually 587 or 465.
+        user: The user name. Omit it to send without authentication.
+        password: The user's password.
+        sender: The default From address, such as `Shop <shop@example.com>`. Defaults to the user name.
+        tls: Whether to use TLS, and whether to verify the server's certificate.
+        starttls: Whether to use STARTTLS. By default, it is used on every port except 465.
+        ca: The certificate of a private CA, as PEM text.
+        timeout_s: The timeout for each response from the server, in seconds.
     """
 
     host: str
@@ -99,26 +99,26 @@ class Smtp(Connection):
                 await client.starttls()
                 await client.ehlo()
             if self.user and not client.supported_auth_methods:
-                text = f"{self.host} takes no password here: use TLS, or leave user out"
+                text = f"{self.host} does not accept a password on this connection: use TLS, or omit user"
                 raise ConnectionFailed(text, field="tls" if self.tls == "off" else "user", retryable=False)
             if self.user:
                 await client.login(self.user, self.password or "")
         except aiosmtplib.SMTPAuthenticationError as error:
             field = "tls" if self.tls == "off" and error.code in (530, 538) else "password"
-            text = f"{self.host} does not let {self.user} in ({_said(error)}): check user and {field}"
+            text = f"{self.host} rejected the login of {self.user} ({_said(error)}): check user and {field}"
             raise ConnectionFailed(text, field=field, retryable=error.code < 500) from None
         except _BROKEN as error:
             raise unreached(self.host, self.port, error, field="port") from error
 
 
 class Sent(TypedDict):
-    """What the server has taken.
+    """The result of sending an email.
 
     Attributes:
-        message_id: The same in every attempt of the step.
-        accepted: The addresses that it will deliver to.
-        refused: With `partial`, the others, each with the server's reason.
-        answer: Its last words, often with the id in its queue.
+        message_id: The Message-ID, which is the same for every attempt of the step.
+        accepted: The recipients that the server accepted.
+        refused: The rejected recipients with the server's reason for each, if `partial` is set.
+        answer: The server's final response, which often includes a queue ID.
     """
 
     message_id: str
@@ -146,22 +146,22 @@ async def send(
     connection: Smtp,
     ctx: StepContext,
 ) -> Sent:
-    """Sends a mail.
+    """Sends an email.
 
     Args:
         to: One address, or a list of them.
-        subject: One line.
-        text: The mail as plain text.
-        html: The mail as HTML, with `%(name)s` for each value. What templates put in is not escaped.
-        parameters: The values for `html` by their names. They are escaped, and so stay text.
+        subject: The subject, on a single line.
+        text: The plain text body.
+        html: The HTML body, with `%(name)s` for each value. Values from templates are not escaped.
+        parameters: The values for `html`, by name. They are HTML-escaped.
         attachments: Files, or objects with `name` and either `file` or `text`. `cid:NAME` in `html` embeds one.
-        cc: Who gets a copy.
-        bcc: Who gets one unseen.
-        sender: By default that of the connection.
-        reply_to: Where answers go.
-        in_reply_to: The `message_id` of the mail that this one answers.
-        headers: Further headers, such as List-Unsubscribe.
-        partial: Send it to the others when the server refuses some recipients.
+        cc: The recipients of a copy.
+        bcc: The recipients of a blind copy.
+        sender: The From address. Defaults to the connection's sender.
+        reply_to: The address for replies.
+        in_reply_to: The `message_id` of the email that this one replies to.
+        headers: Additional headers, such as List-Unsubscribe.
+        partial: Send to the remaining recipients if the server rejects some of them.
     """
     author = mailbox(sender or connection.sender or connection.user or "", "sender")
     shown = {
@@ -226,7 +226,7 @@ async def _address(
         raise _refusal(f"a mail of {size:,} bytes from {sender}", error) from None
     except _BROKEN as error:
         raise ConnectionFailed(
-            f"the server has hung up before the mail ({reason_of(error)}): try again"
+            f"the server closed the connection before the mail was sent ({reason_of(error)}): try again"
         ) from error
     return refused
 
@@ -237,7 +237,7 @@ def _refusal(what: str, error: aiosmtplib.SMTPResponseException) -> StepFailed:
         field = "tls" if "TLS" in error.message else "user"
         return ConnectionFailed(f"{text}: check {field}", field=field, retryable=False)
     if error.code < 500:
-        return StepFailed(f"{text}: try again later, by a retry policy", code="unavailable")
+        return StepFailed(f"{text}: try again later, with a retry policy", code="unavailable")
     return StepFailed(f"{text}: correct it", code="refused", retryable=False)
 
 

@@ -26,9 +26,9 @@ class Mqtt(_Broker):
     """An MQTT broker.
 
     Attributes:
-        port: By default 8883, and 1883 without TLS.
-        protocol: The version of MQTT. `v3.1.1` has no headers, and does not tell when a message is refused.
-        client_prefix: What the ids of our clients begin with; 15 characters follow.
+        port: The port. Defaults to 8883, or 1883 without TLS.
+        protocol: The MQTT version. `v3.1.1` has no headers, and does not report rejected messages.
+        client_prefix: The prefix of the client IDs. 15 characters are appended to it.
     """
 
     protocol: Literal["v5", "v3.1.1"] = "v5"
@@ -96,13 +96,13 @@ class Mqtt(_Broker):
                 return wrong("protocol", f"{self.host} does not speak MQTT {self.protocol}: choose the other")
             case "Client identifier not valid":
                 return wrong(
-                    "client_prefix", f"{self.host} refuses our client id: give a prefix that it takes"
+                    "client_prefix", f"{self.host} refuses our client id: use a prefix that it accepts"
                 )
-        return ConnectionFailed(f"{self.host} does not let us in: {str(reason).lower()}")
+        return ConnectionFailed(f"{self.host} rejected the connection: {str(reason).lower()}")
 
 
 def checked_text(text: str, field: str) -> str:
     """Return the text if MQTT allows it. An invalid string makes the broker disconnect the client that steps share."""
     if _FORBIDDEN.search(text) or len(text.encode()) > 65_535:
-        raise invalid(f"{field}: MQTT takes texts of up to 65,535 bytes without control characters")
+        raise invalid(f"{field}: MQTT allows strings of up to 65,535 bytes without control characters")
     return text

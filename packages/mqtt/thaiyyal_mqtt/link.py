@@ -80,7 +80,7 @@ class Link:
         finally:
             self._answers.pop(packet_id, None)
         if not answer.done():
-            self.close("no answer in time")
+            self.close("no response in time")
             raise Broken(self.ended.result())
         return answer.result()
 
@@ -124,7 +124,9 @@ class Link:
 
     def _on_disconnect(self, _client: Client, _: object, flags: Any, reason: Any, _more: object) -> None:
         is_told = flags.is_disconnect_packet_from_server and reason.is_failure
-        self._loop.call_soon(self.close, str(reason).lower() if is_told else "the broker has hung up")
+        self._loop.call_soon(
+            self.close, str(reason).lower() if is_told else "the broker closed the connection"
+        )
 
     def _on_written(self, *_: object) -> None:
         self._loop.remove_writer(self._fd)

@@ -14,10 +14,10 @@ from thaiyyal_mqtt.link import Broken, properties_of
 
 
 class Published(TypedDict):
-    """What has become of the message.
+    """The result of publishing a message.
 
     Attributes:
-        routed: False if the broker has said that nobody subscribes to it.
+        routed: False if the broker reported that the topic has no subscribers.
     """
 
     routed: bool
@@ -38,19 +38,19 @@ async def publish(
     expires_s: int | None = None,
     ctx: StepContext,
 ) -> Published:
-    """Sends a message, and ends when the broker has confirmed it.
+    """Publishes a message, and waits until the broker has acknowledged it.
 
     Args:
-        connection: The broker.
-        topic: Without wildcards.
-        value: The message. An empty text with `retain` deletes what is retained.
+        connection: The connection to the broker.
+        topic: The topic name, without wildcards.
+        value: The message. With `retain`, an empty string deletes the retained message.
         headers: User properties, by name.
-        format: `auto` sends texts and files as they are, and everything else as JSON.
-        qos: With 0 nothing is confirmed.
-        retain: The broker keeps it as the topic's last, for those who subscribe later.
-        correlation_id: Of the request that this one answers.
-        reply_to: The topic for an answer.
-        expires_s: The broker drops it if it is not read so soon.
+        format: `auto` sends strings and files unchanged, and other values as JSON.
+        qos: The quality of service level. With 0, the broker does not acknowledge the message.
+        retain: Store it as the topic's retained message, which later subscribers receive.
+        correlation_id: The correlation ID of the request that this message responds to.
+        reply_to: The topic for a response.
+        expires_s: The broker drops the message if it is not read within this many seconds.
     """
     body, content_type = write_body(value, format)
     size = 9 + len(_topic(topic, "topic").encode()) + len(body)
@@ -79,7 +79,7 @@ async def publish(
         except Broken as error:
             raise unconfirmed(error) from None
     if str(reason) == "Not authorized":
-        text = f"the broker lets this user not write to {topic}: check the user's permissions"
+        text = f"the broker does not allow this user to write to {topic}: check the user's permissions"
         raise StepFailed(text, code="permission_denied", retryable=False)
     if reason.is_failure:
         raise StepFailed(f"the broker refuses the message: {str(reason).lower()}", code="refused")
@@ -88,11 +88,11 @@ async def publish(
 
 def _check_offers(offers: Any, *, size: int, qos: int, retain: bool) -> None:
     if size > (size_max := getattr(offers, "MaximumPacketSize", 1 << 28)):
-        text = f"the message has {size:,} bytes, and the broker takes {size_max:,}: send less"
+        text = f"the message has {size:,} bytes, but the broker's limit is {size_max:,}: send less"
     elif qos > getattr(offers, "MaximumQoS", qos):
-        text = "the broker confirms nothing: set qos to 0"
+        text = "the broker supports only QoS 0: set qos to 0"
     elif retain and not getattr(offers, "RetainAvailable", True):
-        text = "the broker retains nothing: leave retain out"
+        text = "the broker does not support retained messages: omit retain"
     else:
         return
     raise StepFailed(text, code="refused", retryable=False)
@@ -100,7 +100,9 @@ def _check_offers(offers: Any, *, size: int, qos: int, retain: bool) -> None:
 
 def _topic(text: str, field: str) -> str:
     if not text or "+" in text or "#" in text:
-        raise invalid(f"{field} is no topic to send to: give one such as shop/orders, without + and #")
+        raise invalid(
+            f"{field} is not a valid topic to publish to: use one such as shop/orders, without + and #"
+        )
     return checked_text(text, field)
 
 
@@ -111,5 +113,5 @@ def _header(value: Any) -> str:
 def _correlation(value: Any) -> bytes:
     written = write_body(value, field="correlation_id")[0]
     if len(written) > 65_535:
-        raise invalid("correlation_id is too long: MQTT takes 65,535 bytes")
+        raise invalid("correlation_id is too long: MQTT allows 65,535 bytes")
     return written

@@ -53,23 +53,23 @@ async def messages(
     session_s: int = 604_800,
     ctx: TriggerContext,
 ) -> AsyncIterator[Event | Progress]:
-    """Each message of a topic, from the first subscription on. The broker keeps them while no node reads.
+    """Starts an execution for each message after the first subscription. The broker stores them during outages.
 
     Args:
-        connection: The broker.
-        topic: A filter: `+` stands for one level, `#` for all below.
-        format: How `value` is read. `auto` is the first of JSON, text and bytes that fits.
-        retained: Also what the broker has retained from before, once.
-        session_s: How long the broker collects messages while nobody reads; a week by default.
+        connection: The connection to the broker.
+        topic: A topic filter. `+` matches one level, and `#` matches all remaining levels.
+        format: How to decode `value`. `auto` tries JSON, then text, then bytes.
+        retained: Also deliver the existing retained messages, once.
+        session_s: How many seconds the broker stores messages while no node is reading. Defaults to a week.
     """
     if not topic or not _FILTER.fullmatch(checked_text(topic, "topic")):
         raise invalid(
-            "topic is no filter such as shop/+/orders or shop/#: a wildcard is a whole level, # the last"
+            "topic must be a filter such as shop/+/orders or shop/#: a wildcard fills a level, and # comes last"
         )
     if not 1 <= session_s < 1 << 32:
         raise invalid(f"session_s is {session_s}: give a number of seconds from 1")
     if ctx.begin not in ("earliest", "latest"):
-        raise invalid("MQTT has no history to begin in: leave begin out")
+        raise invalid("MQTT has no history to start from: omit begin")
     if ctx.dry_run:  # Use a separate client that takes no messages from a shared subscription.
         link, topic = connection.link(), _SHARED.sub("", topic)
     else:  # A session's subscriptions cannot be listed, so each filter gets its own session.
@@ -129,7 +129,9 @@ class _Subscription:
     async def next(self) -> MQTTMessage:
         while not self._inbox:
             if self._is_overrun:
-                raise self._ended("the broker has sent more than there was room for, and will send it again")
+                raise self._ended(
+                    "the broker sent more messages than the prefetch limit, and will send them again"
+                )
             if self._link.ended.done():
                 raise self._ended(self._link.ended.result())
             self._has_news.clear()

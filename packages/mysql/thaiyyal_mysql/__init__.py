@@ -24,14 +24,14 @@ async def query(
     limit: int | None = None,
     after: str | None = None,
 ) -> reading.Rows:
-    """Reads rows. It cannot write.
+    """Runs a read-only SQL query, and returns its rows.
 
     Args:
-        sql: One statement, with `%(name)s` for each value.
-        parameters: The values by their names.
-        order_by: For pages: columns of the result that tell its rows apart, such as `id` or `id desc`.
-        limit: How many rows a page has at most, up to 10,000.
-        after: The `next` of the page before.
+        sql: A single statement, with a `%(name)s` placeholder for each value.
+        parameters: The values of the placeholders, by name.
+        order_by: For pagination: result columns that identify each row, such as `id` or `id desc`.
+        limit: The maximum number of rows on a page, up to 10,000.
+        after: The `next` value of the previous page.
     """
     return await reading.query(connection.pool, sql, parameters, order_by, limit, after)
 
@@ -45,12 +45,12 @@ async def execute(
     rows: list[dict[str, Any]] | None = None,
     ctx: StepContext,
 ) -> writing.Written:
-    """Writes in one transaction, and once, however often the step is tried.
+    """Runs SQL statements in one transaction. They take effect only once, even if the step is retried.
 
     Args:
-        sql: Statements with `;` between them, and `%(name)s` for each value.
-        parameters: The values by their names.
-        rows: A statement that names a field of these objects runs for each of them.
+        sql: Statements separated by `;`, with a `%(name)s` placeholder for each value.
+        parameters: The values of the placeholders, by name.
+        rows: A list of objects. A statement that uses their fields runs once for each object.
     """
     return await connection.writer.execute(sql, parameters, rows, ctx)
 
@@ -59,11 +59,11 @@ async def execute(
 async def command(
     *, connection: Mysql, sql: Code, parameters: dict[str, Any] | None = None
 ) -> writing.Written:
-    """Runs a statement that no transaction can hold, such as CREATE TABLE. A repetition is not recognised.
+    """Runs a statement that cannot be in a transaction, such as CREATE TABLE. A retry runs it again.
 
     Args:
-        sql: One statement, with `%(name)s` for each value.
-        parameters: The values by their names.
+        sql: A single statement, with a `%(name)s` placeholder for each value.
+        parameters: The values of the placeholders, by name.
     """
     return await writing.command(connection.pool, sql, parameters)
 
@@ -81,15 +81,15 @@ async def rows(
     position: str | None,
     ctx: TriggerContext,
 ) -> AsyncIterator[Event | Progress]:
-    """Each new row of a table, in the order of a rising column.
+    """Starts an execution for each new row of a table, in the order of an increasing column.
 
     Args:
-        table: Its name.
-        column: Its AUTO_INCREMENT column.
-        columns: Which columns are given beside the key. Without it: all.
+        table: The table name.
+        column: The table's AUTO_INCREMENT column.
+        columns: The columns to include in addition to the key. Defaults to all columns.
         text_columns: Columns to return as strings, for values that a workflow number or date cannot hold exactly.
-        where: A condition in SQL. Rows that do not meet it at their turn start nothing.
-        every_s: How often to look.
+        where: An SQL condition. A row that does not match when it is read starts no execution.
+        every_s: The polling interval, in seconds.
     """
     rising = await examine(connection.pool, table, column)
     follower = Follower(connection.pool, rising, columns, where, text_columns)

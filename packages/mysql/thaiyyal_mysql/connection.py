@@ -34,21 +34,22 @@ _FIELDS: Final = {
 
 
 class Mysql(Connection):
-    """A database of MySQL or MariaDB.
+    """A MySQL or MariaDB database.
 
     Attributes:
-        host: The server's name or address.
-        port: Its port.
+        host: The server's host name or IP address.
+        port: The server's port.
         database: The name of the database.
-        user: Who logs in.
-        password: That user's password.
-        tls: `verify` checks the server's certificate, `unverified` only encrypts.
-        ca: The certificate of the server's authority, as PEM. Without it: those of the system.
-        timeout_s: How long connecting may take.
-        time_zone: Of the session, and of DATETIME. For another than UTC the server needs its tables of zones.
-        sessions_max: How many sessions one node opens; further steps wait.
-        keys_table: Where writes leave their keys. It is made at the first one.
-        keys_days: For how long a repeated write is recognised.
+        user: The user name.
+        password: The user's password.
+        tls: `verify` checks the server's certificate, `unverified` only encrypts, and `off` disables TLS.
+        ca: The CA certificate to trust, as PEM text. Defaults to the system's CAs.
+        timeout_s: The connection timeout, in seconds.
+        time_zone: The time zone of the session and of DATETIME values. Except for UTC, the server needs time zone
+            tables.
+        sessions_max: The maximum number of sessions per node. Additional steps wait.
+        keys_table: The table that stores idempotency keys. It is created on the first write.
+        keys_days: How many days idempotency keys are retained to detect a repeated write.
     """
 
     host: str
@@ -121,7 +122,9 @@ class Mysql(Connection):
             return not_trusted(self.host, error.verify_message)
         where = f"{self.host}, port {self.port}"
         if isinstance(error, TimeoutError):
-            return ConnectionFailed(f"{where}: no answer of MySQL within {self.timeout_s:g} s", field="host")
+            return ConnectionFailed(
+                f"{where}: no response from MySQL within {self.timeout_s:g} s", field="host"
+            )
         kind, said = error.args[0], error.args[-1]
         if kind == CR.CR_SSL_CONNECTION_ERROR:
             return not_offered(self.host)

@@ -36,7 +36,7 @@ class _Mysql(Dialect):
         }
         if first in _IN_TRANSACTIONS or sets_variable or statement.words[:2] == ("create", "temporary"):
             return ""
-        return f"{first.upper()} is not known to stay within a transaction of MySQL: use mysql.command"
+        return f"{first.upper()} may not stay within a MySQL transaction: use mysql.command"
 
 
 MYSQL: Final = _Mysql()

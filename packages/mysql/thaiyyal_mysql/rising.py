@@ -32,7 +32,7 @@ async def examine(pool: Pool, table: str, column: str) -> Rising:
         raise no_column(table, column, list(columns))
     if "auto_increment" not in columns[column]:
         raise invalid(
-            f"{column} is not AUTO_INCREMENT: only of such a column is it known when no smaller value comes"
+            f"{column} is not AUTO_INCREMENT: only such a column shows when no smaller value can still appear"
         )
     await _check_primary(pool)
     quoted = pool.dialect.table(table)
@@ -45,7 +45,7 @@ async def _check_primary(pool: Pool) -> None:
     settings = await pool.ask("show variables where variable_name in ('read_only', 'wsrep_on')")
     if any(row["Value"] != "OFF" for row in settings):
         await pool.drop_idle()  # After a failover, a new session may reach the new primary.
-        raise invalid("this server is a replica or part of Galera: connect to one that takes all writes")
+        raise invalid("this server is a replica or part of Galera: connect to one that receives all writes")
 
 
 async def _waits(pool: Pool, table: str, column: str, low: int | None, top: int) -> AsyncIterator[float]:
@@ -74,7 +74,7 @@ async def _is_unwritten(pool: Pool, table: str, timeout_s: int) -> bool:
     except Refused as error:
         if error.code == "permission_denied":
             text = (
-                f"{error.message}: to tell a gap from a row that is still to come, grant the user LOCK TABLES"
+                f"{error.message}: to distinguish a gap from an uncommitted row, grant the user LOCK TABLES"
             )
             raise StepFailed(text, code=error.code, retryable=False) from error
         if not error.retryable:

@@ -46,21 +46,21 @@ _FIELDS: Final = (  # libpq gives no SQLSTATE for a failed login
 
 
 class Postgres(Connection):
-    """A database of PostgreSQL.
+    """A PostgreSQL database.
 
     Attributes:
-        host: The server's name or address.
-        port: Its port.
+        host: The server's host name or IP address.
+        port: The server's port.
         database: The name of the database.
-        user: Who logs in.
-        password: That user's password.
-        tls: `verify` checks the server's certificate, `unverified` only encrypts.
-        ca: The certificate of the server's authority, as PEM. Without it: those of the system.
-        timeout_s: How long connecting may take.
-        time_zone: Of the session, and of timestamps that have none.
-        sessions_max: How many sessions one node opens; further steps wait.
-        keys_table: Where writes leave their keys. It is made at the first one.
-        keys_days: For how long a repeated write is recognised.
+        user: The user name.
+        password: The user's password.
+        tls: `verify` checks the server's certificate, `unverified` only encrypts, and `off` disables TLS.
+        ca: The CA certificate to trust, as PEM text. Defaults to the system's CAs.
+        timeout_s: The connection timeout, in seconds.
+        time_zone: The time zone of the session, and of timestamps without a time zone.
+        sessions_max: The maximum number of sessions per node. Additional steps wait.
+        keys_table: The table that stores idempotency keys. It is created on the first write.
+        keys_days: How many days idempotency keys are retained to detect a repeated write.
     """
 
     host: str
@@ -80,10 +80,10 @@ class Postgres(Connection):
         for name in ("host", "database", "user"):
             if not getattr(self, name) or "\0" in getattr(self, name):
                 raise ConnectionFailed(
-                    f"{name} is empty, or has a character NUL", field=name, retryable=False
+                    f"{name} is empty, or has a NUL character", field=name, retryable=False
                 )
         if "\0" in self.password:
-            raise ConnectionFailed("password has a character NUL", field="password", retryable=False)
+            raise ConnectionFailed("password has a NUL character", field="password", retryable=False)
         if self.ca:
             context(self.tls, self.ca)
         self._adapters = adapters(zone_named(self.time_zone))

@@ -57,7 +57,9 @@ async def examine(pool: Pool, table: str, column: str, delay_s: float) -> Rising
         raise invalid(f"delay_s is {delay_s}: give seconds from 1 to 86400")
     others = [] if found["is_unique"] else [n for n, row in columns.items() if row["is_key"] and n != column]
     if not (others or found["is_unique"] or found["seqrelid"]):
-        raise invalid(f"rows of {table} with the same {column} cannot be told apart: give it a primary key")
+        raise invalid(
+            f"rows of {table} with the same {column} cannot be distinguished: give it a primary key"
+        )
     present = closed = "true"
     if is_time:
         present, closed = f"{name} <= now()", f"{name} < now() - interval '{delay_s:f} seconds'"
@@ -83,12 +85,10 @@ def _check(column: Row, table: str, *, is_time: bool) -> None:
             f"{table} is a view or a foreign table, whose writers are not known: name the table itself"
         )
     if not is_time and column["type"] not in ("smallint", "integer", "bigint", "numeric"):
-        raise invalid(
-            f"{column['name']} is of type {column['type']}: name a number or a timestamp that rises"
-        )
+        raise invalid(f"{column['name']} is of type {column['type']}: use an increasing number or timestamp")
     if column["seqrelid"] and (column["seqcache"] > 1 or column["seqcycle"] or column["seqincrement"] < 0):
         raise invalid(
-            f"the sequence of {column['name']} gives its numbers out of order: "
+            f"the sequence of {column['name']} can generate numbers out of order: "
             "alter it to CACHE 1 NO CYCLE, with an INCREMENT above 0"
         )
 

@@ -34,11 +34,11 @@ class Broken(Exception):
 
 
 class RabbitMQ(_Broker):
-    """A RabbitMQ broker, by AMQP 0-9-1.
+    """A RabbitMQ broker, accessed over AMQP 0-9-1.
 
     Attributes:
-        port: By default 5671, and 5672 without TLS.
-        user: Who logs in. Without one the certificate says it, and without that it is RabbitMQ's `guest`.
+        port: The port. Defaults to 5671, or 5672 without TLS.
+        user: The user name. Without it, the client certificate is used, or else RabbitMQ's `guest` user.
         vhost: The virtual host.
     """
 
@@ -81,7 +81,7 @@ class RabbitMQ(_Broker):
                 async with self.asking():
                     channel = await self._free_channel()
             except Broken as error:
-                text = f"{self.host} takes no messages ({error}): it may be short of memory or disk"
+                text = f"{self.host} does not accept messages ({error}): it may be short of memory or disk"
                 raise ConnectionFailed(text) from None
             try:
                 yield channel
@@ -98,12 +98,12 @@ class RabbitMQ(_Broker):
             async with asyncio.timeout(self.timeout_s):
                 yield
         except exceptions.ChannelNotFoundEntity as error:
-            raise StepFailed(f"{_said(error)}: make it, or correct the name", code="not_found") from None
+            raise StepFailed(f"{_said(error)}: create it, or correct the name", code="not_found") from None
         except exceptions.ChannelAccessRefused as error:
             text = f"{_said(error)}: check the user's permissions"
             raise StepFailed(text, code="permission_denied", retryable=False) from None
         except _BROKEN as error:
-            raise Broken("no answer in time" if isinstance(error, TimeoutError) else str(error)) from error
+            raise Broken("no response in time" if isinstance(error, TimeoutError) else str(error)) from error
         except asyncio.CancelledError:
             if (task := asyncio.current_task()) and task.cancelling():
                 raise
@@ -161,7 +161,7 @@ class _Dialled(TransportFactory):
 def check_names(**names: str | None) -> None:
     for field, name in names.items():
         if name and len(name.encode(errors="replace")) > 255:
-            raise invalid(f"{field} is too long: AMQP takes 255 bytes")
+            raise invalid(f"{field} is too long: AMQP allows 255 bytes")
 
 
 def _said(error: Exception) -> str:

@@ -20,11 +20,11 @@ headers_bytes_max: Final = (
 
 
 class Published(TypedDict):
-    """What has become of the message.
+    """The result of publishing a message.
 
     Attributes:
-        id: Its `message_id`.
-        routed: Whether a queue has taken it.
+        id: The `message_id` of the message.
+        routed: Whether the message was routed to a queue.
     """
 
     id: str
@@ -47,25 +47,25 @@ async def publish(
     expires_s: int | None = None,
     ctx: StepContext,
 ) -> Published:
-    """Sends a persistent message, and ends when the broker has confirmed it.
+    """Publishes a persistent message, and waits until the broker has confirmed it.
 
     Args:
-        connection: The broker.
-        key: The routing key. Without an exchange it is the name of a queue.
+        connection: The connection to the broker.
+        key: The routing key. Without an exchange, it is the name of a queue.
         value: The message.
-        exchange: One that exists.
-        headers: Further headers, by name.
-        format: `auto` sends texts and files as they are, and everything else as JSON.
-        mandatory: Fail if no queue takes the message.
-        correlation_id: Of the request that this one answers.
-        reply_to: The queue for an answer.
-        priority: From 0 to 255, for queues that have priorities.
-        expires_s: The broker drops it if it is not read so soon.
+        exchange: The name of an existing exchange.
+        headers: Additional message headers, by name.
+        format: `auto` sends strings and files unchanged, and other values as JSON.
+        mandatory: Fail if the message is not routed to any queue.
+        correlation_id: The correlation ID of the request that this message responds to.
+        reply_to: The queue for a response.
+        priority: The priority from 0 to 255, for priority queues.
+        expires_s: The broker drops the message if it is not read within this many seconds.
     """
     body, content_type = write_body(value, format)
     check_names(key=key, exchange=exchange, correlation_id=correlation_id, reply_to=reply_to)
     if not key and not exchange:
-        raise invalid("the message has nowhere to go: give a queue's name as key, or an exchange")
+        raise invalid("the message has no destination: set key to a queue name, or set exchange")
     if not 0 <= (priority or 0) <= 255:
         raise invalid(f"priority is {priority}: give a number from 0 to 255")
     name = ctx.idempotency_key
@@ -90,7 +90,7 @@ async def publish(
         what = (
             f"no queue is bound to {exchange} for the key {key!r}" if exchange else f"there is no queue {key}"
         )
-        raise StepFailed(f"{what}: make one, or set mandatory to false", code="not_found")
+        raise StepFailed(f"{what}: create one, or set mandatory to false", code="not_found")
     return {"id": name, "routed": is_routed}
 
 
@@ -113,11 +113,11 @@ async def _send(exchange: aio_pika.abc.AbstractExchange, message: aio_pika.Messa
 def _table(headers: dict[str, Any]) -> dict[str, Any]:
     table = {name: bytearray(each) if isinstance(each, bytes) else each for name, each in headers.items()}
     if any(len(name.encode(errors="replace")) > 128 for name in table):
-        raise invalid("the name of a header is too long: AMQP takes 128 bytes")
+        raise invalid("the name of a header is too long: AMQP allows 128 bytes")
     try:
         size = len(encode.field_table(table))
     except (TypeError, ValueError, OverflowError) as error:
-        raise invalid(f"headers cannot be sent ({error}): make that one a text") from None
+        raise invalid(f"headers cannot be sent ({error}): convert that header to a string") from None
     if size > headers_bytes_max:
         raise invalid(f"headers have more than {headers_bytes_max >> 10} KiB: put what is large into value")
     return table

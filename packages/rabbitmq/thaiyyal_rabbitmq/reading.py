@@ -26,12 +26,12 @@ _OF_A_DELIVERY: Final = ("x-delivery-count", "x-acquired-count")
 async def messages(
     *, connection: RabbitMQ, queue: str, format: Format = "auto", ctx: TriggerContext
 ) -> AsyncIterator[Event | Progress]:
-    """Each message of a queue, from the oldest that waits. It leaves the queue when its execution has started.
+    """Starts an execution for each message in a queue, oldest first, and then removes the message from the queue.
 
     Args:
-        connection: The broker.
-        queue: A quorum or classic queue that exists.
-        format: How `value` is read. `auto` is the first of JSON, text and bytes that fits.
+        connection: The connection to the broker.
+        queue: The name of an existing quorum or classic queue.
+        format: How to decode `value`. `auto` tries JSON, then text, then bytes.
     """
     check_names(queue=queue)
     if not queue:
@@ -88,7 +88,7 @@ class _Consumer:
         AMQP cannot peek, so they are taken, and requeued when the connection closes.
         """
         if self._consumers and self._ready:
-            text = f"{self._queue} is being read, and a look would change its order: pause its readers first"
+            text = f"{self._queue} has consumers, and a dry run would reorder it: pause them first"
             raise StepFailed(text, code="queue_in_use", retryable=False)
         if self._ready and await self._is_quorum_queue():
             text = (

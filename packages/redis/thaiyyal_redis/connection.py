@@ -18,23 +18,23 @@ primary_known_s: Final = 5.0
 
 
 class Redis(Connection):
-    """A server of Redis or Valkey.
+    """A Redis or Valkey server.
 
     Attributes:
-        host: The name or address of the server, or of a sentinel.
-        port: Its port.
+        host: The host name or IP address of the server, or of a sentinel.
+        port: The server's port.
         database: The number of the database.
-        user: Who logs in, where the server has users.
-        password: That user's password, or the server's.
-        tls: `verify` checks the server's certificate, `unverified` only encrypts.
-        ca: The certificate of the server's authority, as PEM. Without it: those of the system.
-        timeout_s: How long connecting, and each answer, may take.
-        sentinel_service: The name under which sentinels know the server. With it, `host` is one of them.
-        sentinels: Further sentinels, as `host:port`.
+        user: The user name, if the server uses ACLs.
+        password: The user's password, or the server's password if there is no user.
+        tls: `verify` checks the server's certificate, `unverified` only encrypts, and `off` disables TLS.
+        ca: The CA certificate to trust, as PEM text. Defaults to the system's CAs.
+        timeout_s: The timeout for connecting and for each response, in seconds.
+        sentinel_service: The service name of the server in Sentinel. If it is set, `host` must be a sentinel.
+        sentinels: Additional sentinels, each as `host:port`.
         sentinel_password: The password of the sentinels, if they have one.
-        sessions_max: How many sessions one node opens for steps; further steps wait.
-        keys_prefix: How the keys begin that writes leave.
-        keys_days: For how long a repeated write is recognised.
+        sessions_max: The maximum number of sessions for steps, per node. Additional steps wait.
+        keys_prefix: The prefix of the Redis keys that store idempotency keys.
+        keys_days: How many days idempotency keys are retained to detect a repeated write.
     """
 
     host: str
@@ -104,7 +104,7 @@ class Redis(Connection):
 
     def _check(self, about: dict[str, Any], where: str) -> None:
         if about["mode"] == "sentinel":
-            text = f"{where} is a sentinel: give the name under which it knows the server as sentinel_service"
+            text = f"{where} is a sentinel: set sentinel_service to the server's service name"
             raise ConnectionFailed(text, field="sentinel_service", retryable=False)
         if about["mode"] == "cluster":
             text = f"{where} is part of a Redis Cluster: only single servers and sentinels are supported"
@@ -161,7 +161,7 @@ class Redis(Connection):
 
 def _login_failure(error: Refused, where: str, field: str) -> ConnectionFailed:
     if error.kind in ("NOAUTH", "WRONGPASS"):
-        why = "wants a password" if error.kind == "NOAUTH" else "does not know this user with this password"
+        why = "requires a password" if error.kind == "NOAUTH" else "rejected this user name or password"
         return ConnectionFailed(f"{where} {why}", field=field, retryable=False)
     if "unknown command" in error.message:  # The rest of this message would reveal the password.
         return ConnectionFailed(
@@ -174,6 +174,6 @@ def _address(text: str) -> tuple[str, int]:
     host, _, port = text.rpartition(":")
     if not host or not port.isdecimal():
         raise ConnectionFailed(
-            f"{text!r} is no address such as example.com:26379", field="sentinels", retryable=False
+            f"{text!r} is not a host:port such as example.com:26379", field="sentinels", retryable=False
         )
     return host.strip("[]"), int(port)

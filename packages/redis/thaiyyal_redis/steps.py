@@ -22,8 +22,8 @@ class Command(TypedDict):
     """One command.
 
     Attributes:
-        command: Its name, such as HSET.
-        arguments: What follows it.
+        command: The command name, such as HSET.
+        arguments: The arguments of the command.
     """
 
     command: Code
@@ -62,11 +62,11 @@ class Keys(TypedDict):
 
 @step_type("redis.get", effect="read")
 async def get(*, connection: Redis, key: str, format: Literal["text", "json", "bytes"] = "text") -> Found:
-    """Reads the value of a key; null if there is none.
+    """Returns the value of a key, or null if the key does not exist.
 
     Args:
-        key: Its name.
-        format: What the value is. A text that is not UTF-8 comes as bytes.
+        key: The key name.
+        format: How to decode the value. Text that is not valid UTF-8 is returned as bytes.
     """
     value = await connection.ask("GET", key)
     if value is None or format != "json":
@@ -74,7 +74,7 @@ async def get(*, connection: Redis, key: str, format: Literal["text", "json", "b
     try:
         return {"found": True, "value": read_json(value)}
     except (ValueError, ArithmeticError, RecursionError) as error:
-        text = f'the value of {key} is no JSON ({error}): read it with "format": "text"'
+        text = f'the value of {key} is not JSON ({error}): read it with "format": "text"'
         raise StepFailed(text, code="value_refused", retryable=False) from None
 
 
@@ -91,10 +91,10 @@ async def put(
     """Stores a value under a key.
 
     Args:
-        key: Its name.
-        value: A text or bytes; anything else is stored as JSON.
-        ttl_s: After so many seconds the key goes away. Without it: never.
-        only_if: Stores only if the key is missing, or only if it is present.
+        key: The key name.
+        value: A string or bytes. Other values are stored as JSON.
+        ttl_s: The number of seconds after which the key expires. By default, it never expires.
+        only_if: Store the value only if the key is missing, or only if it is present.
     """
     condition = {"missing": ["NX"], "present": ["XX"], None: []}[only_if]
     lifetime = [] if ttl_s is None else ["PX", _milliseconds(ttl_s)]
@@ -104,10 +104,10 @@ async def put(
 
 @step_type("redis.delete", effect="write", repeatable=True)
 async def delete(*, connection: Redis, keys: list[str], ctx: StepContext) -> Count:
-    """Deletes keys, and says how many were there.
+    """Deletes keys, and returns how many of them existed.
 
     Args:
-        keys: Their names.
+        keys: The key names.
     """
     commands = [words_of("DEL", keys[at : at + 1000]) for at in range(0, len(keys), 1000)]
     return {"count": sum(await once(connection, commands, ctx))}
@@ -117,12 +117,12 @@ async def delete(*, connection: Redis, keys: list[str], ctx: StepContext) -> Cou
 async def increment(
     *, connection: Redis, key: str, by: int = 1, ttl_s: float | None = None, ctx: StepContext
 ) -> Answer:
-    """Adds to a counter, which begins at 0, and gives its new value.
+    """Increments a counter, which starts at 0, and returns its new value.
 
     Args:
-        key: Its name.
-        by: What is added; below 0 it counts down.
-        ttl_s: A counter that has no end yet goes away after so many seconds.
+        key: The key name.
+        by: The amount to add. A negative amount decrements the counter.
+        ttl_s: The number of seconds after which the counter expires, unless it already has an expiry.
     """
     lifetime = [] if ttl_s is None else [words_of("PEXPIRE", [key, _milliseconds(ttl_s), "NX"])]
     return {"value": (await once(connection, [words_of("INCRBY", [key, by]), *lifetime], ctx))[0]}
@@ -130,11 +130,11 @@ async def increment(
 
 @step_type("redis.publish", effect="write", repeatable=True)
 async def publish(*, connection: Redis, channel: str, value: Any, ctx: StepContext) -> Count:
-    """Sends a message to those who listen now, and says how many they are.
+    """Publishes a message to a channel, and returns the number of subscribers that received it.
 
     Args:
-        channel: Its name.
-        value: A text or bytes; anything else is sent as JSON.
+        channel: The channel name.
+        value: A string or bytes. Other values are sent as JSON.
     """
     return {"count": (await once(connection, [words_of("PUBLISH", [channel, value])], ctx))[0]}
 
@@ -146,12 +146,12 @@ async def add(
     """Adds an entry to a stream.
 
     Args:
-        key: That of the stream.
-        fields: Those of the entry. What is neither text nor bytes is stored as JSON.
-        keep: Deletes the oldest entries beyond this number, also unread ones.
+        key: The key of the stream.
+        fields: The fields of the entry. Values other than strings and bytes are stored as JSON.
+        keep: The maximum number of entries to retain. Older entries are deleted, even if they are unread.
     """
     if not fields or (keep is not None and keep < 1):
-        raise invalid("an entry needs at least one field, and keep is a number from 1")
+        raise invalid("an entry needs at least one field, and keep must be at least 1")
     trimming = [] if keep is None else ["MAXLEN", keep]
     words = words_of("XADD", [key, *trimming, "*", *(part for pair in fields.items() for part in pair)])
     return {"id": (await once(connection, [words], ctx))[0]}
@@ -159,12 +159,12 @@ async def add(
 
 @step_type("redis.keys", effect="read")
 async def keys(*, connection: Redis, pattern: str = "*", limit: int = 1000, after: str | None = None) -> Keys:
-    """Lists keys, a page at a time, without holding up the server.
+    """Lists keys one page at a time, without blocking the server.
 
     Args:
-        pattern: Such as `cart:*`.
-        limit: About how many a page has.
-        after: The `next` of the page before.
+        pattern: A glob pattern, such as `cart:*`.
+        limit: The approximate number of keys on a page.
+        after: The `next` value of the previous page.
     """
     check_limit(limit)
     if after and not after.isdecimal():
@@ -181,11 +181,11 @@ async def keys(*, connection: Redis, pattern: str = "*", limit: int = 1000, afte
 
 @step_type("redis.query", effect="read")
 async def query(*, connection: Redis, command: Code, arguments: list[Any] | None = None) -> Answer:
-    """Runs a command that only reads.
+    """Runs a read-only command.
 
     Args:
-        command: Its name, such as HGETALL.
-        arguments: What follows it.
+        command: The command name, such as HGETALL.
+        arguments: The arguments of the command.
     """
     words = words_of(command, arguments or [])
     names = [
@@ -197,17 +197,17 @@ async def query(*, connection: Redis, command: Code, arguments: list[Any] | None
         if not known:
             raise invalid(f"the server has no command {command}")
         if b"readonly" not in known[-1][2]:
-            raise invalid(f"{command} does not only read: use redis.execute")
+            raise invalid(f"{command} is not read-only: use redis.execute")
         connection.reading_commands.add(known[-1][0].decode().lower())
     return {"value": bounded(answer_to(words[0], await connection.ask(*words)))}
 
 
 @step_type("redis.execute", effect="write", repeatable=True)
 async def execute(*, connection: Redis, commands: list[Command], ctx: StepContext) -> Answers:
-    """Runs commands with no other between them, and once, however often the step is tried.
+    """Runs commands without interleaving others. They take effect only once, even if the step is retried.
 
     Args:
-        commands: Each with `command` and `arguments`.
+        commands: A list of objects, each with `command` and `arguments`.
     """
     words = [words_of(each["command"], each.get("arguments", [])) for each in commands]
     return {"values": await once(connection, words, ctx)}

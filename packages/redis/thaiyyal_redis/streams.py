@@ -23,10 +23,10 @@ block_s: Final = 5
 async def stream(
     *, connection: Redis, key: str, position: str | None, ctx: TriggerContext
 ) -> AsyncIterator[Event | Progress]:
-    """Each new entry of a stream, as `{id, fields}`.
+    """Starts an execution for each new entry of a stream, which it receives as `{id, fields}`.
 
     Args:
-        key: That of the stream. It need not be there yet.
+        key: The key of the stream. The stream does not have to exist yet.
     """
     session, count = await connection.connect(), entries_max
     trimming = TrimDetector(key, is_new=position is None)
@@ -47,7 +47,7 @@ async def stream(
                 if error.code != "result_too_large":
                     raise
                 if count == 1:
-                    raise too_large(f"the entry after {position}", "delete it, or begin behind it") from error
+                    raise too_large(f"the entry after {position}", "delete it, or start after it") from error
                 await session.close()
                 count = 1
                 continue
@@ -80,7 +80,7 @@ async def _beginning(session: Session, key: str, begin: str) -> str:
             moment = None
         if moment is None or moment.tzinfo is None:
             raise invalid(
-                f"cannot begin at {begin!r}: say earliest, latest, an entry's id, or a time as 2026-01-31T08:00:00Z"
+                f"cannot begin at {begin!r}: use earliest, latest, an entry's id, or a time as 2026-01-31T08:00:00Z"
             )
         first = round(1000 * moment.timestamp()) << 64
     return "{}-{}".format(*divmod(max(first - 1, 0), 1 << 64))

@@ -26,7 +26,7 @@ def written(value: Any) -> bytes:
 def words_of(command: str, arguments: Sequence[Any]) -> list[bytes]:
     if not re.fullmatch(r"[\w.-]+", command, re.ASCII):
         raise invalid(
-            f"{command[:80]!r} is no command: give one word, such as HSET, and the rest as arguments"
+            f"{command[:80]!r} is not a command: give one word, such as HSET, and the rest as arguments"
         )
     if command.upper() in ("EVAL", "EVAL_RO"):
         raise invalid(

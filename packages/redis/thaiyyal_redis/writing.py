@@ -44,7 +44,7 @@ async def once(connection: Redis, commands: list[list[bytes]], ctx: StepContext)
     if len(commands) > rows_max:
         raise invalid(f"there are {len(commands):,} commands: give one step at most {rows_max:,}")
     if any(words[0] == b"SELECT" for words in commands):
-        raise invalid("leave out SELECT: the connection says which database it is")
+        raise invalid("SELECT is not allowed: the connection selects the database")
     key = connection.keys_prefix + key_of(ctx)
     script: list[Any] = ["EVAL", _ONCE, 1, key, connection.kept_s]
     for words in commands:
@@ -53,7 +53,9 @@ async def once(connection: Redis, commands: list[list[bytes]], ctx: StepContext)
         answers, failure = await _ask(connection, script)
     except StepFailed as error:
         if error.code == "result_too_large":
-            text = too_large("the answer", f"the commands have taken effect, and it is kept in {key}").message
+            text = too_large(
+                "the answer", f"the commands have taken effect, and it is stored in {key}"
+            ).message
             raise StepFailed(
                 text, code="outcome_unknown", retryable=False
             ) from error  # With this code, a redrive reuses the idempotency key.

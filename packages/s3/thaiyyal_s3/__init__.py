@@ -60,13 +60,13 @@ async def read(
     after: int | None = None,
     connection: S3,
 ) -> Read:
-    """Reads an object, as a file or as a text.
+    """Reads an object as a file or as text.
 
     Args:
-        key: Its name in the bucket.
-        encoding: Such as utf-8: the result then has `text` in place of `file`.
-        limit: Read only so many bytes.
-        after: Pass over so many: the `next` of the part before.
+        key: The object key.
+        encoding: A text encoding, such as utf-8. The result then has `text` instead of `file`.
+        limit: The maximum number of bytes to read.
+        after: The number of bytes to skip. Use the `next` value of the previous part.
     """
     files.check_range(after, limit)
     start = after or 0
@@ -110,11 +110,11 @@ async def write(
     """Writes an object.
 
     Args:
-        key: Its name in the bucket.
-        content: A file, a text, or a value to write as JSON. By default the step's input.
-        content_type: By default that of the file, or by the end of the key.
-        metadata: Names and texts in ASCII, kept with it.
-        overwrite: With false, an object with other content under this key fails the step.
+        key: The object key.
+        content: A file, a string, or a value to write as JSON. Defaults to the step's input.
+        content_type: The media type. Defaults to the file's type, or is inferred from the key's extension.
+        metadata: Metadata to store with the object. Names and values must be ASCII.
+        overwrite: If false, the step fails when the key already has different content.
     """
     body = files.content_of(_input if content is files.INPUT else content)
     kind = content_type or getattr(body, "type", None) or files.type_of(key)
@@ -163,10 +163,10 @@ async def list_objects(
     """Lists objects.
 
     Args:
-        prefix: What their keys begin with, such as `inbox/`.
-        recursive: With false, what lies behind a further `/` is given as `folders`.
-        limit: The size of a page. Without it, more than 10,000 fail the step.
-        after: The `next` of the page before.
+        prefix: The key prefix, such as `inbox/`.
+        recursive: If false, keys with a further `/` are grouped into `folders`.
+        limit: The page size. Without it, the step fails if there are more than 10,000 entries.
+        after: The `next` value of the previous page.
     """
     check_limit(limit)
     found: Listed = {"objects": [], "folders": [], "next": after or None}
@@ -197,11 +197,11 @@ async def list_objects(
 
 @step_type("s3.copy", repeatable=True)
 async def copy(*, key: str, to: str, connection: S3, ctx: StepContext) -> Named:
-    """Copies an object within the bucket. It does not pass through the node.
+    """Copies an object within the bucket. The data does not pass through the node.
 
     Args:
-        key: The object.
-        to: The key of the copy. What is there is replaced.
+        key: The key of the object to copy.
+        to: The key of the copy. An existing object is replaced.
     """
     with repeating("the copy", ctx):
         source = {"Bucket": connection.bucket, "Key": _checked(key)}
@@ -211,10 +211,10 @@ async def copy(*, key: str, to: str, connection: S3, ctx: StepContext) -> Named:
 
 @step_type("s3.delete", repeatable=True)
 async def delete(*, key: str, connection: S3, ctx: StepContext) -> Named:
-    """Deletes an object. It is no error if there is none.
+    """Deletes an object. The step succeeds even if the object does not exist.
 
     Args:
-        key: Its name in the bucket.
+        key: The object key.
     """
     with repeating("the deletion", ctx):
         await connection.call("delete_object", Key=_checked(key))
@@ -225,18 +225,18 @@ async def delete(*, key: str, connection: S3, ctx: StepContext) -> Named:
 async def link(
     *, key: str, method: Literal["GET", "PUT"] = "GET", valid_s: int = 3600, connection: S3
 ) -> Link:
-    """Signs an address with which anybody can download or upload one object for a while.
+    """Creates a presigned URL that lets anyone download or upload one object for a limited time.
 
     Args:
-        key: Its name in the bucket.
+        key: The object key.
         method: GET to download, PUT to upload.
-        valid_s: How long it works, seven days at most.
+        valid_s: How many seconds the URL is valid, up to seven days.
     """
     if not 1 <= valid_s <= link_s_max:
         raise invalid(f"valid_s is {valid_s}: give 1 to {link_s_max} (seven days)")
     if connection.session_token:
         raise invalid(
-            "a link would show the session_token, which is secret: use a connection with lasting keys"
+            "a link would show the session_token, which is secret: use a connection with long-term keys"
         )
     expires = datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=valid_s)
     named = {"Bucket": connection.bucket, "Key": _checked(key)}
@@ -250,7 +250,7 @@ def _checked(key: str) -> str:
     """Validate an object key. A server that normalizes paths would read `a/../b` as `b`, and `/` as the bucket."""
     if not key.strip("/") or len(key.encode()) > key_bytes_max or {".", ".."}.intersection(key.split("/")):
         raise invalid(
-            f"{excerpt(key)!r} is no key: give 1 to {key_bytes_max} bytes, without . or .. between slashes"
+            f"{excerpt(key)!r} is not a valid key: use 1 to {key_bytes_max} bytes, without . or .. between slashes"
         )
     return key
 

@@ -45,10 +45,10 @@ _FIELDS: Final = {
 _BY_STATUS: Final = {
     403: ("permission_denied", "check the keys, and what they may do in the bucket"),
     404: ("not_found", "check the key"),
-    409: ("conflict", "try again, by a retry policy"),
+    409: ("conflict", "try again, with a retry policy"),
     412: ("already_exists", "choose another key, or set overwrite"),
     416: ("out_of_range", "give an after that is less than its size"),
-    429: ("rate_limited", "try again later, by a retry policy"),
+    429: ("rate_limited", "try again later, with a retry policy"),
 }
 # These codes are the ones that botocore retries. They can come with the status 400.
 _TRANSIENT_CODES: Final = frozenset(
@@ -76,19 +76,19 @@ _MODELS: Final = Loader([Loader.BUILTIN_DATA_PATH], include_default_search_paths
 
 
 class S3(Connection):
-    """A bucket of Amazon S3, or of a store that speaks its protocol.
+    """A bucket in Amazon S3 or in an S3-compatible store.
 
     Attributes:
-        bucket: Its name.
-        access_key: The id of the key. Without keys, requests are anonymous.
-        secret_key: Its secret.
-        session_token: For temporary keys.
-        region: Where the bucket is.
-        url: The address of a store other than Amazon's, without the bucket.
-        bucket_in: Where requests name the bucket. By default in the host at Amazon, elsewhere in the path.
-        tls: Whether the certificate of an https address is checked.
-        ca: The certificate of an authority of your own, as PEM.
-        timeout_s: For one request.
+        bucket: The bucket name.
+        access_key: The access key ID. Without keys, requests are anonymous.
+        secret_key: The secret access key.
+        session_token: The session token of temporary credentials.
+        region: The region of the bucket.
+        url: The endpoint URL of a store other than Amazon S3, without the bucket name.
+        bucket_in: Where the URL names the bucket. Defaults to the host for Amazon S3, and to the path otherwise.
+        tls: Whether to verify the server's certificate for an https URL.
+        ca: The certificate of a private CA, as PEM text.
+        timeout_s: The timeout for each request, in seconds.
     """
 
     bucket: str
@@ -149,7 +149,7 @@ class S3(Connection):
     def _check_fields(self) -> None:
         for field, pattern in {"bucket": r"\w[\w.-]{0,254}", "region": r"[A-Za-z0-9-]{1,63}"}.items():
             if not re.fullmatch(pattern, getattr(self, field), re.ASCII):
-                text = f"{field} is no name of a {field}: give the name alone, without a scheme or a path"
+                text = f"{field} is not a valid {field} name: give the name alone, without a scheme or a path"
                 raise ConnectionFailed(text, field=field, retryable=False)
         if bool(self.access_key) != bool(self.secret_key):
             field = "secret_key" if self.access_key else "access_key"
@@ -204,7 +204,7 @@ class S3(Connection):
         answer = asyncio.run_coroutine_threadsafe(asked, self._loop).result(2 * self.timeout_s)
         region = answer.headers.get("x-amz-bucket-region", self.region)
         if 300 <= answer.status <= 400 and region != self.region:
-            text = f"the bucket {self.bucket} is in {excerpt(region)}: give that as region"
+            text = f"the bucket {self.bucket} is in {excerpt(region)}: set region to that value"
             raise ConnectionFailed(text, field="region", retryable=False)
         if 300 <= answer.status < 400:
             raise self._web.failure(answer, credential="secret_key")

@@ -19,13 +19,13 @@ Json = dict[str, Any]
 
 
 class Slack(Webhook):
-    """An incoming webhook of Slack, which belongs to one channel."""
+    """A Slack incoming webhook, which posts to one channel."""
 
     async def test(self) -> str:
         answer = await self.post({})  # A valid webhook reports the missing text, and posts nothing.
         if answer.status != 400 or not re.match(rb"no_text|missing_text|invalid_payload", answer.body):
             raise self.failure(answer)
-        return f"{self.web.host} knows the webhook, {self.web.security}"
+        return f"{self.web.host} recognizes the webhook, {self.web.security}"
 
     def failure(self, answer: Answer) -> Exception:
         if answer.status >= 300:
@@ -48,14 +48,14 @@ async def post(
     mention: list[str] | None = None,
     connection: Slack,
 ) -> Posted:
-    """Posts a message. Nothing in its texts is read as markup or as a mention.
+    """Posts a plain text message. Markup and mentions in the text are not interpreted.
 
     Args:
         text: The message.
-        title: A bold line above it.
-        facts: Names and values, a line for each.
-        links: Labels and their addresses.
-        mention: Who is notified: ids of members (U…) or of groups (S…), `here` or `channel`.
+        title: A bold heading above the message.
+        facts: Names and values, each shown on its own line.
+        links: Labels and their URLs.
+        mention: Who to notify: member IDs (U…), group IDs (S…), `here` or `channel`.
     """
     if not text.strip():
         raise invalid("text is empty: give the message")
@@ -72,11 +72,11 @@ async def post(
 
 @step_type("slack.post_blocks")
 async def post_blocks(*, text: str, blocks: list[dict[str, Any]], connection: Slack) -> Posted:
-    """Posts a layout of your own. Markup and mentions in its blocks take effect.
+    """Posts a Block Kit message. Markup and mentions in its blocks are interpreted.
 
     Args:
-        text: What notifications show.
-        blocks: As Slack's Block Kit Builder gives them.
+        text: The text to show in notifications.
+        blocks: The blocks, as exported by Slack's Block Kit Builder.
     """
     _check_size(len(text))
     if not 1 <= len(blocks) <= blocks_max:
@@ -92,7 +92,7 @@ async def post_blocks(*, text: str, blocks: list[dict[str, Any]], connection: Sl
 def _check_size(chars: int) -> None:
     if chars > chars_max:
         raise invalid(
-            f"the message has {chars:,} characters, and {chars_max:,} fit: shorten it, and link to the rest"
+            f"the message has {chars:,} characters, but the limit is {chars_max:,}: shorten it, and link to the rest"
         )
 
 

@@ -18,14 +18,14 @@ _MODES: Final = {"read": "ro", "write": "rw", "create": "rwc"}
 
 
 class Sqlite(Connection):
-    """A file of SQLite on the machine that runs the step.
+    """An SQLite database file on the machine that runs the step.
 
     Attributes:
-        path: Of the file, from `/`. An admin has to allow its folder.
-        mode: `read` never writes; `create` makes the file if there is none.
-        timeout_s: How long to wait while another program has locked the file.
-        keys_table: Where writes leave their keys. It is made at the first one.
-        keys_days: For how long a repeated write is recognised.
+        path: The absolute path of the file. An admin must allow its folder.
+        mode: `read` is read-only, `write` also writes, and `create` also creates the file if it is missing.
+        timeout_s: How many seconds to wait while another program has locked the file.
+        keys_table: The table that stores idempotency keys. It is created on the first write.
+        keys_days: How many days idempotency keys are retained to detect a repeated write.
     """
 
     path: str
@@ -36,7 +36,7 @@ class Sqlite(Connection):
 
     async def open(self) -> None:
         if not os.path.isabs(self.path):
-            text = f"{self.path!r} is no whole path, such as /srv/shop/shop.db"
+            text = f"{self.path!r} is not an absolute path, such as /srv/shop/shop.db"
             raise ConnectionFailed(text, field="path", retryable=False)
         self.pool = Pool(SQLITE, lambda: self._connect(only_reads=True), sessions_max)
         # SQLite allows one writer, so a second session would only poll for the lock.
@@ -59,7 +59,7 @@ class Sqlite(Connection):
         except sqlite3.Error as error:
             kind, text = error.sqlite_errorcode & 0xFF, f"{self.path}: {error}"
             if kind == sqlite3.SQLITE_CANTOPEN:
-                text += "; it has to be on this machine, and open to the user of steps (behind walls: by --wall-write "
-                text += 'and a rule). The mode "create" makes it'
+                text += "; it must be on this machine, and accessible to steps (in the sandbox, with --sandbox-write "
+                text += 'and a policy). The mode "create" creates it'
             raise ConnectionFailed(text, field="path", retryable=kind == sqlite3.SQLITE_BUSY) from error
         return session

@@ -20,6 +20,6 @@ async def examine(pool: Pool, table: str, column: str) -> Rising:
     ):
         raise invalid(
             f"{column} has to be INTEGER PRIMARY KEY AUTOINCREMENT: "
-            "else SQLite gives the id of a deleted row again, and the new row would be passed over"
+            "otherwise SQLite reuses the ID of a deleted row, and the trigger would miss the new row"
         )
     return Rising(table, [column], list(is_key))

@@ -34,13 +34,13 @@ async def run(
     check: bool = True,
     connection: Ssh,
 ) -> Ran:
-    """Runs a command in the account's shell.
+    """Runs a command in the user's shell on the server.
 
     Args:
-        command: Such as `gzip -- "$1"`. Values go into `arguments`.
-        arguments: What the command reads as "$1", "$2" … or as "$@".
-        stdin: A file, a text, or a value to give as JSON.
-        check: Fail unless it ends with status 0.
+        command: The command, such as `gzip -- "$1"`. Pass values in `arguments`.
+        arguments: The values that the command reads as "$1", "$2" and so on, or as "$@".
+        stdin: The standard input: a file, a string, or a value to send as JSON.
+        check: Fail unless the command exits with status 0.
     """
     line, given = _line(command, arguments or []), b"" if stdin is None else content_of(stdin)
     async with connection.commands:

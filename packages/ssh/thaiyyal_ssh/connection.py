@@ -25,15 +25,15 @@ class Ssh(Connection):
     """An account on a server with SSH or SFTP.
 
     Attributes:
-        host: The server's name or address.
-        port: Its port.
-        user: The account.
-        host_key: The server's public key, such as `ssh-ed25519 AAAA…`; several go on lines of their own. Without it,
-            Test shows the key that the server has.
-        password: Of the account.
-        private_key: The text of a key file, instead of a password or beside it.
-        passphrase: Of that key.
-        timeout_s: For signing in, and for a server that has fallen silent.
+        host: The server's host name or IP address.
+        port: The server's port.
+        user: The user name.
+        host_key: The server's public key, such as `ssh-ed25519 AAAA…`. Put each key on its own line. If you omit it,
+            a connection test shows the server's key.
+        password: The user's password.
+        private_key: The content of a private key file, instead of or in addition to a password.
+        passphrase: The passphrase of the private key.
+        timeout_s: The timeout for logging in and for an unresponsive server, in seconds.
     """
 
     host: str
@@ -77,7 +77,7 @@ class Ssh(Connection):
             try:
                 sftp = await self.begin(lambda: link.start_sftp_client(path_errors="backslashreplace"))
             except (asyncssh.Error, OSError) as error:
-                text = f"{self.host} gives {self.user} no SFTP ({reason_of(error)}): allow it there"
+                text = f"{self.host} does not allow SFTP for {self.user} ({reason_of(error)}): allow it there"
                 raise ConnectionFailed(text, field="user") from error
             self._sftp = sftp
             return sftp
@@ -126,7 +126,7 @@ class Ssh(Connection):
             raise self._not_trusted(witness.key, error) from error
         except asyncssh.PermissionDenied as error:
             field = "private_key" if own else "password"
-            text = f"{self.host} does not let {self.user} in: check user and {field}"
+            text = f"{self.host} rejected the login of {self.user}: check user and {field}"
             raise ConnectionFailed(text, field=field, retryable=False) from error
         except (asyncssh.Error, OSError) as error:
             raise unreached(self.host, self.port, error, field="port") from error
@@ -136,7 +136,7 @@ class Ssh(Connection):
             text = f"no key was agreed with {self.host} ({reason_of(error)}): test without host_key to see its key"
         else:
             why = (
-                "is not host_key: it has changed, or somebody is between"
+                "is not host_key: it has changed, or the connection is being intercepted"
                 if self.host_key
                 else "is not known yet"
             )
@@ -155,9 +155,7 @@ class Ssh(Connection):
                 if line and not line.startswith("#")
             ]
         except ValueError:
-            text = (
-                "host_key is no public key such as `ssh-ed25519 AAAA…`: test without it to see the server's"
-            )
+            text = "host_key is not a public key such as `ssh-ed25519 AAAA…`: test without it to see the server's"
             raise ConnectionFailed(text, field="host_key", retryable=False) from None
 
     def _own_keys(self) -> list[asyncssh.SSHKey] | None:
@@ -171,9 +169,9 @@ class Ssh(Connection):
         except ValueError as error:
             if re.search("passphrase|decrypt", str(error), re.IGNORECASE):
                 raise ConnectionFailed(
-                    "private_key is locked: check passphrase", field="passphrase", retryable=False
+                    "private_key is encrypted: check passphrase", field="passphrase", retryable=False
                 ) from None
-            why = "private_key is no key: give the text of its file, from -----BEGIN on"
+            why = "private_key is not a valid key: give the text of its file, starting with -----BEGIN"
             raise ConnectionFailed(why, field="private_key", retryable=False) from None
 
 

@@ -67,20 +67,20 @@ async def read(
     after: int | None = None,
     connection: Ssh,
 ) -> Read:
-    """Reads a file, as a file or as a text.
+    """Reads a remote file as a file value or as text.
 
     Args:
-        path: Absolute, or from the account's home.
-        encoding: Such as utf-8: the result then has `text` in place of `file`.
-        limit: Read only so many bytes.
-        after: Pass over so many: the `next` of the part before.
+        path: An absolute path, or a path relative to the user's home directory.
+        encoding: A text encoding, such as utf-8. The result then has `text` instead of `file`.
+        limit: The maximum number of bytes to read.
+        after: The number of bytes to skip. Use the `next` value of the previous part.
     """
     files.check_range(after, limit)
     start, wanted = after or 0, limit or files.file_bytes_max
     async with _session(connection, path) as sftp:
         entry = _entry(path, await sftp.stat(path))
         if entry["kind"] != "file":  # Opening a pipe would block every step of the connection.
-            raise invalid(f"{path} is no plain file: ssh.list shows what is in a folder")
+            raise invalid(f"{path} is not a regular file: ssh.list shows what is in a folder")
         if limit is None and entry["size"] - start > wanted:
             raise files.file_too_large(path)
         content = await _read(sftp, path, start, wanted + 1)
@@ -101,12 +101,12 @@ async def write(
     connection: Ssh,
     ctx: StepContext,
 ) -> Written:
-    """Writes a file under another name and renames it, so that nobody sees half of it. Missing folders are made.
+    """Writes a file atomically, by renaming a temporary file. Missing folders are created.
 
     Args:
-        path: Absolute, or from the account's home.
-        content: A file, a text, or a value to write as JSON. By default the step's input.
-        overwrite: With false, a file with other content at this path fails the step.
+        path: An absolute path, or a path relative to the user's home directory.
+        content: A file, a string, or a value to write as JSON. Defaults to the step's input.
+        overwrite: If false, the step fails when the path already has a file with different content.
     """
     body = files.content_of(_input if content is files.INPUT else content)
     key = hashlib.sha256(f"{ctx.idempotency_key} {path}".encode()).hexdigest()[:32]
@@ -143,13 +143,13 @@ async def list_folder(
     after: str | None = None,
     connection: Ssh,
 ) -> Listed:
-    """Lists a folder, in the order of the names.
+    """Lists the entries of a folder, sorted by name.
 
     Args:
-        path: Absolute, or from the account's home.
-        pattern: Such as `*.csv`.
-        limit: The size of a page. Without it, more than 10,000 fail the step.
-        after: The `next` of the page before.
+        path: An absolute path, or a path relative to the user's home directory.
+        pattern: A glob pattern, such as `*.csv`.
+        limit: The page size. Without it, the step fails if there are more than 10,000 entries.
+        after: The `next` value of the previous page.
     """
     room, by_name = Room(limit), itemgetter("name")
     found: list[Entry] = []
@@ -169,12 +169,12 @@ async def list_folder(
 
 @step_type("ssh.move")
 async def move(*, path: str, to: str, overwrite: bool = False, connection: Ssh) -> Named:
-    """Moves or renames a file. Missing folders are made.
+    """Moves or renames a file. Missing folders are created.
 
     Args:
-        path: The file.
-        to: Its new path, with its name.
-        overwrite: Replace a file that is there.
+        path: The path of the file to move.
+        to: The new path, including the file name.
+        overwrite: Replace an existing file at the new path.
     """
     with writing("the move"):
         async with _session(connection, path, to) as sftp:
@@ -187,10 +187,10 @@ async def move(*, path: str, to: str, overwrite: bool = False, connection: Ssh) 
 
 @step_type("ssh.delete", repeatable=True)
 async def delete(*, path: str, connection: Ssh, ctx: StepContext) -> Named:
-    """Deletes a file. It is no error if there is none.
+    """Deletes a file. The step succeeds even if the file does not exist.
 
     Args:
-        path: Absolute, or from the account's home.
+        path: An absolute path, or a path relative to the user's home directory.
     """
     with repeating("the deletion", ctx):
         async with _session(connection, path) as sftp:
@@ -213,7 +213,7 @@ async def _session(connection: Ssh, *paths: str) -> AsyncIterator[asyncssh.SFTPC
             or path[:2] == "~/"
         ):
             raise invalid(
-                f"{excerpt(path)!r} is no path: give an absolute one or one from the home, without .. or ~"
+                f"{excerpt(path)!r} is invalid: use an absolute path or one relative to the home, without .. or ~"
             )
     async with connection.transfers:
         sftp = await connection.sftp()
@@ -225,7 +225,7 @@ async def _session(connection: Ssh, *paths: str) -> AsyncIterator[asyncssh.SFTPC
                 connection.drop(sftp)
                 raise Unanswered(f"SFTP with {connection.host} has ended ({reason_of(error)})") from error
             code, advice = _FAILURES.get(
-                error.code, ("refused", "check that it is a file, and the disk not full")
+                error.code, ("refused", "check that it is a file, and that the disk is not full")
             )
             text = f"{' to '.join(paths)} on {connection.host}: {excerpt(error.reason)}: {advice}"
             raise StepFailed(text, code=code, retryable=code == "refused") from error
@@ -239,7 +239,7 @@ async def _prepare(sftp: asyncssh.SFTPClient, path: str) -> asyncssh.SFTPAttrs |
     except asyncssh.SFTPNoSuchFile:
         old = None
     if not name or (old is not None and _entry(path, old)["kind"] != "file"):
-        raise invalid(f"{path} is no plain file: give a path that ends with the file's name")
+        raise invalid(f"{path} is not a regular file: give a path that ends with the file's name")
     if old is None and folder and not await sftp.isdir(folder):
         await sftp.makedirs(folder, exist_ok=True)
     return old

@@ -26,11 +26,11 @@ class Rows(TypedDict):
     """A table, or a page of it.
 
     Attributes:
-        rows: An object for each row.
-        columns: The names in them.
-        count: How many rows are here.
-        total: How many the table has.
-        next: The `after` of the next page; null on the last.
+        rows: The rows, each as an object.
+        columns: The column names.
+        count: The number of rows on this page.
+        total: The number of rows in the whole table.
+        next: The `after` value for the next page, or null on the last page.
     """
 
     rows: list[dict[str, Any]]
@@ -53,11 +53,11 @@ class Sheet(TypedDict):
     """One sheet to write.
 
     Attributes:
-        sheet: Its name.
-        rows: An object for each row.
-        columns: Which columns, in this order. Without it: all.
-        include_headers: Whether the first line has the names.
-        formats: How numbers and dates are shown, by the name of their column.
+        sheet: The sheet name.
+        rows: The rows, each as an object.
+        columns: The columns to write, in this order. Defaults to all columns.
+        include_headers: Whether the first line has the column names.
+        formats: The format of numbers and dates, by column name.
     """
 
     sheet: str
@@ -80,18 +80,18 @@ def read(
     limit: int | None = None,
     after: str | None = None,
 ) -> Rows:
-    """Reads the rows of a workbook (.xlsx, .xls, .ods) or of CSV.
+    """Reads the rows of a workbook (.xlsx, .xls or .ods) or a CSV file.
 
     Args:
-        file: Its bytes, the text of CSV, or the result of a step that has read it.
-        sheet: The name of the sheet. Without it: the first.
-        header: The number of the line with the names, 0 for none. Without it the table tells.
-        skip: Numbers of lines that are no rows; -1 is the last.
-        types: What a column holds, by its name; `*` is all others.
-        delimiter: CSV: what separates cells. Without it the text tells.
-        encoding: CSV: that of the bytes. Without it they tell.
-        limit: For pages: how many rows one has at most, up to 10,000.
-        after: The `next` of the page before.
+        file: The file, CSV text, or the result of a step that read the file.
+        sheet: The sheet name. Defaults to the first sheet.
+        header: The line number of the header row, or 0 for none. It is detected by default.
+        skip: The line numbers to skip. -1 is the last line.
+        types: The type of each column, by name. `*` applies to all other columns.
+        delimiter: For CSV: the delimiter. It is detected by default.
+        encoding: For CSV: the text encoding. It is detected by default.
+        limit: The maximum number of rows on a page, up to 10,000.
+        after: The `next` value of the previous page.
     """
     room = Room(limit)
     if after and not (after.isdecimal() and len(after) < 10):
@@ -121,10 +121,10 @@ def read(
 
 @step_type("tables.sheets", effect="pure")
 def sheets(file: bytes | dict[str, Any]) -> Sheets:
-    """Names the sheets of a workbook.
+    """Lists the sheets of a workbook.
 
     Args:
-        file: Its bytes, or the result of a step that has read it.
+        file: The file, or the result of a step that read the file.
     """
     with _said("the workbook cannot be read"), reading.sheets_of(_whole(file)) as found:
         return {"sheets": [{"name": each.title, "hidden": each.sheet_state != "visible"} for each in found]}
@@ -144,19 +144,19 @@ def write(
     encoding: str = "utf-8",
     guard_formulas: bool = True,
 ) -> File:
-    """Writes rows as a file. The same rows give the same bytes.
+    """Writes rows to an Excel or CSV file. The same rows always produce the same bytes.
 
     Args:
         rows: An array of objects, or the result of a query.
-        output_type: What to write. By default what `name` ends with, else Excel.
-        name: That of the file.
-        columns: Which columns, in this order. Without it: all.
-        include_headers: Whether the first line has the names.
-        sheet: Excel: the name of the sheet.
-        formats: Excel: how a column is shown, by its name, such as `#,##0.00` or `dd.mm.yyyy`.
-        delimiter: CSV: what separates cells.
-        encoding: CSV: that of the bytes. Excel recognises `utf-8-sig`.
-        guard_formulas: CSV: puts a ' before a text that a spreadsheet would run as a formula.
+        output_type: The file format. Defaults to the extension of `name`, or else to Excel.
+        name: The file name.
+        columns: The columns to write, in this order. Defaults to all columns.
+        include_headers: Whether the first line has the column names.
+        sheet: For Excel: the sheet name.
+        formats: For Excel: the number format of each column by name, such as `#,##0.00` or `dd.mm.yyyy`.
+        delimiter: For CSV: the delimiter.
+        encoding: For CSV: the text encoding. Excel recognizes `utf-8-sig`.
+        guard_formulas: For CSV: prefix ' to strings that a spreadsheet would evaluate as formulas.
     """
     kind = output_type or {".csv": "CSV", ".tsv": "TSV"}.get((name or "")[-4:].lower(), "EXCEL")
     with _said("the table cannot be written"):
@@ -172,8 +172,8 @@ def workbook(*, sheets: list[Sheet], name: str | None = None) -> File:
     """Writes an Excel file with several sheets.
 
     Args:
-        sheets: Each with its name as `sheet`, and its `rows`.
-        name: That of the file.
+        sheets: A list of objects, each with a `sheet` name and its `rows`.
+        name: The file name.
     """
     with _said("the workbook cannot be written"):
         return writing.excel([writing.Table(**each) for each in sheets], name)
@@ -182,7 +182,7 @@ def workbook(*, sheets: list[Sheet], name: str | None = None) -> File:
 def _whole(given: Any) -> Any:
     file = what_was_read(given)
     if file is not given and given["next"] is not None:
-        raise ValueError("only a part of its file was read: leave out limit there")
+        raise ValueError("only part of the file was read: remove limit from the step that reads it")
     return file
 
 

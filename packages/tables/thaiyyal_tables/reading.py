@@ -78,7 +78,7 @@ class Sheet:
 def sheets_of(file: object) -> Iterator[list[Sheet]]:
     """Yield the sheets of a workbook. Raises ValueError, including for corruption that is found inside the block."""
     if not isinstance(file, bytes):
-        raise InvalidTable("the input is no file")
+        raise InvalidTable("the input is not a file")
     try:
         check_size(file)
         with CalamineWorkbook.from_filelike(io.BytesIO(file)) as book:
@@ -93,7 +93,5 @@ def sheets_of(file: object) -> Iterator[list[Sheet]]:
         if (
             isinstance(error, _DAMAGED) or type(error).__name__ == "PanicException"
         ):  # The exception class for a Rust panic cannot be imported.
-            raise InvalidTable(
-                f"it is no workbook, a damaged one, or one with a password ({error})"
-            ) from None
+            raise InvalidTable(f"it is not a workbook, is corrupt, or has a password ({error})") from None
         raise

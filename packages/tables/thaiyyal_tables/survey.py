@@ -35,7 +35,7 @@ def check_size(file: bytes) -> None:
             unpacked = sum(part.file_size for part in parts.infolist())
         if unpacked > unpacked_bytes_max:
             raise InvalidTable(
-                f"the file unfolds to {unpacked} bytes, over the limit of {unpacked_bytes_max}"
+                f"the file decompresses to {unpacked} bytes, over the limit of {unpacked_bytes_max}"
             )
 
 
@@ -43,7 +43,7 @@ def check_extent(sheet: str, height: int, width: int) -> None:
     if height * width > cells_max:
         raise InvalidTable(
             f"the sheet {sheet!r} reaches to line {height:,} and column {width:,}, more than {cells_max:,} cells: "
-            "divide it, or delete what stands far from the table"
+            "split it, or delete stray cells far from the table"
         )
 
 

@@ -73,7 +73,7 @@ def csv(table: Table, name: str | None, *, delimiter: str, encoding: str, guard_
     except UnicodeEncodeError as error:
         line = text.count("\n", 0, error.start) + 1
         raise ValueError(
-            f"line {line} has {text[error.start]!r}, which {encoding} has not: use utf-8"
+            f"line {line} has {text[error.start]!r}, which {encoding} cannot encode: use utf-8"
         ) from None
     kind, ending = ("tab-separated-values", "tsv") if delimiter == "\t" else ("csv", "csv")
     return File(
@@ -93,7 +93,7 @@ def excel(tables: Sequence[Table], name: str | None) -> File:
                 raise XlsxInputError("it has a control character")
             sheet = book.add_worksheet(table.sheet)
         except XlsxInputError as error:
-            raise ValueError(f"{table.sheet!r} is no name for a sheet: {error}") from None
+            raise ValueError(f"{table.sheet!r} is not a valid sheet name: {error}") from None
         _fill(sheet, table, look)
     book.close()
     return File(file.getvalue(), FILE_TYPE, name or "table.xlsx")
@@ -101,7 +101,7 @@ def excel(tables: Sequence[Table], name: str | None) -> File:
 
 def _check_size(tables: Sequence[Table]) -> None:
     if len(tables) > sheets_max or sum(len(each.rows) * len(each.columns) for each in tables) > cells_max:
-        raise ValueError(f"a file takes {sheets_max:,} sheets and {cells_max:,} cells: write several")
+        raise ValueError(f"a file is limited to {sheets_max:,} sheets and {cells_max:,} cells: split it")
 
 
 def _fill(sheet: Any, table: Table, look: Callable[..., Any]) -> None:

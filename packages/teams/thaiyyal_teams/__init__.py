@@ -20,13 +20,13 @@ Json = dict[str, Any]
 
 
 class Teams(Webhook):
-    """A webhook from the Workflows app of Teams, which belongs to one channel or chat."""
+    """A webhook of the Teams Workflows app, which posts to one channel or chat."""
 
     async def test(self) -> str:
         await self.web.request(
             "HEAD", urljoin(self.url, "/"), {}, b""
         )  # Calling the webhook itself would run its flow.
-        return f"{self.web.host} answers, {self.web.security}; only a message can try the webhook itself"
+        return f"{self.web.host} answers, {self.web.security}; only posting a message can test the webhook itself"
 
 
 class Posted(TypedDict):
@@ -43,19 +43,19 @@ async def post(
     mention: list[str] | None = None,
     connection: Teams,
 ) -> Posted:
-    """Posts a message. Nothing in its texts is read as markup or as a mention.
+    """Posts a plain text message. Markup and mentions in the text are not interpreted.
 
     Args:
         text: The message.
-        title: A bold line above it.
-        facts: Names and values, a line for each.
-        links: Labels and their addresses, a button for each.
-        mention: Who is notified, by the names that they sign in with, such as ada@example.com.
+        title: A bold heading above the message.
+        facts: Names and values, each shown on its own line.
+        links: Labels and their URLs, each shown as a button.
+        mention: The sign-in names of the people to notify, such as ada@example.com.
     """
     if not text.strip():
         raise invalid("text is empty: give the message")
     if len(links or ()) > links_max:
-        raise invalid(f"a card shows {links_max} links: leave some out")
+        raise invalid(f"a card can show at most {links_max} links: remove some")
     body = [_line(_runs(title, weight="Bolder", size="Medium"))] if title else []
     for paragraph in re.split(r"\n\s*\n", text.strip()):
         body += _together([_line(_runs(line or " ")) for line in paragraph.splitlines()])
@@ -83,16 +83,16 @@ async def post(
 
 @step_type("teams.post_card")
 async def post_card(*, card: dict[str, Any], connection: Teams) -> Posted:
-    """Posts a layout of your own. Markup and mentions in it take effect.
+    """Posts an Adaptive Card. Markup and mentions in it are interpreted.
 
     Args:
-        card: An Adaptive Card, as its designer gives it.
+        card: An Adaptive Card, as exported by the Adaptive Cards Designer.
     """
     if card.get("type") != "AdaptiveCard":
         raise invalid('card has no "type": "AdaptiveCard": give the card itself, without a message around it')
     if (size := len(as_json(card, "card").encode())) > card_bytes_max:
         raise invalid(
-            f"the card has {size:,} bytes, and {card_bytes_max:,} fit: shorten it, and link to the rest"
+            f"the card has {size:,} bytes, but the limit is {card_bytes_max:,}: shorten it, and link to the rest"
         )
     attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "content": card}
     with writing("the message"):
@@ -103,7 +103,7 @@ async def post_card(*, card: dict[str, Any], connection: Teams) -> Posted:
         if answer.status >= 300:
             raise connection.web.failure(answer, credential="url")
     if answer.body.lstrip().startswith(b"<"):
-        text = f"{connection.web.host} answers with a page: give the address of a webhook, not that of the channel"
+        text = f"{connection.web.host} answers with a page: use the URL of a webhook, not of the channel"
         raise ConnectionFailed(text, field="url", retryable=False)
     return {"status": answer.status}
 

@@ -87,6 +87,8 @@ def assert_it_works(program: tuple[str | Path, ...], folder: Path, *options: str
         (folder / "node.cdx.json").write_text(json.dumps(made_of))
         with urlopen(Request(process.address + "/", headers={"Accept": "text/html"})) as page:
             assert b"<title>" in page.read()
+        adding = ("integrations", "add", "jq", "--node", process.address)  # Its library is resolved with uv.
+        run("env", f"SHIV_ROOT={folder}", *program, *adding, cwd=folder)
         assert process.stop() == 0
     finally:
         process.kill()
@@ -162,6 +164,7 @@ def test_the_single_file_runs_steps_with_packages_and_keeps_running_when_replace
     file = Path(shutil.copy(dist / single_file.NAME, place))
     pip = (file, "python", "-m", "pip", "install", "--no-index", "--find-links", place)
     run(*pip, single_file.wheel(place))
+    assert run(file, "self", "python", "-m", "uv", "--version").startswith("uv ")
     single_file.wheel(place, "click")
     refused = subprocess.run([*pip, "click==1.0"], capture_output=True, text=True)
     assert refused.returncode == 1

@@ -46,7 +46,7 @@ from node.json_fields import Doc, Envelope, Timestamp, from_fields, schema_name
 from node.pages import Page
 
 TAG: Final = "connections"
-TAG_ABOUT: Final = "How steps and triggers reach databases, queues and services"
+TAG_ABOUT: Final = "Connections from steps and triggers to databases, queues and services"
 
 _TRIES: Final = 8  # attempts when the connection is changed concurrently
 
@@ -132,7 +132,7 @@ async def list_types(call: Call) -> ConnectionTypes:
 async def list_connections(
     call: Call,
     *,
-    type: Annotated[str, Doc("Only those of this type.")] = "",
+    type: Annotated[str, Doc("List only connections of this type.")] = "",
     limit: Limit = 100,
     cursor: Cursor = None,
 ) -> ConnectionPage:
@@ -208,7 +208,7 @@ async def _put(call: Call, given: ConnectionBody) -> ConnectionResponse:
 async def _load_stored(call: Call, given: ConnectionBody) -> edits.ExistingConnection:
     stored = await edits.load_connection(call)
     if given.only_new and stored.connection is not None:
-        text = f"there is a connection {call.parameters['name']} already; take another name"
+        text = f"the connection {call.parameters['name']} already exists; choose another name"
         raise RequestInvalid(text, code="conflict", status=409, problems=[Problem("name", text)])
     return stored
 
@@ -224,7 +224,7 @@ async def _load_stored(call: Call, given: ConnectionBody) -> edits.ExistingConne
 async def delete(
     call: Call,
     *,
-    force: Annotated[BooleanFlag, Doc("Also if it is used.")] = False,
+    force: Annotated[BooleanFlag, Doc("Delete the connection even if it is in use.")] = False,
 ) -> None:
     """Delete a connection that no workflow or schedule uses."""
     edits.check_level(call)

@@ -152,7 +152,7 @@ class ConnectionTester:
                     )
                 return await self._node.hosts.test(pin, connection)
         except TimeoutError:
-            return HostFailed(f"no answer within {test_s_max:g} s", code="connection_failed")
+            return HostFailed(f"no response within {test_s_max:g} s", code="connection_failed")
         except HostFailed as error:
             return error
         except ThaiyyalError as error:

@@ -52,7 +52,7 @@ def check_level(call: Call) -> None:
     """Raise `Conflict` if the cluster feature level does not support connections."""
     if is_below_level(call):
         raise Conflict(
-            f"connections need feature level {CONNECTIONS_LEVEL} of the cluster: upgrade all its members first "
+            f"connections require cluster feature level {CONNECTIONS_LEVEL}: upgrade all members first "
             "(`thaiyyal-node cluster members` shows their versions)"
         )
 
@@ -68,8 +68,8 @@ async def type_named(call: Call, name: str) -> ConnectionTypeInfo:
     """Return the named connection type. Raises `RequestInvalid` if it is unknown."""
     types = await connection_types(call)
     if name not in types:
-        what = f"no package has the type {name}" if name else "a new connection needs one"
-        advice = f"take one of {', '.join(list(types)[:30])}, or add its package by `thaiyyal-node integrations add`"
+        what = f"unknown connection type {name}" if name else "required for a new connection"
+        advice = f"use one of {', '.join(list(types)[:30])}, or add it with `thaiyyal-node integrations add`"
         raise validation_error(Problem("type", f"{what}; {advice}"))
     return types[name]
 
@@ -82,7 +82,7 @@ async def load_connection(call: Call) -> ExistingConnection:
     tenant, name = call.caller.tenant, call.parameters["name"]
     if not CONNECTION_NAME.fullmatch(name):
         raise validation_error(
-            Problem("name", "has 1 to 100 letters, digits and _.-, and begins with a letter or digit")
+            Problem("name", "must have 1 to 100 letters, digits and _.-, and start with a letter or digit")
         )
     check_level(call)
     await call.node.vault.catch_up(tenant)

@@ -80,7 +80,7 @@ class ConnectionEgressPolicy:
             why = f"{with_node_option(str(error))}; this cannot be allowed for a single connection"
             raise DestinationNotAllowed(connection, place, why, field=field) from None
         except OSError as error:
-            why = "no answer in time" if isinstance(error, TimeoutError) else "no such host"
+            why = "no response in time" if isinstance(error, TimeoutError) else "no such host"
             raise HostFailed(f"lookup {host}: {why}", code="connection_failed", field=field) from None
         if place not in connection.allowed:
             try:
@@ -88,7 +88,7 @@ class ConnectionEgressPolicy:
                 resolver.check_addresses(host, addresses, self._rules)
             except UrlRefused:
                 raise DestinationNotAllowed(
-                    connection, place, "it is no public address", field=field, allow=place
+                    connection, place, "it is not a public address", field=field, allow=place
                 ) from None
         return addresses
 
@@ -97,11 +97,11 @@ class ConnectionEgressPolicy:
         field = _field_with(connection, path)
         if not path.startswith("/") or not path.isprintable():
             raise DestinationNotAllowed(
-                connection, repr(path), "name it from the root, as /data/shop.db", field=field
+                connection, repr(path), "use an absolute path, such as /data/shop.db", field=field
             )
         real = os.path.realpath(path)
         if self._is_protected(real):
-            why = "it belongs to the node, its programs or the system; take another folder"
+            why = "it belongs to the node, its programs or the system; choose another folder"
             raise DestinationNotAllowed(connection, path, why, field=field)
         folders = [os.path.realpath(each) for each in connection.allowed if each.startswith("/")]
         if not any(is_within(real, folder) for folder in folders):
@@ -125,7 +125,7 @@ def allow_command_hint(connection: DecryptedConnection, destination: str) -> str
     """Return advice with the command that an admin runs to allow the destination."""
     whose = "" if connection.tenant == DEFAULT_TENANT else f"THAIYYAL_TENANT={connection.tenant} "
     command = f"{whose}thaiyyal-node connections allow {connection.name} {shlex.quote(destination)}"
-    return f"an admin of the cluster allows it by `{command}`"
+    return f"a cluster admin can allow it with `{command}`"
 
 
 def normalize_allowlist_entry(text: str) -> str:
@@ -133,12 +133,14 @@ def normalize_allowlist_entry(text: str) -> str:
     if text.startswith("/"):
         folder = normalize_folder(text)
         if folder == "/" or any(is_within(folder, each) for each in _SYSTEM_FOLDERS):
-            raise ValueError("this folder belongs to the system; take one for data alone, as /data/shop")
+            raise ValueError(
+                "this folder belongs to the system; choose one that holds only data, such as /data/shop"
+            )
         if not text.isprintable() or "*" in text:
-            raise ValueError("a folder is named with all that is in it, without wildcards")
+            raise ValueError("wildcards are not supported; a folder includes everything in it")
         return folder
     if "/" in text:
-        raise ValueError("this is neither HOST:PORT, as db.internal:5432, nor a folder from the root")
+        raise ValueError("must be HOST:PORT, such as db.internal:5432, or the absolute path of a folder")
     place = normalize_endpoint(text)
     try:
         check_host(split_endpoint(place)[0], allow_private_addresses(Settings()))

@@ -42,11 +42,11 @@ class HttpConnectionProvider:
     ) -> tuple[str, dict[str, str], dict[str, str]]:
         """Return the base URL, headers and secrets of the step's connection. Raises `ThaiyyalError`."""
         if name != visit.kind.http_client:
-            raise StepRefused(f"step {visit.name(step)} does not name the connection {name[:100]}")
+            raise StepRefused(f"step {visit.name(step)} does not use the connection {name[:100]}")
         connection = self._provider.opened(visit.tenant, name)
         if connection.type != HTTP:
             raise WrongConnectionType(
-                f"the connection {name} is of type {connection.type}; name one of type http"
+                f"the connection {name} is of type {connection.type}, but the step needs type http"
             )
         self._access_broker.check(visit, step, "use", name)
         for secret in connection.referenced_secrets:
@@ -67,9 +67,9 @@ class HttpConnectionProvider:
         connection, destination, _ = visit.client
         if status in ("", "401"):
             text = (
-                f"{destination} has answered a step with 401"
+                f"{destination} responded to a step with 401"
                 if status
-                else f"{destination} has not answered a step"
+                else f"{destination} did not respond to a step"
             )
             field = http_type.credential_field(connection) if status else "base_url"
             self._provider.tell(connection, HostFailed(text, code="connection_failed", field=field))
@@ -134,10 +134,10 @@ async def check_http_connection(
     finally:
         visit.end()
         await client.close()
-    text = f"GET {uris.redact_url(url, strict=True)} answered {status}"
+    text = f"GET {uris.redact_url(url, strict=True)} returned {status}"
     if status == 401 or (path and status == 403):
         raise HostFailed(text, code="connection_failed", field=http_type.credential_field(connection))
     if status >= 500 or (path and status >= 300):
         raise HostFailed(text, code="connection_failed", field="test_path" if status < 500 else "")
     text += ", TLS verified" if url.lower().startswith("https:") else ", without TLS"
-    return text if status < 300 else f"{text}; give a test_path to try the login too"
+    return text if status < 300 else f"{text}; set test_path to test the credentials too"

@@ -25,21 +25,25 @@ def _text(description: str, *, is_secret: bool = False) -> dict[str, Any]:
 
 
 DESCRIPTION: Final = ConnectionTypeDescription(
-    does="A service that `http` steps name as their `client`.",
+    does="An HTTP service. An `http` step uses it by naming the connection in `client`.",
     schema={
         "type": "object",
         "properties": {
-            "base_url": _text("Requests stay below it, such as https://billing.example.com/v1."),
+            "base_url": _text(
+                "The URL that all requests must be under, such as https://billing.example.com/v1."
+            ),
             "token": _text("Sent as `Authorization: Bearer TOKEN`.", is_secret=True),
-            "token_header": _text("Send the token as it is in this header instead, such as X-Api-Key."),
-            "user": _text("For Basic authentication."),
-            "password": _text("For Basic authentication.", is_secret=True),
+            "token_header": _text("Send the plain token in this header instead, such as X-Api-Key."),
+            "user": _text("The user name for Basic authentication."),
+            "password": _text("The password for Basic authentication.", is_secret=True),
             "headers": {
                 "type": "object",
                 "additionalProperties": {"type": "string"},
-                "description": "Sent with each request. They are no secrets.",
+                "description": "Headers to send with each request. They are not treated as secrets.",
             },
-            "test_path": _text("What a test asks for by GET, below the base URL; it has to answer 2xx."),
+            "test_path": _text(
+                "The path under the base URL that a test requests with GET. It must return 2xx."
+            ),
         },
         "required": ["base_url"],
         "additionalProperties": False,
@@ -56,7 +60,7 @@ def problems_of(fields: Mapping[str, Any], retained_secrets: Collection[str]) ->
         host_and_port(fields["base_url"])
         request_url_of({"url": ""}, NamedClient(fields["base_url"]))
     except (ValueError, StepFailed):
-        text = "must be an address such as https://example.com/v1, without a user, .., ? and #"
+        text = "must be a URL such as https://example.com/v1, without credentials, `..`, `?` or `#`"
         yield Problem("fields.base_url", text)
         return
     try:
@@ -65,26 +69,22 @@ def problems_of(fields: Mapping[str, Any], retained_secrets: Collection[str]) ->
         yield Problem("fields.test_path", "must be a path below the base URL, such as /me")
     headers, token_header = fields.get("headers", {}), fields.get("token_header") or _AUTHORIZATION
     for name, sent, text in (
-        ("headers", headers, "must be up to 100 headers, each a text of one line"),
+        ("headers", headers, "must be up to 100 headers, each a single-line string"),
         ("token_header", {token_header: ""}, "must be the name of a header, such as X-Api-Key"),
-        ("token", {_AUTHORIZATION: fields.get("token", "")}, "must be a text of one line"),
+        ("token", {_AUTHORIZATION: fields.get("token", "")}, "must be a single-line string"),
     ):
         try:
             checked_headers(sent)
         except StepFailed:
             yield Problem(f"fields.{name}", text)
     if any(name.lower() in _SECRET_HEADERS or "{{" in value for name, value in headers.items()):
-        text = (
-            "these are shown to others, and take no templates; give a secret as `token`, with `token_header`"
-        )
+        text = "others can see headers, and templates are not supported; put a secret in `token`, with `token_header`"
         yield Problem("fields.headers", text)
     if ":" in fields.get("user", ""):
-        yield Problem("fields.user", "Basic authentication allows no colon in it")
+        yield Problem("fields.user", "cannot contain a colon, because Basic authentication forbids it")
     has = {*retained_secrets, *(name for name, value in fields.items() if value)}
     if "token" in has and has & {"user", "password"} and token_header.lower() == _AUTHORIZATION:
-        yield Problem(
-            "fields.token", "it would be sent in the same header as user and password; take one away"
-        )
+        yield Problem("fields.token", "uses the same header as user and password; remove one of them")
 
 
 def host_and_port(base_url: str) -> str:

@@ -111,9 +111,9 @@ class DeleteConnectionMutation(Mutation[None], frozen=True, tag=341):
                 f"schedule {id}" for id in users.schedules
             ]
             more = len(named[5:]) + users.others
-            if who := ", ".join(named[:5] + [f"{more} not named here"] * (more > 0)):
+            if who := ", ".join(named[:5] + [f"{more} more"] * (more > 0)):
                 raise Conflict(
-                    f"the connection {self.name} is used by {who}; change these first, or remove it with --force"
+                    f"the connection {self.name} is used by {who}; change these first, or delete it with --force"
                 )
         try:
             await leader.commands.propose(state.DeleteConnection(self.tenant, self.name))
@@ -141,8 +141,8 @@ class AllowConnectionMutation(Mutation[None], frozen=True, tag=342):
 
 def file_client_error(name: str) -> RequestInvalid:
     """Return the error for changing or testing a client from a node's `--http-clients` file."""
-    text = f"{name} is a named client in a node's --http-clients file, and is only listed here"
-    return RequestInvalid(f"{text}; change that file, or take another name", code="conflict", status=409)
+    text = f"{name} is defined in a node's --http-clients file, and is read-only here"
+    return RequestInvalid(f"{text}; change that file, or choose another name", code="conflict", status=409)
 
 
 def _reject_file_client(leader: Coordinator, tenant: str, name: str) -> None:

@@ -44,9 +44,9 @@ class PutConnection(Command, frozen=True, tag=340):
         if existing is not None and existing.stamp == self.connection.stamp:  # a retry
             return
         if self.instead_of != (existing.stamp if existing is not None else ""):
-            raise Refusal("conflict", f"the connection {self.name} was changed by somebody else; try again")
+            raise Refusal("conflict", f"the connection {self.name} was changed by another request; try again")
         if existing is None and vault.connections >= kept_connections_max:
-            text = f"the cluster has {vault.connections} connections; remove some"
+            text = f"the cluster has {vault.connections} connections; delete some"
             raise Refusal("overloaded", text, limit="kept_connections_max")
         values = {"connection": encode(self.connection)}
         if self.credentials is not None:
@@ -87,7 +87,7 @@ class AllowConnection(Command, frozen=True, tag=342):
         existing = _existing_connection(context, self.tenant, self.name)
         allowed = tuple(sorted({*existing.allowed, *self.add} - {*self.remove}))
         if len(allowed) > allowed_max:
-            text = f"{len(allowed)} addresses and folders would be allowed for {self.name}; take some back"
+            text = f"{len(allowed)} addresses and folders would be allowed for {self.name}; remove some"
             raise Refusal("overloaded", text, limit="allowed_max")
         if allowed != existing.allowed:
             changed = replace(existing, allowed=allowed, stamp=self.stamp)
@@ -101,7 +101,7 @@ class AllowConnection(Command, frozen=True, tag=342):
 def missing_connection_message(name: str) -> str:
     """Return the standard error message for an unknown connection."""
     return (
-        f"there is no connection {name[:100]}; `thaiyyal-node connections list` shows them, `set` makes one"
+        f"there is no connection {name[:100]}; see `thaiyyal-node connections list`, or create it with `set`"
     )
 
 
@@ -127,7 +127,7 @@ def _write(context: ApplyContext, tenant: str, name: str, values: dict[str, byte
         ("cluster", vault.connection_bytes.total(), all_connections_bytes_max, "all_connections_bytes_max"),
     ):
         if more > 0 and size + more > bytes_max:
-            text = f"the connections of the {whose} would have {size + more} bytes; remove some"
+            text = f"the connections of the {whose} would have {size + more} bytes; delete some"
             raise Refusal("overloaded", text, limit=limit)
     for kind, value in values.items():
         if value:

@@ -106,7 +106,7 @@ def merge_fields(
         name for name in changed if _changes_destination(name, before, fields, properties, secret_names)
     ]
     if redirecting and not problems:
-        text = f"give it again: with another {redirecting[0]} the kept one might be sent somewhere else"
+        text = f"enter it again: {redirecting[0]} has changed, so the stored secret could be sent to another server"
         problems += [Problem(f"fields.{name}", text, "secret_needed") for name in retained_secrets]
     if problems:
         raise validation_error(*problems[:50])
@@ -158,9 +158,7 @@ def _schema_problems(
     for problem in validate_against_schema({**schema, "required": required}, fields, "fields"):
         name = re.split(r"[.\[]", problem.path.removeprefix("fields."))[0]
         if name in secret_names and name in fields:
-            text = (
-                "this is not what the field takes; `thaiyyal-node connections types TYPE` says what that is"
-            )
+            text = "invalid value; `thaiyyal-node connections types TYPE` describes the field"
             yield Problem(f"fields.{name}", text)
         else:
             yield Problem(problem.path, problem.message)
@@ -169,14 +167,12 @@ def _schema_problems(
 def _password_in_url_problems(plain: Mapping[str, Any]) -> Iterator[Problem]:
     for name, value in plain.items():
         if any(isinstance(part, str) and _LOGIN_IN_URL.search(part) for part in walk_policy_json(value)):
-            text = (
-                "this field is shown to others, and its address holds a password; give that in a secret field"
-            )
+            text = "the URL contains a password, but others can see this field; put the password in a secret field"
             yield Problem(f"fields.{name[:100]}", text)
 
 
 def _short_secret_problems(secrets: Mapping[str, Any]) -> Iterator[Problem]:
     for name, value in secrets.items():
         if any(isinstance(part, str) and 0 < len(part) < PART_CHARS_MIN for part in walk_policy_json(value)):
-            text = f"a secret has {PART_CHARS_MIN} characters or more: a shorter one could not be kept out of results"
+            text = f"a secret needs at least {PART_CHARS_MIN} characters, so that it can be redacted from results"
             yield Problem(f"fields.{name}", text, "secret_too_short")

@@ -42,7 +42,7 @@ from node.json_fields import Doc, from_fields
 from node.pages import Page
 
 TAG: Final = "packages"
-TAG_ABOUT: Final = "Steps, connections and triggers that come as wheels"
+TAG_ABOUT: Final = "Integration packages: wheels with steps, connection types and triggers"
 
 UPLOAD_RETENTION_S: Final = 86_400.0
 """The retention time of an uploaded wheel that no package uses."""
@@ -83,7 +83,7 @@ async def list_packages(call: Call, *, limit: Limit = packages_max, cursor: Curs
     catalog = call.node.catalog
     cursor = cursor or "0"
     if not re.fullmatch("[0-9]{1,6}", cursor):
-        raise invalid_query("cursor", "is the `next_cursor` of the page before")
+        raise invalid_query("cursor", "must be the `next_cursor` of the previous page")
     end = int(cursor) + limit
     await catalog.refresh()
     rows, installed = catalog.rows, catalog.known
@@ -136,12 +136,12 @@ async def add_package(call: Call, body: PackageBody) -> Response[PackageResponse
 async def remove_package(
     call: Call,
     *,
-    drop_versions: Annotated[BooleanFlag, Doc("With the old versions of workflows that have it.")] = False,
+    drop_versions: Annotated[BooleanFlag, Doc("Also delete old workflow versions that use it.")] = False,
 ) -> None:
     """Remove an unused package version: `NAME==VERSION`, or `NAME` if it has only one version."""
     pins = await _matching_pins(call)
     if len(pins) > 1:
-        raise Conflict(f"there are several versions; say which one: {', '.join(pins[:10])}")
+        raise Conflict(f"several versions are installed; specify one: {', '.join(pins[:10])}")
     await call.call_leader(RemovePackageMutation(pins[0], drop_versions))
 
 
@@ -175,16 +175,18 @@ async def put_wheel(call: Call) -> UploadedWheel:
     call.query()
     file, payloads = call.parameters["file"], call.node.payloads
     if not re.fullmatch(_FILE, file):
-        raise invalid_value("file", "is the name of a wheel, such as acme-1.0.0-py3-none-any.whl")
+        raise invalid_value("file", "must be a wheel file name, such as acme-1.0.0-py3-none-any.whl")
     call.node.service(PackageService).check_may_add()
-    too_large = TooLarge(f"{file} has more than {wheel_bytes_max} bytes (limit: wheel_bytes_max)")
+    too_large = TooLarge(f"{file} is larger than {wheel_bytes_max} bytes (limit: wheel_bytes_max)")
     with (
         call.server.singleton(PayloadTransferLimits).uploads.reserve(),
         spool_files(payloads.spool, 1) as [path],
     ):
         size = await receive_to_file(call, path, wheel_bytes_max, too_large)
         if not size:
-            raise invalid_value("file", "the body is empty; send the wheel itself: with curl, -T FILE")
+            raise invalid_value(
+                "file", "the body is empty; send the wheel as the body, such as with `curl -T FILE`"
+            )
         sha256 = await asyncio.to_thread(sha256_of, path)
         reference = await payloads.keep(
             FileSource(path), tenant=CLUSTER, keep_s=UPLOAD_RETENTION_S, repair=True

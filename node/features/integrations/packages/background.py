@@ -63,12 +63,12 @@ class PackageService(BackgroundService):
         Raises `RequestInvalid`, `Conflict` or `Unavailable`.
         """
         if self.node.site.is_witness:
-            text = "a witness runs no code, so it cannot try a package: ask another node that may vote"
+            text = "a witness runs no code, so it cannot load a package: send the request to a voter"
             raise RequestInvalid(
                 f"{text} (`thaiyyal-node cluster members` shows them)", code="role_forbidden", status=403
             )
         if self.node.coordinator is None:
-            text = "a worker adds no packages: ask a node that may vote (`thaiyyal-node cluster members` shows them)"
+            text = "a worker cannot add packages: send the request to a voter (see `thaiyyal-node cluster members`)"
             raise RequestInvalid(text, code="role_forbidden", status=403)
         if self.node.level() < PACKAGES_LEVEL:
             raise level_not_reached_error(
@@ -84,7 +84,7 @@ class PackageService(BackgroundService):
         try:
             response = await self.node.calls.call(leader, MACHINES, b"", timeout_s=2 * _CALL_TIMEOUT_S)
         except ThaiyyalError as error:
-            raise Unavailable(f"the members could not be asked for their Pythons: {error.message}") from error
+            raise Unavailable(f"cannot get the Python versions of the members: {error.message}") from error
         return msgspec.msgpack.decode(response, type=ClusterMachines)
 
     async def _clean_up_after_restart(self) -> None:
@@ -103,7 +103,7 @@ class PackageService(BackgroundService):
         if self.node.site.is_witness:
             raise Unavailable("a witness has no packages")
         if self.node.level() < PACKAGES_LEVEL:  # the catalog would be empty, so every folder would be removed
-            raise Unavailable("this node has not heard of the cluster's feature level yet")
+            raise Unavailable("this node does not know the cluster's feature level yet")
         return await self.environments.sync()
 
     async def _on_sync(self, caller: str, changes: bytes) -> bytes:

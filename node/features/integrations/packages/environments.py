@@ -58,7 +58,7 @@ class PackageEnvironments:
         if environment.work is not None:
             await asyncio.wait([environment.work])
         if environment.problem or environment.path is None:
-            raise PackageNotUnpacked(f"this node lacks {pin}: {environment.problem}")
+            raise PackageNotUnpacked(f"{pin} is not installed on this node: {environment.problem}")
         return environment.path
 
     def unpacked(self) -> dict[str, list[Wheel]]:
@@ -121,11 +121,11 @@ class PackageEnvironments:
                 each.path = None
                 await self._forget(pin)
             each.path, each.wheels, each.problem = await self._folders.ensure_unpacked(wheels), wheels, ""
-            log.info("a package is ready", extra={"event": "packages.ready", "package": pin})
+            log.info("package installed", extra={"event": "packages.ready", "package": pin})
         except ThaiyyalError as error:
             if each.problem != error.message:
                 log.warning(
-                    "this node lacks a package",
+                    "cannot install a package on this node",
                     extra={"event": "packages.lacking", "package": pin, "reason": error.message},
                 )
             each.problem, each.failures = error.message, each.failures + 1
@@ -140,9 +140,7 @@ def _own_wheels(row: StoredPackage) -> list[Wheel]:
     try:
         return select_wheels(row.described.name, row.wheels, own_machine())
     except NoCompatibleBuild as error:
-        advice = (
-            "`thaiyyal-node integrations add` of the same version, while this node is up, adds wheels for it"
-        )
+        advice = "to add wheels for this node, run `thaiyyal-node integrations add` for the same version while it is up"
         raise PackageNotUnpacked(f"{error.message}; {advice}") from None
 
 

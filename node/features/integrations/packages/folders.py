@@ -121,19 +121,21 @@ class PackageFolders:
     def _disk_full_error(self) -> StorageFull:
         reserve = self._payloads.settings.disk_reserve_bytes >> 20
         return StorageFull(
-            f"the disk of the data directory has no room for the package beside the {reserve} MiB that are kept for "
-            "the log: make room"
+            f"the data directory's disk has no space for the package, apart from the {reserve} MiB reserved for "
+            "the log: free some disk space"
         )
 
     async def _fetch_verified(self, wheel: Wheel, path: Path) -> None:
         try:
-            reason = "" if await self.fetch(wheel.payload, path) == wheel.sha256 else "it has another hash"
+            reason = (
+                "" if await self.fetch(wheel.payload, path) == wheel.sha256 else "its hash does not match"
+            )
         except Unavailable as error:
             reason = error.message
         if reason:
             raise PackageNotUnpacked(
-                f"the stored {wheel.file} is damaged or out of reach ({reason[:300]}); if all voters are up, "
-                "`thaiyyal-node integrations add` with the same wheels mends it"
+                f"the stored {wheel.file} is corrupt or unavailable ({reason[:300]}); if all voters are up, "
+                "`thaiyyal-node integrations add` with the same wheels repairs it"
             )
 
     async def _unpack(self, folder: Path, wheels: Sequence[Path]) -> None:
@@ -149,4 +151,4 @@ class PackageFolders:
             raise self._disk_full_error()
         if status:
             last = stderr.rpartition("\n")[2]
-            raise PackageNotUnpacked(last[:500] or f"unpacking it ended with status {status}")
+            raise PackageNotUnpacked(last[:500] or f"unpacking failed with exit status {status}")

@@ -95,8 +95,8 @@ def wheels_for_machines(
     for each in uploaded:
         if wheels.get(each.file, each).sha256 != each.sha256:
             raise Conflict(
-                f"{pin} is there with another {each.file} (sha256 {wheels[each.file].sha256[:16]}…, this one has "
-                f"{each.sha256[:16]}…), and a version never changes: give it a new version, or remove it first"
+                f"{pin} already has a different {each.file} (sha256 {wheels[each.file].sha256[:16]}…, this one has "
+                f"{each.sha256[:16]}…), and versions are immutable: use a new version number, or delete it first"
             )
     offered = list((wheels | {each.file: each for each in uploaded}).values())
     for machine, nodes in machines.kinds:
@@ -111,11 +111,11 @@ def wheels_for_machines(
                 advice = (
                     ""
                     if len(machines.kinds) == 1
-                    else ", or with --partial (`partial`) by a node that it fits"
+                    else ", or use --partial (`partial`) through a compatible node"
                 )
                 raise invalid_package(
-                    f"{pin} cannot run on {', '.join(nodes[:5])}: {error.message}. Nothing is built on a node: add "
-                    f"it together with such a wheel{advice}"
+                    f"{pin} cannot run on {', '.join(nodes[:5])}: {error.message}. Nodes do not build wheels: add "
+                    f"it together with a compatible wheel{advice}"
                 ) from None
         for each in chosen:
             before = wheels[each.file].machines if each.file in wheels else ()
@@ -127,7 +127,9 @@ def _for_this_node(own: Wheel, wheels: Sequence[Wheel]) -> list[Wheel]:
     try:
         return select_wheels(own.name, wheels, own_machine())
     except NoCompatibleBuild as error:
-        raise invalid_package(f"this node cannot try the package: {error.message}; ask another one") from None
+        raise invalid_package(
+            f"this node cannot load the package: {error.message}; use another node"
+        ) from None
 
 
 async def _read_uploads(service: PackageService, uploaded: Sequence[WheelSent]) -> list[InspectedWheel]:
@@ -139,13 +141,13 @@ async def _read_uploads(service: PackageService, uploaded: Sequence[WheelSent]) 
                 if sha256 != each.sha256:
                     text = f"{each.file} has the sha256 {sha256}, not {each.sha256}"
                     raise invalid_package(
-                        f"{text}: it is another file than was meant; fetch it again from where you trust"
+                        f"{text}: it is not the expected file; download it again from a trusted source"
                     )
                 one = await asyncio.to_thread(
                     read_wheel, scratch / each.file, sha256=sha256, payload=each.payload
                 )
         except NotFound:
-            text = f"{each.file} is not stored (any more); upload it again"
+            text = f"{each.file} was not uploaded or has expired; upload it again"
             raise RequestInvalid(text, code="payload_unknown") from None
         except OSError as error:
             raise StorageFull(
@@ -180,7 +182,7 @@ async def _load_and_describe(service: PackageService, wheels: Sequence[Wheel]) -
             await service.folders.ensure_unpacked(wheels), name, version
         )
     except (HostFailed, PackageNotUnpacked) as error:
-        text = f"{name}=={version} was tried on {service.node.node_id}, and not added; correct this first"
+        text = f"{name}=={version} was not added, because it failed to load on {service.node.node_id}"
         raise invalid_package(f"{text}: {error.message}") from error
     return replace(described, name=name, version=version)
 
@@ -190,18 +192,18 @@ def _check_names(package: PackageDescription, step_types: Sequence[Mapping[str, 
     if not (package.steps or package.connections or package.triggers):
         text = f"{package.pin} has no step, connection or trigger"
         raise invalid_package(
-            f"{text}: its entry point {ENTRY_POINT_GROUP} has to name the module that defines them"
+            f"{text}: its entry point {ENTRY_POINT_GROUP} must name the module that defines them"
         )
     loaded = {each["name"] for each in step_types}
     for name in package.steps:
         if name == "task" or not (is_python(name, 1) and is_python(name, 2)):
-            raise invalid_package(f"the step type {name} is built in: call it otherwise, such as mine.{name}")
+            raise invalid_package(f"the step type {name} is built in: rename it, for example to mine.{name}")
         if name in loaded:
             raise invalid_package(
-                f"the step type {name} comes by --load already: call it otherwise, or stop loading that"
+                f"the step type {name} is already loaded with --load: rename it, or stop loading that module"
             )
     if "http" in package.connections:
-        raise invalid_package("the type of connection http is built in: call it otherwise")
+        raise invalid_package("the connection type http is built in: rename it")
 
 
 def _check_size(row: StoredPackage) -> None:
@@ -210,7 +212,7 @@ def _check_size(row: StoredPackage) -> None:
         "the wheels have", sum(each.size for each in row.wheels), "bytes", package_bytes_max=package_bytes_max
     )
     _check_limit(
-        "the package describes itself with",
+        "the package's description has",
         len(encode(row)),
         "bytes",
         described_bytes_max=described_bytes_max,
@@ -220,4 +222,6 @@ def _check_size(row: StoredPackage) -> None:
 def _check_limit(what: str, count: int, unit: str, **limit: int) -> None:
     [(name, maximum)] = limit.items()
     if count > maximum:
-        raise TooLarge(f"{what} {count} {unit}, and {maximum} are allowed (limit: {name}): split the package")
+        raise TooLarge(
+            f"{what} {count} {unit}, but the maximum is {maximum} (limit: {name}): split the package"
+        )

@@ -125,7 +125,7 @@ async def _drop_versions(leader: Coordinator, pin: str) -> None:
     for tenant, each in callers:
         raise Conflict(
             f"{pin} is needed by workflow {each.call.workflow_id}@{each.call.pin}{tenant_suffix(tenant)}, which "
-            f"{each.who} starts by its number: delete or end that first"
+            f"{each.who} refers to by version number: delete or stop that first"
         )
     for key in to_drop:
         await leader.commands.propose(state.DropVersionsWith(pin, key))

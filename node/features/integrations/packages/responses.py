@@ -45,7 +45,7 @@ class Machines(Struct, frozen=True):
     """The kinds of machine in the cluster."""
 
     machines: list[Machine]
-    unasked: Annotated[list[str], Doc("Members that are down, or did not answer.")]
+    unasked: Annotated[list[str], Doc("Members that are down, or did not respond.")]
 
 
 class PackageWheel(Struct, frozen=True):
@@ -71,7 +71,7 @@ class PackageDependent(Struct, frozen=True):
 class PackageDetails(Struct, frozen=True):
     """The fields of a package that lists omit."""
 
-    described: Annotated[Json, Doc("Its steps, connections and triggers, with their schemas.")]
+    described: Annotated[Json, Doc("The package's steps, connection types and triggers, with their schemas.")]
     versions: list[str]
     wheels: list[PackageWheel]
     needed_by: list[PackageDependent]

@@ -36,16 +36,16 @@ wheels_max: Final = 500
 described_bytes_max: Final = 768 * 1024
 """The size limit of one version's description of its steps and wheels, which every node holds in memory."""
 _NAMED_MAX: Final = 5
-_KIND_LABELS: Final = {"steps": "step type", "connections": "type of connection", "triggers": "trigger"}
+_KIND_LABELS: Final = {"steps": "step type", "connections": "connection type", "triggers": "trigger"}
 _REMEDIES: Final = {
     "labelled": "register the workflow with another version of the package and move its labels there, or "
     "`thaiyyal-node workflows delete` it",
-    "newest": "the newest version of a workflow always stays, so register a changed one without this package "
-    "(--hold will do)",
-    "schedule": "put the schedule again with another version of the package, or delete it",
-    "connection": "`thaiyyal-node connections delete` the connection",
-    "execution": "let executions end, or migrate or cancel them",
-    "old": "with --drop-versions (`drop_versions`) the old versions of workflows go with it, for good",
+    "newest": "a workflow's newest version is never deleted, so register a new one without this package "
+    "(it can be staged with --stage)",
+    "schedule": "save the schedule again with another version of the package, or delete it",
+    "connection": "delete the connection with `thaiyyal-node connections delete`",
+    "execution": "wait for the executions to end, or migrate or cancel them",
+    "old": "pass --drop-versions (`drop_versions`) to permanently delete the old workflow versions too",
 }
 
 
@@ -69,15 +69,17 @@ class AddPackage(Command, frozen=True, tag=330):
         state, pin = context.state, self.row.described.pin
         existing = state.packages.get(pin)
         if (existing.revision if existing else "") not in (self.replaces, self.row.revision):
-            raise Refusal("conflict", f"{pin} was added or removed meanwhile: add it again")
+            raise Refusal("conflict", f"{pin} was added or deleted concurrently: add it again")
         if existing is None and len(state.packages) >= packages_max:
-            text = f"the cluster has {packages_max} packages (limit: packages_max): remove a version that nothing needs"
+            text = f"the cluster has {packages_max} packages (limit: packages_max): delete an unused version"
             raise Refusal("conflict", text)
         self._check_names(state)
         for wheel in self.row.wheels:
             payload = state.payloads.rows.get(bytes.fromhex(wheel.payload))
             if payload is None or not payload.stored or payload.tenant != CLUSTER:
-                raise Refusal("payload_unknown", f"{wheel.file} is not stored (any more); upload it again")
+                raise Refusal(
+                    "payload_unknown", f"{wheel.file} was not uploaded or has expired; upload it again"
+                )
         state.payloads.load_references(self.row.payloads)
         if existing is None:
             state.packages[pin] = replace(self.row, added_at=context.now)
@@ -92,7 +94,7 @@ class AddPackage(Command, frozen=True, tag=330):
             for kind in KINDS if other.name != new.name else ():
                 if both := getattr(new, kind).keys() & getattr(other, kind).keys():
                     text = f"the {_KIND_LABELS[kind]} {min(both)} belongs to {pin}"
-                    raise Refusal("conflict", f"{text}: rename it in {new.name}, or remove that package")
+                    raise Refusal("conflict", f"{text}: rename it in {new.name}, or delete that package")
 
     def audit_description(self) -> AuditDescription:
         package = self.row.described

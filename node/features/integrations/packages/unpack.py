@@ -32,7 +32,7 @@ def unpack(folder: Path, reserve_bytes: int, wheels: Sequence[Path]) -> None:
             with zipfile.ZipFile(wheel) as archive:
                 needed = 2 * sum(each.file_size for each in archive.infolist())  # doubled for the bytecode
                 if shutil.disk_usage(folder).free - needed < reserve_bytes:
-                    raise OSError(errno.ENOSPC, f"the disk has no room for {needed} bytes more")
+                    raise OSError(errno.ENOSPC, f"the disk does not have {needed} bytes of free space")
                 install(WheelFile(archive), destination, {"INSTALLER": b"thaiyyal-node\n"})
         except Exception as error:  # installer's errors have no common base class
             if is_disk_full(error):

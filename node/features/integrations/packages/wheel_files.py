@@ -50,7 +50,9 @@ def read_wheel(path: Path, *, sha256: str, payload: str) -> InspectedWheel:
         configparser.Error,
     ) as error:
         reason = " ".join(str(error).split())[:300]
-        raise invalid_package(f"{path.name} is no usable wheel: {reason}; build or fetch it again") from None
+        raise invalid_package(
+            f"{path.name} is not a valid wheel: {reason}; build or download it again"
+        ) from None
 
 
 def find_package_wheel(read: Sequence[InspectedWheel], name: str | None) -> Wheel:
@@ -73,12 +75,12 @@ def find_package_wheel(read: Sequence[InspectedWheel], name: str | None) -> Whee
     if not pins:
         raise invalid_package(
             f"no wheel{f' of {name}' if name else ''} has the entry point "
-            f"{ENTRY_POINT_GROUP}, so this is no step package; "
-            "`thaiyyal-node integrations create` writes one that has it"
+            f"{ENTRY_POINT_GROUP}, so this is not an integration; "
+            "`thaiyyal-node integrations create` generates a valid one"
         )
     if len(pins) > 1:
         raise invalid_package(
-            f"these are several packages ({', '.join(pins[:10])}): name one (`integrations add NAME --find-links DIR`)"
+            f"found several packages ({', '.join(pins[:10])}): choose one (`integrations add NAME --find-links DIR`)"
         )
     return found[0]
 
@@ -91,27 +93,29 @@ def invalid_package(text: str) -> RequestInvalid:
 def _read(path: Path, archive: zipfile.ZipFile, sha256: str, payload: str) -> InspectedWheel:
     name, version, _, _ = parse_wheel_filename(path.name)
     if " " in path.name:
-        raise ValueError("its name tells which machines it fits, and was changed, as by a second download")
+        raise ValueError(
+            "its file name, which encodes its platform, was changed, for example by a repeated download"
+        )
     entries = archive.infolist()
     for each in entries:
         if {"", ".."} & set(each.filename.removesuffix("/").split("/")):
-            raise ValueError(f"its file {each.filename[:200]!r} leads out of its folder")
+            raise ValueError(f"its file {each.filename[:200]!r} has a path outside the wheel")
         # other methods decompress without a size limit
         if each.compress_type not in (
             zipfile.ZIP_STORED,
             zipfile.ZIP_DEFLATED,
         ):
-            raise ValueError("it is compressed by another method than deflate")
+            raise ValueError("it uses a compression method other than deflate")
     folders = {top for each in entries if (top := each.filename.partition("/")[0]).endswith(".dist-info")}
     if len(folders) != 1:
-        raise ValueError(f"it has {len(folders)} folders .dist-info, and needs one")
+        raise ValueError(f"it has {len(folders)} .dist-info folders instead of one")
     [folder] = folders
     metadata = HeaderParser().parsestr(_read_text(archive, f"{folder}/METADATA"))
     if (
         canonicalize_name(metadata.get("Name", ""), validate=True) != name
         or Version(metadata.get("Version", "")) != version
     ):
-        raise ValueError(f"its METADATA is that of {metadata['Name']} {metadata['Version']}")
+        raise ValueError(f"its METADATA describes {metadata['Name']} {metadata['Version']}")
     requires = tuple(str(parse_requirement(each)) for each in metadata.get_all("Requires-Dist", ()))
     python = str(SpecifierSet(metadata.get("Requires-Python", "")))
     licences = [
@@ -141,5 +145,5 @@ def _read_text(archive: zipfile.ZipFile, name: str) -> str:
     with archive.open(name) as file:
         content = file.read(_TEXT_BYTES_MAX + 1)
     if len(content) > _TEXT_BYTES_MAX:
-        raise ValueError(f"{name} has more than {_TEXT_BYTES_MAX} bytes")
+        raise ValueError(f"{name} is larger than {_TEXT_BYTES_MAX} bytes")
     return content.decode(errors="replace")

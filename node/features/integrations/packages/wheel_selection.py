@@ -70,7 +70,7 @@ def _follow_requirements(
         ]
         if not allowed:
             has = (
-                f"and the wheels have {candidates[0].version}"
+                f"but the wheels have {candidates[0].version}"
                 if candidates
                 else "which is not among the wheels"
             )
@@ -97,7 +97,7 @@ def _best(wheels: list[Wheel], machine: MachineKind, preferred_machine: str) -> 
     fitting = [each for each in running if machine.supports(each.file)]
     if not fitting:
         raise NoCompatibleBuild(
-            f"{first.name} {first.version} has no build for {machine.name} (there is {first.file})"
+            f"{first.name} {first.version} has no build for {machine.name} (found {first.file})"
         )
     return max(
         fitting,
@@ -119,4 +119,4 @@ def _required(wheel: Wheel, machine: MachineKind, extra: str) -> list[Requiremen
             if not each.marker or each.marker.evaluate(markers)
         ]
     except (ValueError, KeyError) as error:
-        raise NoCompatibleBuild(f"a requirement of {wheel.file} cannot be judged: {error}") from None
+        raise NoCompatibleBuild(f"a requirement of {wheel.file} cannot be evaluated: {error}") from None

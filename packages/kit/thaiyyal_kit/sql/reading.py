@@ -17,10 +17,10 @@ class Rows(TypedDict):
     """The answer to a query.
 
     Attributes:
-        rows: An object for each row.
-        columns: Their names, also where there is no row.
-        count: How many rows are here.
-        next: The `after` of the next page; null on the last.
+        rows: The rows, each as an object.
+        columns: The column names, even if there are no rows.
+        count: The number of rows on this page.
+        next: The `after` value for the next page, or null on the last page.
     """
 
     rows: list[dict[str, Any]]
@@ -86,7 +86,7 @@ async def query(
         return page
     if limit or after:
         raise invalid(
-            'pages need columns that tell the rows apart, as in "order_by": ["id"]; or write LIMIT in sql'
+            'pagination needs columns that identify each row, as in "order_by": ["id"]; or write LIMIT in sql'
         )
     answer = Answer()
     await pool.read(Call(statement, values, answer))
@@ -127,7 +127,7 @@ async def _page(pool: Pool, source: str, values: Row, order: Order, limit: int, 
         or packed(following) == after
         or await _is_shared(pool, source, values, order, following)
     ):
-        raise invalid(f"two rows have the same {names}: add a column to order_by that tells them apart")
+        raise invalid(f"two rows have the same {names}: add a column to order_by that distinguishes them")
     nulls = " or ".join(f"{pool.dialect.named(name)} is null" for name in order.columns)
     if following and not after and await pool.ask(f"select 1 from {source} where {nulls} limit 1", **values):
         raise invalid(f"a row has null in {names}, and would be on no page: order by columns without null")

@@ -52,7 +52,7 @@ class Rising:
 def no_column(table: str, column: str, columns: list[str]) -> StepFailed:
     text = f"{table} has no column {column}; it has {', '.join(columns)}"
     if not columns:
-        text = f"there is no table {table} that this user sees; upper and lower case count"
+        text = f"there is no table {table} that this user can see; names are case-sensitive"
     return StepFailed(text, code="not_found", retryable=False)
 
 
@@ -159,7 +159,7 @@ class Follower:
                 first = datetime.fromisoformat(begin) if self._rising.is_time else int(begin)
             except ValueError:
                 example = "2026-01-31T08:00:00Z" if self._rising.is_time else "1000"
-                text = f"cannot begin at {begin!r}: say earliest, latest, or a first value such as {example}"
+                text = f"cannot begin at {begin!r}: use earliest, latest, or a first value such as {example}"
                 raise invalid(text) from None
             self._key, self._including = [first], True
 
@@ -172,5 +172,5 @@ class Follower:
         self._including = sign == ">="
         if self._position() != position:
             raise invalid(
-                f"the position is one in {table} by {', '.join(columns)}: say where the trigger is to begin"
+                f"the stored position is for {table} by {', '.join(columns)}: set a new start position"
             )

@@ -63,7 +63,7 @@ class Dialect:
 
     def named(self, name: str) -> str:
         if not name or "\0" in name:
-            raise invalid(f"{name!r} is no name of a table or a column")
+            raise invalid(f"{name!r} is not a valid table or column name")
         return self.quote + name.replace(self.quote, 2 * self.quote) + self.quote
 
     def table(self, name: str) -> str:
@@ -90,7 +90,7 @@ class Dialect:
 def read(sql: str, dialect: Dialect, *, whole: bool = False) -> tuple[Statement, ...]:
     """Split SQL into one or more statements, or treat it as one if `whole` is set. Raises StepFailed."""
     if len(sql) > sql_chars_max or "\0" in sql:
-        raise invalid("sql is longer than 1 MiB, or has a character NUL: give values as parameters")
+        raise invalid("sql is longer than 1 MiB, or has a NUL character: give values as parameters")
     found = tuple(_statements(sql, dialect, whole))
     if not found:
         raise invalid("sql has no statement")
@@ -112,7 +112,9 @@ def _statements(sql: str, dialect: Dialect, whole: bool) -> Iterator[Statement]:
             names.append(text[2:-2])
             at = token.end()
         elif kind == "quoted" and (inside := _PLACE.search(text)):
-            raise invalid(f"{inside[0]} stands between quotes: leave them out, a parameter is a whole value")
+            raise invalid(
+                f"{inside[0]} is inside quotes: remove them, because a parameter is a complete value"
+            )
         elif kind == "end" and (
             not text or (not whole and dialect.is_complete(sql[start : token.end()], words))
         ):

@@ -32,13 +32,13 @@ Plan = list[tuple[Statement, Sequence[Mapping[str, Any]]]]
 
 
 class Written(TypedDict):
-    """What was done.
+    """The result of a write.
 
     Attributes:
-        count: How many rows were inserted, updated or deleted.
-        counts: The same for each statement.
-        rows: Those of the last statement that gives rows, as with RETURNING.
-        last_id: MySQL and SQLite: the id that the last INSERT has made.
+        count: The number of rows that were inserted, updated or deleted.
+        counts: The number of affected rows for each statement.
+        rows: The rows of the last statement that returned any, for example with RETURNING.
+        last_id: The ID that the last INSERT generated (MySQL and SQLite only).
     """
 
     count: int
@@ -130,8 +130,8 @@ class Writer:
                 raise
             create = "; ".join(self._dialect.create_keys).format(self._table)
             raise Refused(
-                f"the table {self._table}, by which repeated writes are recognised, cannot be used: {error.message}. "
-                f"Have it made, and grant select, insert, update and delete on it: {create}",
+                f"the table {self._table}, which stores idempotency keys, cannot be used: {error.message}. "
+                f"Create it, and grant select, insert, update and delete on it: {create}",
                 "permission_denied",
             ) from error
         return claim.answer.changed == 1
@@ -168,7 +168,9 @@ class Writer:
         await session.run([find, self._pool.call("rollback")])
         found = find.answer.rows[0] if find.answer.rows else find.answer.following
         if found is None or found["result"] is None:
-            text = "an earlier attempt has committed a part of its work, as a procedure may: look at the database"
+            text = (
+                "an earlier attempt has committed a part of its work, as a procedure can: check the database"
+            )
             raise StepFailed(text, code="outcome_unknown", retryable=False)
         return cast(Written, unpacked(found["result"]))
 
@@ -210,7 +212,7 @@ def _plan(dialect: Dialect, sql: str, parameters: Row, rows: list[Row] | None) -
         is_once = rows is None or parameters.keys() >= set(statement.names)
         plan.append((statement, [parameters] if is_once else each_row))
     if sum(len(values) for _, values in plan) > calls_max:
-        raise invalid(f"statements times rows are more than {calls_max:,}: write in parts")
+        raise invalid(f"the number of statements times rows exceeds {calls_max:,}: write in parts")
     if rows and not any(values is each_row for _, values in plan):
         raise invalid("no statement uses rows: write their fields as %(name)s")
     for statement, values in plan:

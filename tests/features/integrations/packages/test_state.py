@@ -75,7 +75,7 @@ def test_a_taken_name_a_concurrent_change_and_too_many_packages_are_rejected(mon
     row = uploaded(machine)
     machine.do(AddPackage(row, ""))
     assert refusal(machine, AddPackage(uploaded(machine, "other"), "")) == transcribed("acme.do", "acme==1")
-    assert "meanwhile" in refusal(machine, AddPackage(replace(row, revision="r2"), ""))
+    assert "concurrently" in refusal(machine, AddPackage(replace(row, revision="r2"), ""))
     assert not refusal(machine, AddPackage(uploaded(machine, version="2"), ""))
     assert "packages_max" in refusal(machine, AddPackage(uploaded(machine, version="3"), ""))
     assert not refusal(machine, AddPackage(replace(row, revision="r2"), "r1"))
