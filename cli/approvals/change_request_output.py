@@ -18,14 +18,14 @@ from thaiyyal.api.approvals.decisions import ChangeRequest
 from thaiyyal.client import ApprovalRequired
 
 _OPERATION_PHRASES: Final = {
-    "grantRole": "asks for a role",
+    "grantRole": "requests a role",
     "putRules": "changes the rules",
     "putClusterRules": "changes the rules of all tenants",
-    "newDataKey": "makes a data key",
-    "newLinkKey": "makes a link key",
+    "newDataKey": "rotates a data key",
+    "newLinkKey": "rotates the link key",
     "rollBackWorkflow": "rolls back",
-    "holdRelease": "holds the release of",
-    "goOnWithRelease": "goes on with the release of",
+    "holdRelease": "pauses the release of",
+    "goOnWithRelease": "resumes the release of",
     "putWorkflowLabel": "moves a label of",
     "deleteWorkflowLabel": "deletes a label of",
     "originalSave": "registers",
@@ -53,20 +53,20 @@ def pending_approval_text(error: ApprovalRequired) -> str:
 def print_pending_approval(error: ApprovalRequired, *, before: str = "") -> None:
     """Print the pending approval on standard error, after the reason why `--urgent` was rejected, if any."""
     if error.not_urgent:
-        click.echo(f"{before}it cannot go ahead: {one_line(error.not_urgent)}", err=True)
+        click.echo(f"{before}it cannot proceed before approval: {one_line(error.not_urgent)}", err=True)
     click.echo(before + pending_approval_text(error), err=True)
 
 
 def next_steps_text(error: ApprovalRequired) -> str:
     """Return instructions for the requester on how to wait for the request or withdraw it."""
     then = (
-        "It is not kept: when they have agreed, run the same command again, within a day."
+        "The request is not stored. After the approval, run the same command again within a day."
         if error.send_again
-        else "It is done when they agree."
+        else "It runs automatically once it is approved."
     )
     return (
-        f"{then} Wait for that: thaiyyal-node approvals wait {error.request}\n"
-        f"Take it back: thaiyyal-node approvals withdraw {error.request}"
+        f"{then} To wait: thaiyyal-node approvals wait {error.request}\n"
+        f"To withdraw it: thaiyyal-node approvals withdraw {error.request}"
     )
 
 
@@ -77,7 +77,7 @@ def still_open_text(error: ApprovalRequired) -> str:
 
 def approval_due_text(decision: ChangeRequest) -> str:
     """Describe an urgent call that has been executed and still needs approval."""
-    return f"done, and needs the agreement of {required_approvers_text(decision)}"
+    return f"executed, but still needs the approval of {required_approvers_text(decision)}"
 
 
 def required_approvers_text(decision: ChangeRequest) -> str:
@@ -139,7 +139,7 @@ def change_text(decision: ChangeRequest) -> str:
     if move := decision.raw.get("move"):
         steps = f", {_steps_changed(move['before'] or {}, move['after'])}" if move["after"] else ""
         return _move_text(move) + steps
-    return "only a dry run" if body.get("dry_run") is True else ""
+    return "dry run only" if body.get("dry_run") is True else ""
 
 
 def _move_text(move: Mapping[str, Any]) -> str:
@@ -185,8 +185,10 @@ def _steps_changed(before: Mapping[str, Any], after: Mapping[str, Any]) -> str:
         "changed": sum(new[id] != old[id] for id in new.keys() & old.keys()),
     }
     parts = [f"{count} step{'' if count == 1 else 's'} {what}" for what, count in counts.items() if count]
-    text = ", ".join(parts) or "its steps are the same"
-    return f"changes what is marked; {text}" if describe_classification_changes(before, after) else text
+    text = ", ".join(parts) or "no step changes"
+    return (
+        f"changes the data classification; {text}" if describe_classification_changes(before, after) else text
+    )
 
 
 def _steps_of(workflow: Mapping[str, Any]) -> dict[str, Any]:
@@ -257,7 +259,7 @@ def _align_fields(
 
 def _diff_lines(what: str, request: str, before: Any, after: Any) -> list[str]:
     lines = list(unified_diff(_lines(before), _lines(after), what, request, lineterm=""))
-    return lines or ["it is the same as what is there"]
+    return lines or ["no difference from the current state"]
 
 
 def _lines(value: Any) -> list[str]:

@@ -20,11 +20,11 @@ from thaiyyal.files import File
 _LINES_MAX: Final = 60
 """The most lines printed for one value. `--json` shows the whole value."""
 _CONVERSATION_PHRASES: Final = {
-    "asked_back": "{by} asked back",
+    "asked_back": "{by} asked a question",
     "replied": "{by} replied",
-    "handed_on": "{by} handed it on to {to}",
-    "escalated": "it went to {to}, too",
-    "reminded": "a reminder went out",
+    "handed_on": "{by} delegated it to {to}",
+    "escalated": "escalated to {to}",
+    "reminded": "a reminder was sent",
 }
 
 
@@ -45,7 +45,7 @@ def print_approval(approval: ApprovalDetails) -> None:
     if approval.may_answer:
         note(f"answer with: {answer_command_text(approval)}")
     elif approval.status == "waiting" and not approval.may_reply:
-        note(f"you cannot answer it: {escape_invisible(approval.why_not or 'others decide')}")
+        note(f"you cannot answer it: {escape_invisible(approval.why_not or 'you are not an approver')}")
 
 
 def _rows(approval: ApprovalDetails) -> Iterator[tuple[str, list[str]]]:
@@ -53,7 +53,7 @@ def _rows(approval: ApprovalDetails) -> Iterator[tuple[str, list[str]]]:
         by = f" by {approval.workflow_id}" if approval.workflow_id else ""
         yield "asked", [f"{age_text(approval.since)}{by}"]
     if approval.status == "waiting":
-        who = ", ".join(approval.approvers) or "whoever may send signals"
+        who = ", ".join(approval.approvers) or "anyone who may send signals"
         until = f", until {local_time_text(approval.until)}" if approval.until else ""
         yield "waits for", [f"{approval.needed} of {who}{until}" if approval.needed > 1 else f"{who}{until}"]
     yield "text", (approval.text or "").splitlines()
@@ -101,7 +101,7 @@ def _field_text(name: str, field: Mapping[str, Any]) -> str:
     about = [
         "file" if field.get("type") == "bytes" else field.get("type") or "any",
         field.get("format") in ("date", "datetime") and field["format"],
-        field.get("choices") and f"of {json_text(field['choices'])}",
+        field.get("choices") and f"one of {json_text(field['choices'])}",
         field.get("required") and "required",
         when and f"required when {when if isinstance(when, str) else ' or '.join(when)}",
         field.get("default") is not None and f"default {json_text(field['default'], file=_file_text)}",
@@ -143,7 +143,7 @@ class ApprovalInput(NamedTuple):
         comment = {"comment": self.comment} if self.comment else {}
         for option, given in (("--file", self.files), ("--comment", comment)):
             if (twice := next((name for name in given if name in fields), None)) is not None:
-                raise click.UsageError(f"{twice!r} is given by --field and by {option}")
+                raise click.UsageError(f"{twice!r} is given with both --field and {option}")
             fields = {**fields, **given}
         return fields
 
@@ -168,7 +168,7 @@ async def submit_answer(client: Client, id: str, choice: str, given: ApprovalInp
     approval = approval or await client.approvals.details(id)  # Raises the node's own error.
     if choice not in (approval.choices or DEFAULT_CHOICES):
         raise click.UsageError(
-            f"{choice!r} is none of its choices; answer with: {answer_command_text(approval)}"
+            f"{choice!r} is not one of the choices; answer with: {answer_command_text(approval)}"
         )
     try:
         execution = await client.approvals.decide(approval, choice, given.fields(approval.form))
@@ -176,7 +176,7 @@ async def submit_answer(client: Client, id: str, choice: str, given: ApprovalInp
         names = dict.fromkeys(each["path"] for each in error.problems if each["path"] in approval.form)
         if names:
             error.what_to_do = (
-                f"Give {' '.join(option_for(approval, name) for name in names)}; the step waits on."
+                f"Give {' '.join(option_for(approval, name) for name in names)}. The step is still waiting."
             )
         raise
     waits = approval.needed > 1 and approval.signal in execution.raw["signal"]["waits"]
@@ -197,4 +197,4 @@ async def _answer_by_signal(
 
 
 def _describe_outcome(answer: Mapping[str, Any], *, waits: bool) -> str:
-    return f"{verdict_text(answer)}{', and waits for more decisions' if waits else ''}"
+    return f"{verdict_text(answer)}{'; more approvals are needed' if waits else ''}"

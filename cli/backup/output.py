@@ -61,20 +61,20 @@ def print_summary(
     click.echo(
         f"{_summary_line(file, summary)}: {summary.executions_live} live "
         f"and {summary.executions_ended} ended executions, "
-        f"{summary.workflows} workflows; sound"
+        f"{summary.workflows} workflows; verified"
     )
     if keys:
-        click.echo(f"{_summary_line(*keys)}: the keys of marked data; sound")
+        click.echo(f"{_summary_line(*keys)}: the keys for personal data; verified")
     if left_out := summary.header.audit_left_out:
         note(
-            f"warning: {left_out} records of the audit log are in segments that no archive had, and not in this file; "
-            "`cluster backup --with-audit` has them"
+            f"warning: {left_out} audit records are neither archived nor in this file; "
+            "`cluster backup --with-audit` includes them"
         )
 
 
 def _summary_line(file: Path, summary: Any) -> str:
     return (
-        f"{file}: {size_text(summary.size)}, of {creation_time(summary):%F %T} "
+        f"{file}: {size_text(summary.size)}, created {creation_time(summary):%F %T} "
         f"UTC at entry {summary.header.applied_index}"
     )
 

@@ -66,7 +66,7 @@ def rows_with_capabilities(
     """Return (columns, rows) with the sandbox and reserved-resources columns inserted at index `at`."""
     words = {True: "yes", False: "no", None: ""}
     rows = zip(members, member_rows(members, here), strict=True)
-    columns = [*MEMBER_COLUMNS[:at], "WALLS", "RESERVED", *MEMBER_COLUMNS[at:]]
+    columns = [*MEMBER_COLUMNS[:at], "SANDBOX", "RESERVED", *MEMBER_COLUMNS[at:]]
     return columns, [
         (*row[:at], words[member.has_walls], reserved_text(member), *row[at:]) for member, row in rows
     ]
@@ -91,7 +91,7 @@ def missing_sandbox_lines(members: Sequence[Member]) -> list[str]:
         if member.has_walls is False and member.slots:
             by_reason.setdefault(member.why_no_walls, []).append(short[member.id])
     return [
-        f"no walls on {', '.join(ids[:5])}{f' and {len(ids) - 5} more' if len(ids) > 5 else ''}: {reason}"
+        f"no sandbox on {', '.join(ids[:5])}{f' and {len(ids) - 5} more' if len(ids) > 5 else ''}: {reason}"
         for reason, ids in by_reason.items()
     ]
 
@@ -118,9 +118,9 @@ def limits_lines(members: Sequence[Member]) -> list[str]:
         if member.limits is not None:
             by_why.setdefault(one_line(member.why_watched), []).append(short[member.id])
     return [
-        f"watched on {abbreviate_list(ids)}: {why}"
+        f"enforced by polling on {abbreviate_list(ids)}: {why}"
         if why
-        else f"held by the kernel on {abbreviate_list(ids)}"
+        else f"enforced by the kernel on {abbreviate_list(ids)}"
         for why, ids in sorted(by_why.items())
     ]
 
@@ -161,15 +161,15 @@ def fault_tolerance_line(cluster: Cluster) -> str:
     """Describe how many voter losses the cluster tolerates, and what the autopilot is waiting for."""
     if cluster.leader_id is None:
         return cluster.next or (
-            f"no leader: {cluster.voters_live} of {cluster.voters} voters are seen, a majority of them has to reach "
+            f"no leader: {cluster.voters_live} of {cluster.voters} voters are visible, but a majority must reach "
             "each other"
         )
     voters = f"{cluster.voters_live} of {cluster.voters} voters live"
     losses = max(0, cluster.losses_survived)
     if cluster.losses_survived < 0:
-        text = f"no majority: {voters}; nothing can be decided until another one is back"
+        text = f"no majority: {voters}; nothing can be written until another voter returns"
     elif losses == 0:
-        text = f"survives no loss of a voter ({voters})"
+        text = f"cannot survive the loss of a voter ({voters})"
     else:
         text = f"survives the loss of {losses} voter{'s' if losses > 1 else ''} ({voters})"
     if cluster.next:

@@ -31,5 +31,7 @@ def region_tolerance_warning(members: Sequence[Member], departing: Member) -> st
     names = sorted(fatal(departing.id) - fatal(""))
     worse = " or ".join(name_text(name) if name else "the unnamed region" for name in names)
     return (
-        f"Until its vote is placed anew, the cluster does not survive the loss of {worse}. " if worse else ""
+        f"Until another node takes over its vote, the cluster does not survive the loss of {worse}. "
+        if worse
+        else ""
     )

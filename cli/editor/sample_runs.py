@@ -68,7 +68,7 @@ def print_verdict(verdict: SampleVerdict) -> None:
     if rows:
         console.print(plain_table(("STEP", "FROM", "PORT", "RESULT"), rows))
     if verdict.steps_total > len(rows):
-        note(f"{verdict.steps_total - len(rows)} more; --json has them")
+        note(f"{verdict.steps_total - len(rows)} more; use --json to see all")
     if verdict.unused and verdict.status == "completed":
         note(
             one_line(
@@ -82,7 +82,7 @@ def print_verdict(verdict: SampleVerdict) -> None:
     for each in verdict.differences:
         click.echo(one_line(f"{each['place']}: {each['message']}"))
     word = ("passed", "green") if verdict.passed else ("not passed", "red")
-    console.print(Text.assemble(word, f"  trial {verdict.id}" if verdict.id else "", "; nothing was sent"))
+    console.print(Text.assemble(word, f"  test run {verdict.id}" if verdict.id else "", "; nothing was sent"))
 
 
 def _row(step: Mapping[str, Any]) -> tuple[str, ...]:

@@ -41,7 +41,7 @@ def read_document(path: str) -> DocumentFile:
     end = len(text.rstrip(_BLANK))
     if not end:
         raise InvalidDocumentFile(
-            path, "it is empty; a GraphQL document is such as { queues { name } }", None
+            path, "the file is empty; it needs a GraphQL document, such as { queues { name } }", None
         )
     last_line_end = re.match(r"[ \t]*\n?", text[end:])
     assert last_line_end is not None

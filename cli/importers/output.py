@@ -45,16 +45,16 @@ def _check_targets(texts: list[tuple[Path, str]], folder: Path, source: Path | N
     inside, others = Path(os.path.realpath(folder)), []
     for path, text in texts:
         if not Path(os.path.realpath(path)).is_relative_to(inside):
-            raise exits.Stop(one_line(f"{path} leads out of {folder}: name another --output"), exits.USAGE)
+            raise exits.Stop(one_line(f"{path} is outside {folder}; choose another --output"), exits.USAGE)
         if not path.exists():
             continue
         if source is not None and path.samefile(source):
-            raise exits.Stop(f"{path} is the file that is imported: name another --output", exits.USAGE)
+            raise exits.Stop(f"{path} is the file being imported; choose another --output", exits.USAGE)
         if not force and path.read_bytes() != text.encode(errors="replace"):
             others.append(str(path))
     if others:
-        which = f"{others[0]} is" if len(others) == 1 else f"{others[0]} and {len(others) - 1} more are"
-        text = f"{which} there already, and nothing was written: name another --output, or write over it with --force"
+        which = f"{others[0]} exists" if len(others) == 1 else f"{others[0]} and {len(others) - 1} more exist"
+        text = f"{which} already, so nothing was written; choose another --output, or overwrite with --force"
         raise exits.Stop(text, exits.USAGE)
 
 
@@ -85,7 +85,7 @@ def _lines(imported: ImportResult, file: str, folder: Path, written: list[Path])
             yield from (f"  {', '.join(names)}", f"    {how}")
     yield from ("", "Written", *(f"  {path}" for path in written), "", "Next")
     if not imported.is_complete:
-        yield "  Put something in the place of what is not carried over. Its steps fail; `_source` has what they were."
+        yield "  Replace the steps that were not carried over, because they fail. `_source` has their originals."
     for kind in ("package", "connection", "secret", "workflow"):
         for needed in imported.to_make:
             if needed.kind == kind:
@@ -102,17 +102,19 @@ def _lines(imported: ImportResult, file: str, folder: Path, written: list[Path])
 def _setup_instruction(needed: ImportPrerequisite, imported: ImportResult, folder: Path) -> str:
     name = needed.name
     if needed.kind == "package" and f"{name}/pyproject.toml" in imported.files:
-        return f"{_command('packages', 'add', str(folder / name))}   # When its stubs are filled in."
+        return (
+            f"{_command('integrations', 'add', str(folder / name))}   # After you have implemented its stubs."
+        )
     if needed.kind == "secret":
-        command = _command("secret", "set", name)
+        command = _command("secrets", "set", name)
     elif needed.kind == "connection" and needed.type:
         command = _command("connections", "set", name, "--type", needed.type)
     elif needed.kind == "package":
-        command = _command("packages", "add", name)
+        command = _command("integrations", "add", name)
     elif needed.kind in ("schedule", "trigger") and schedule_path(name) in imported.files:
-        return _command("schedules", "put", name, str(folder / schedule_path(name)))
+        return _command("schedules", "set", name, str(folder / schedule_path(name)))
     else:
-        return f"  Make the {needed.kind} {name}. {needed.about}"
+        return f"  Create the {needed.kind} {name}. {needed.about}"
     return f"{command}   # {needed.about}"
 
 

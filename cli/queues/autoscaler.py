@@ -109,7 +109,7 @@ class FleetController:
         for worker in actions.undrain:
             await client.cluster.drain(worker, on=False)
             self.leaving.discard(worker)
-            log_action(f"worker {worker} is wanted again")
+            log_action(f"worker {worker} is needed again")
         for worker in actions.drain:
             self.leaving.add(worker)
             try:
@@ -155,14 +155,16 @@ class Autoscaler:
             demand, members = await asyncio.gather(client.autoscale(self._queue), client.cluster.members())
         except ClientError as error:
             self._scaler.update(now, None)
-            self._report_problem(f"no answer, so nothing changes: {error}")
+            self._report_problem(f"no response from the cluster, so nothing changes: {error}")
             return
         load = demand["queues"][self._queue] if self._queue is not None else demand["total"]
         mine = self._controller.own_members(client, members)
         before = self._scaler.number
         wanted = self._scaler.update(now, load["load"], self._capacity(load, mine))
         if wanted != before:
-            log_action(f"load {load['load']:.1f}, {load['backlog']} tasks wait: {before} -> {wanted} workers")
+            log_action(
+                f"load {load['load']:.1f}, {load['backlog']} tasks waiting: {before} -> {wanted} workers"
+            )
         try:
             await self._controller.apply(
                 client, members, plan_scaling(wanted, self._fleet.count, mine, self._controller.leaving)
@@ -170,7 +172,7 @@ class Autoscaler:
             await self._controller.end_drained(client, mine)
             self._last_problem = ""
         except ClientError as error:
-            self._report_problem(f"not done, and tried again: {error}")
+            self._report_problem(f"scaling failed and will be retried: {error}")
 
     def _report_problem(self, text: str) -> None:
         if text != self._last_problem:

@@ -117,7 +117,7 @@ class CommandFleet:
         status = await process.wait()
         if status:
             of = "" if self._pool is None else f" for {self._pool}"
-            log_action(f"the command{of} ended with status {status} and is run again later")
+            log_action(f"the command{of} exited with status {status} and will be retried")
             self._backoff.failed()
             return False
         self._backoff.reset()
@@ -184,7 +184,7 @@ class LocalFleet:
                 worker.is_up = True
                 self._backoff.reset()
                 log_action(
-                    f"{worker.name} takes tasks, {time.monotonic() - worker.started_at:.1f} s after its start"
+                    f"{worker.name} is accepting tasks, {time.monotonic() - worker.started_at:.1f} s after its start"
                 )
         return found
 
@@ -268,7 +268,7 @@ class LocalFleet:
     def reap_exited(self, client: Client) -> None:
         """Report and remove workers that exited unexpectedly. Their replacements start after a backoff."""
         for worker in [worker for worker in self._workers if worker.process.returncode is not None]:
-            log_action(f"{worker.name} ended by itself; the end of its log:\n{log_tail(worker.log)}")
+            log_action(f"{worker.name} exited unexpectedly; the end of its log:\n{log_tail(worker.log)}")
             self._backoff.failed()
             self._stop_in_background(client, [worker])
 

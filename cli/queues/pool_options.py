@@ -59,16 +59,16 @@ def read_pools(
     for text in pools:
         match = _POOL.fullmatch(text)
         if match is None:
-            raise click.UsageError(f"--pool {text!r} is not NAME=LEAST-MOST, for example spot=0-20")
+            raise click.UsageError(f"--pool {text!r} is not NAME=MIN-MAX, for example spot=0-20")
         pool = PoolOptions(match[1], int(match[2]), int(match[3]))
         if pool.least > pool.most or not 1 <= pool.most <= workers_max:
             raise click.UsageError(
-                f"--pool {text}: the most is from 1 to {workers_max}, and not below the least"
+                f"--pool {text}: the maximum must be from 1 to {workers_max}, and not below the minimum"
             )
         if found.setdefault(pool.name, pool) is not pool:
             raise click.UsageError(f"--pool {pool.name} is given twice")
     if len(found) > pools_max:
-        raise click.UsageError(f"there are at most {pools_max} pools")
+        raise click.UsageError(f"at most {pools_max} pools are allowed")
     for text in labels:
         _pool_of(found, "--pool-labels", text, "spot:preemptible=true").labels.append(text.partition(":")[2])
     for text in stated:

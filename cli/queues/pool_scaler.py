@@ -62,7 +62,7 @@ class PoolScaler:
             work, members = await asyncio.gather(client.autoscale_work(), client.cluster.members())
         except ClientError as error:
             self._pools.reset_timers()
-            self._log_if_changed("answer", f"no answer, so nothing changes: {error}")
+            self._log_if_changed("answer", f"no response from the cluster, so nothing changes: {error}")
             return
         self._log_if_changed("answer", "")
         await self._read_prices(client, now)
@@ -86,7 +86,9 @@ class PoolScaler:
                 await self._move(client, members, kind, mine[kind.name], holding)
                 self._log_if_changed(f"move {kind.name}", "")
             except ClientError as error:
-                self._log_if_changed(f"move {kind.name}", f"{kind.name}: not done, and tried again: {error}")
+                self._log_if_changed(
+                    f"move {kind.name}", f"{kind.name}: scaling failed and will be retried: {error}"
+                )
 
     def _supply(
         self, kind: ManagedPool, mine: Sequence[Member], capacities: Mapping[str, Json]
@@ -121,12 +123,12 @@ class PoolScaler:
             pool, (number, was_late) = pools[supply.name], before[supply.name]
             if pool.is_late and not was_late:
                 log_action(
-                    f"{supply.name}: {len(supply.nodes)} of {number} workers have come; other pools take the rest"
+                    f"{supply.name}: {len(supply.nodes)} of {number} workers have joined; other pools take the rest"
                 )
             if pool.number != number:
                 waiting = sum(need.waiting for need in needs if supply.shape.can_run(need))
                 log_action(
-                    f"{supply.name}: {waiting} tasks wait that it can take: {number} -> {pool.number} workers"
+                    f"{supply.name}: {waiting} waiting tasks fit this pool: {number} -> {pool.number} workers"
                 )
         for need in unschedulable_demands(needs, others, supplies):
             text = _need_text(need)
@@ -134,7 +136,7 @@ class PoolScaler:
                 if len(self._reported_demands) >= _REPORTED_DEMANDS_MAX:
                     self._reported_demands.clear()
                 self._reported_demands.add(text)
-                log_action(f"no pool can take what waits in {text}; nothing is started for it")
+                log_action(f"no pool can run the tasks that wait in {text}, so no worker is started for them")
 
     async def _move(
         self,
@@ -185,7 +187,8 @@ class PoolScaler:
         prices = {name: price for name, price in found.items() if price is not None}
         if unpriced := [name for name in found if name not in prices]:
             self._log_if_changed(
-                "order", f"no price for {', '.join(unpriced)}, so in the order given: {', '.join(found)}"
+                "order",
+                f"no price for {', '.join(unpriced)}, so the pools are used in the given order: {', '.join(found)}",
             )
             return supplies
         supplies = sorted(supplies, key=lambda each: prices[each.name])
@@ -232,7 +235,7 @@ def _need_text(need: WorkDemand) -> str:
     """Describe a demand. User-supplied names are sanitized for the terminal."""
     requirements = [f"{name}={value}" for name, value in sorted(need.labels.items())]
     requirements += [amount_text(name, amount) for name, amount in (need.size or {}).items()]
-    requirements += ["a node that is not pre-emptible"] * need.is_steady + ["walls"] * need.needs_walls
+    requirements += ["a node that is not pre-emptible"] * need.is_steady + ["a sandbox"] * need.needs_walls
     requirements += [f"a node with --region {need.region}"] if need.region else []
     text = f"queue {need.queue}" + (f" and needs {', '.join(requirements)}" if requirements else "")
     return "".join(each if each.isprintable() else "?" for each in text)

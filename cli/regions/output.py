@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from thaiyyal.api.regions import Drill, Region, RegionDrain, RegionsOverview
 
 NO_REGIONS_HINT: Final = (
-    "no node names a region. To begin, restart the nodes one by one with --region NAME; with two voters in each of "
+    "no node has a region. To add regions, restart the nodes one by one with --region NAME; with two voters in each of "
     "two regions and one --role witness in a third, any region may be lost (docs/operations/regions.md)"
 )
 _GAP: Final = "  "
@@ -120,9 +120,9 @@ def remarks(view: RegionsOverview) -> list[str]:
             why = "is lost or cut off" if region.drain is None else "is away"
             lines.append(f"{name_text(region.name)} {why}: none of its nodes is up")
         if region.drain is not None:
-            lines.append(f"{drain_line(region.drain)}; take it back: {undrain_command(region.name)}")
+            lines.append(f"{drain_line(region.drain)}; to cancel: {undrain_command(region.name)}")
     if (home := home_without_leader(view)) is not None and home.status == "up" and home.drain is None:
-        lines.append(f"the leader is away from its home, {name_text(home.name)}")
+        lines.append(f"the leader is outside its home region, {name_text(home.name)}")
     lines += [f"planned: {one_line(plan)}" for plan in view.plans]
     if view.drill is not None and view.drill.phase == "returning":
         lines.append(drill_line(view.drill))
@@ -147,7 +147,7 @@ def status_line(view: RegionsOverview) -> str:
     down = [each for each in view.regions if each.status == "down"]
     lost = [f"{name_text(each.name)} is {'away' if each.drain else 'lost or cut off'}" for each in down]
     drained = [_drain_state(each.drain) for each in view.regions if each.drain is not None]
-    drill = [] if view.drill is None else [f"a drill of {name_text(view.drill.region)} runs"]
+    drill = [] if view.drill is None else [f"a drill of {name_text(view.drill.region)} is running"]
     return " · ".join([f"{count}: {verdict_line(view)}", *(lost if view.leader_id else ()), *drained, *drill])
 
 
@@ -157,7 +157,7 @@ def drain_line(drain: RegionDrain) -> str:
 
 
 def _drain_state(drain: RegionDrain) -> str:
-    return f"{name_text(drain.region)} {'is drained' if drain.drained else 'drains'}"
+    return f"{name_text(drain.region)} {'is drained' if drain.drained else 'is draining'}"
 
 
 def undrain_command(region: str) -> str:

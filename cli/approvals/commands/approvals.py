@@ -63,7 +63,7 @@ _DETAILED_REQUESTS_MAX: Final = 20
 """The number of listed change requests whose changes are summarized. Each needs a separate API request."""
 _COLOURS: Final = {"+": "green", "-": "red", "@": "cyan", "!": "bold yellow"}
 comment_option = click.option(
-    "--comment", default="", metavar="TEXT", help="Whoever sees the decision sees it, too."
+    "--comment", default="", metavar="TEXT", help="Comment, visible to everyone who can see the approval."
 )
 id_argument = click.argument("id", metavar="ID")
 
@@ -87,7 +87,7 @@ def form_options(command: Command) -> Command:
         multiple=True,
         metavar="NAME=VALUE",
         callback=parse_pairs,
-        help="A field of the form. JSON where it is JSON (3, true, [1]), else text. @FILE: an object of fields.",
+        help="A form field, parsed as JSON if valid and otherwise as text. @FILE reads an object of fields.",
     )
     files = click.option(
         "--file",
@@ -95,7 +95,7 @@ def form_options(command: Command) -> Command:
         multiple=True,
         metavar="NAME=PATH",
         callback=parse_files,
-        help="A field that is a file as it is: a picture, a PDF.",
+        help="A form field that is a file, such as an image or a PDF.",
     )
     return fields(files(command))
 
@@ -104,12 +104,17 @@ command = CommandGroup()
 
 
 @command.command("list")
-@click.option("--all", "everything", is_flag=True, help="Calls that were decided, too.")
+@click.option("--all", "everything", is_flag=True, help="Include change requests that were already decided.")
 @why_option
 @node_option
 @json_option
 def list_command(everything: bool, addresses: list[str], as_json: bool) -> None:
-    """List the approvals and change requests that wait for you."""
+    """List the approvals and change requests that wait for you.
+
+    \b
+    Example:
+      thaiyyal-node approvals list
+    """
 
     async def request(client: Client) -> tuple[Sequence[ChangeRequest], Sequence[Approval]]:
         calls, approvals = await client.approvals.list(all=everything)
@@ -125,7 +130,7 @@ def list_command(everything: bool, addresses: list[str], as_json: bool) -> None:
     elif calls or approvals:
         _print_list(calls, approvals)
     else:
-        note("nothing waits for your decision")
+        note("nothing is waiting for your approval")
 
 
 async def _with_details(client: Client, decision: ChangeRequest) -> ChangeRequest:
@@ -146,9 +151,9 @@ def _print_list(calls: Sequence[ChangeRequest], approvals: Sequence[Approval]) -
         [(id, what, age_text(at), state) for _, id, what, at, state in rows],
     )
     if approvals and not any(each.may_agree for each in calls):
-        note(f"read it with: thaiyyal-node approvals show {shlex.quote(escape_invisible(rows[0][1]))}")
+        note(f"to read it: thaiyyal-node approvals show {shlex.quote(escape_invisible(rows[0][1]))}")
     elif not rows[0][0]:
-        note(f"decide with: thaiyyal-node approvals approve {rows[0][1]}")
+        note(f"to approve it: thaiyyal-node approvals approve {rows[0][1]}")
     for each in calls:
         if each.is_to_be_sent:
             note(f"{each.id}: {one_line(_outcome_text(each))}")
@@ -162,7 +167,7 @@ def _call_text(decision: ChangeRequest) -> str:
 
 
 def _approval_text(approval: Approval) -> str:
-    missing = f", {approval.missing} have to agree" if approval.missing > 1 else ""
+    missing = f", {approval.missing} approvals needed" if approval.missing > 1 else ""
     what = approval.title or f'approval "{approval.step}"'
     return escape_invisible(f"{approval.workflow_id or 'an execution'}: {what}{missing}")
 
@@ -178,7 +183,7 @@ def _state(decision: ChangeRequest) -> str:
     if decision.status != "waiting":
         return f"– ({decision.status})"
     who = "you" if decision.may_agree else " and ".join(decision.waits_for)
-    return f"{who} (done as urgent)" if decision.urgent else who
+    return f"{who} (executed before approval)" if decision.urgent else who
 
 
 @command.command("show")
@@ -187,7 +192,12 @@ def _state(decision: ChangeRequest) -> str:
 @node_option
 @json_option
 def show_command(id: str, addresses: list[str], as_json: bool) -> None:
-    """Show a change request with its diff, or an approval."""
+    """Show a change request with its diff, or an approval.
+
+    \b
+    Example:
+      thaiyyal-node approvals show rq-12
+    """
     if parse_approval_id(id)[1]:
         _show_approval(id, addresses, as_json=as_json)
         return
@@ -209,9 +219,7 @@ def _show_approval(id: str, addresses: list[str], *, as_json: bool) -> None:
         print_json({**execution.raw, "question": question and question.raw})
     elif question is None:
         print_execution(execution, steps=True)
-        note(
-            f"{escape_invisible(id)} has asked nothing; `thaiyyal-node approvals list` lists what waits for you"
-        )
+        note(f"{escape_invisible(id)} has no approval; `thaiyyal-node approvals list` shows yours")
     else:
         print_approval(question)
 
@@ -224,7 +232,7 @@ def _print_decision(decision: ChangeRequest) -> None:
             f"  {decision.status}  {escape_invisible(describe_change_request(decision))}",
         )
     )
-    console.print(f"asked     {age_text(decision.at)} by {one_line(decision.by)}")
+    console.print(f"requested {age_text(decision.at)} by {one_line(decision.by)}")
     request = decision.raw["request"]
     console.print(f"call      {escape_invisible(request['method'])} {escape_invisible(request['path'])}")
     for each in decision.raw["asked"]:
@@ -235,19 +243,19 @@ def _print_decision(decision: ChangeRequest) -> None:
         console.print(f"urgent    {one_line(decision.urgent)}")
     for each in decision.raw["agreed"]:
         comment = f": {one_line(each['comment'])}" if each["comment"] else ""
-        console.print(f"agreed    {one_line(each['by'])}, {age_text(each['at'])}{comment}")
+        console.print(f"approved  {one_line(each['by'])}, {age_text(each['at'])}{comment}")
     if decision.outcome:
         console.print(f"outcome   {one_line(decision.outcome)}")
     if made := created_resource_text(decision):
         console.print(f"result    {one_line(made)}")
     if decision.send_again and not decision.has_ended and not decision.was_done:
         console.print(
-            f"not kept  {one_line(decision.by)} sends it again after the agreement; no secret is shown"
+            f"secret    not stored or shown; {one_line(decision.by)} must resend the request after the approval"
         )
     for line in change_request_diff(decision):
         console.print(Text(line, style=_COLOURS.get(line[:1], "")))
     if decision.may_agree:
-        note(f"decide with: thaiyyal-node approvals approve {decision.id}, or refuse")
+        note(f"to decide: thaiyyal-node approvals approve {decision.id} (or reject)")
     elif decision.status == "waiting":
         note(f"you cannot decide it: {one_line(decision.why_not or '')}")
     elif decision.is_to_be_sent:
@@ -272,6 +280,10 @@ def agree_command(
     """Approve a change request or an approval step.
 
     A change request runs as soon as it has all required approvals.
+
+    \b
+    Example:
+      thaiyyal-node approvals approve rq-12 --comment "checked"
     """
     if parse_approval_id(id)[1]:
         _answer(id, "approved", ApprovalInput(pairs, files, comment), addresses, as_json=as_json)
@@ -297,7 +309,12 @@ def refuse_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Reject a change request or an approval step."""
+    """Reject a change request or an approval step.
+
+    \b
+    Example:
+      thaiyyal-node approvals reject rq-12 --comment "wrong amount"
+    """
     if parse_approval_id(id)[1]:
         _answer(id, "rejected", ApprovalInput(pairs, files, comment), addresses, as_json=as_json)
     else:
@@ -309,7 +326,7 @@ def refuse_command(
 
 def _check_no_form(pairs: InputPairs | None, files: dict[str, File]) -> None:
     if pairs or files:
-        raise click.UsageError("--field and --file are for the form of an approval; a call takes --comment")
+        raise click.UsageError("--field and --file apply only to approval steps; use --comment instead")
 
 
 @command.command("answer")
@@ -332,6 +349,10 @@ def answer_command(
     """Answer an approval step and fill in its form.
 
     CHOICE is one of the step's choices, or else `approved` or `rejected`.
+
+    \b
+    Example:
+      thaiyyal-node approvals answer EXECUTION/review voucher --field amount=20
     """
     _answer(id, choice, ApprovalInput(pairs, files, comment), addresses, as_json=as_json)
 
@@ -347,9 +368,13 @@ def hand_on_command(id: str, to: str, comment: str, addresses: list[str], as_jso
     """Delegate an approval to another user or group.
 
     WHOM is a login such as ann, or a group such as group:finance.
+
+    \b
+    Example:
+      thaiyyal-node approvals delegate EXECUTION/review finance
     """
     question = call_node(addresses, lambda client: client.approvals.delegate(id, to, text=comment))
-    report_result(f"{id}: handed on to {to}", question.raw, as_json=as_json)
+    report_result(f"{id}: delegated to {to}", question.raw, as_json=as_json)
 
 
 @command.command("ask")
@@ -361,10 +386,14 @@ def hand_on_command(id: str, to: str, comment: str, addresses: list[str], as_jso
 def ask_back_command(id: str, text: str, addresses: list[str], as_json: bool) -> None:
     """Send a question to the person who started the execution.
 
-    Their reply appears in `show`.
+    Their reply appears in `approvals show`.
+
+    \b
+    Example:
+      thaiyyal-node approvals ask EXECUTION/review "Which order is this?"
     """
     question = call_node(addresses, lambda client: client.approvals.ask(id, text))
-    report_result(f"{id}: asked back, and waits on", question.raw, as_json=as_json)
+    report_result(f"{id}: question sent; the approval is still pending", question.raw, as_json=as_json)
 
 
 @command.command("reply")
@@ -374,7 +403,12 @@ def ask_back_command(id: str, text: str, addresses: list[str], as_json: bool) ->
 @node_option
 @json_option
 def reply_command(id: str, text: str, addresses: list[str], as_json: bool) -> None:
-    """Reply to an approver's question."""
+    """Reply to an approver's question.
+
+    \b
+    Example:
+      thaiyyal-node approvals reply EXECUTION/review "Order 4711"
+    """
     question = call_node(addresses, lambda client: client.approvals.reply(id, text))
     report_result(f"{id}: replied", question.raw, as_json=as_json)
 
@@ -385,7 +419,12 @@ def reply_command(id: str, text: str, addresses: list[str], as_json: bool) -> No
 @node_option
 @json_option
 def withdraw_command(id: str, comment: str, addresses: list[str], as_json: bool) -> None:
-    """Withdraw your own change request."""
+    """Withdraw your own change request.
+
+    \b
+    Example:
+      thaiyyal-node approvals withdraw rq-12
+    """
     _print_outcome(
         call_node(addresses, lambda client: client.approvals.withdraw(id, comment=comment)), as_json=as_json
     )
@@ -393,13 +432,17 @@ def withdraw_command(id: str, comment: str, addresses: list[str], as_json: bool)
 
 @command.command("break-glass")
 @id_argument
-@click.option("--why", "reason", required=True, help="What cannot wait; all admins see it.")
+@click.option("--why", "reason", required=True, help="Reason for the urgency. All admins can see it.")
 @node_option
 @json_option
 def urgent_command(id: str, reason: str, addresses: list[str], as_json: bool) -> None:
     """Run your own change request before it is approved.
 
     The policy must allow this, and approval is still required within a day.
+
+    \b
+    Example:
+      thaiyyal-node approvals break-glass rq-12 --why INC-812
     """
     decision = call_node(addresses, lambda client: client.approvals.break_glass(id, reason=reason))
     _print_outcome(decision, as_json=as_json)
@@ -408,7 +451,9 @@ def urgent_command(id: str, reason: str, addresses: list[str], as_json: bool) ->
 
 @command.command("wait")
 @id_argument
-@click.option("--timeout", "timeout_s", type=DurationParam(), help="Wait no longer than this: 90s, 5m, 2h.")
+@click.option(
+    "--timeout", "timeout_s", type=DurationParam(), help="Maximum time to wait, such as 90s, 5m or 2h."
+)
 @node_option
 @json_option
 def wait_command(id: str, timeout_s: float | None, addresses: list[str], as_json: bool) -> None:
@@ -416,11 +461,15 @@ def wait_command(id: str, timeout_s: float | None, addresses: list[str], as_json
 
     The exit status is 1 if it ends without being carried out. The cluster does not store some requests, such as those
     that contain a secret. For these, the command waits until you may send the request again.
+
+    \b
+    Example:
+      thaiyyal-node approvals wait rq-12 --timeout 2h
     """
     execution_id, signal = parse_approval_id(id)
     if signal:
         raise click.UsageError(
-            f"an approval is part of its execution; follow that: thaiyyal-node executions watch {execution_id}"
+            f"to wait for an approval step, follow its execution: thaiyyal-node executions watch {execution_id}"
         )
 
     async def wait(client: Client) -> ChangeRequest:
@@ -447,8 +496,8 @@ def _print_outcome(decision: ChangeRequest, *, as_json: bool) -> None:
 
 def _outcome_text(decision: ChangeRequest) -> str:
     if decision.is_to_be_sent:
-        agreed = "may go ahead" if decision.waits_for else "agreed"
-        return f"{agreed}, and not done yet: {decision.by} has to run the same command again, within a day"
+        agreed = "may proceed" if decision.waits_for else "approved"
+        return f"{agreed}, but not executed yet: {decision.by} must run the same command again within a day"
     if decision.status == "waiting" and not decision.urgent:
         rules = [each["rule"] for each in decision.raw["asked"]]
         several = f" (rules {', '.join(rules)})" if len(rules) > 1 else ""
@@ -462,9 +511,9 @@ def _check_done(decision: ChangeRequest) -> None:
     """End the command with an error if the change request has ended unsuccessfully."""
     if decision.has_ended and decision.status != "done":
         if decision.was_done:
-            text = f"{decision.id} was done as urgent, and refused afterwards: nothing is undone by that"
+            text = f"{decision.id} was executed before approval and then rejected; the rejection does not undo it"
             raise exits.Stop(text, exits.NOT_OK)
-        raise exits.Stop(f"{decision.id} was not done", exits.NOT_OK)
+        raise exits.Stop(f"{decision.id} was not executed", exits.NOT_OK)
 
 
 def _answer(id: str, choice: str, given: ApprovalInput, addresses: list[str], *, as_json: bool) -> None:

@@ -4,6 +4,10 @@ The backup contains executions, history, workflows, named HTTP clients and the h
 keys, members or join tokens. The keys for personal data are written to FILE.keys.
 
 The data is downloaded to FILE.part, which is renamed once it is complete and its checksum is verified.
+
+\b
+Example:
+  thaiyyal-node cluster backup nightly.tnb
 """
 
 from __future__ import annotations
@@ -38,10 +42,8 @@ PARENT = "cluster"
 
 @click.command()
 @click.argument("file", metavar="FILE", type=click.Path(dir_okay=False, path_type=Path))
-@click.option("--force", is_flag=True, help="Replace FILE and FILE.keys when they are there already.")
-@click.option(
-    "--with-audit", is_flag=True, help="With the segments of the audit log; else it only names them."
-)
+@click.option("--force", is_flag=True, help="Replace FILE and FILE.keys if they exist.")
+@click.option("--with-audit", is_flag=True, help="Include the audit log's segments, not only their names.")
 @click.option("--with-logs", is_flag=True, help="Include the step logs, which can take up to 1 GiB.")
 @node_option
 @json_option
@@ -55,7 +57,7 @@ def command(
     for each in (file, keys):
         if each.exists() and not force:
             raise exits.Stop(
-                f"{each} is there already; choose another name, or replace it with --force", exits.USAGE
+                f"{each} already exists; choose another name, or replace it with --force", exits.USAGE
             )
     part, keys_part = (each.with_name(each.name + ".part") for each in (file, keys))
     keys_summary = None
@@ -80,9 +82,9 @@ def command(
         return
     if keys_summary:
         note(
-            "delete key files after 30 days: the newest opens older backups too, but for whoever was erased since"
+            "delete key files after 30 days; the newest one also decrypts older backups, except for erased people"
         )
-    note(f"make a cluster of it with: thaiyyal-node cluster restore {shlex.quote(str(file))} --data-dir DIR")
+    note(f"to restore it: thaiyyal-node cluster restore {shlex.quote(str(file))} --data-dir DIR")
 
 
 async def _download(

@@ -1,8 +1,12 @@
-"""Make a data directory of a new cluster from a backup. FILE is verified before anything is written.
+"""Create the data directory of a new cluster from a backup. FILE is verified before anything is written.
 
 The command lists what it restored and what it did not. API tokens and temporary grants are suspended until an admin
 runs `access reactivate`. Start the cluster with `start --data-dir DIR`, and join the other nodes with new join tokens.
 Personal data needs a key file. Use the newest one, so that erased data does not come back.
+
+\b
+Example:
+  thaiyyal-node cluster restore nightly.tnb --data-dir restored
 """
 
 from __future__ import annotations
@@ -27,7 +31,7 @@ PARENT = "cluster"
 
 _HEADINGS: Final = {
     "restored": "restored",
-    "suspended": "suspended until an admin confirms them",
+    "suspended": "suspended until an admin reactivates them",
     "review": "restored and active, even if revoked or replaced after the backup",
     "not_restored": "left out",
 }
@@ -37,17 +41,17 @@ _HEADINGS: Final = {
 @click.argument("file", metavar="FILE", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 @click.option(
     "--data-dir", type=click.Path(file_okay=False, path_type=Path),
-    help="Empty, or not there yet.",
+    help="Data directory to create. It must be empty or not exist.",
 )  # fmt: skip
 @click.option(
     "--keys", metavar="KEYS", type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="The key file of this backup or of a later one.  [default: FILE.keys, if it is there]",
+    help="The key file of this backup or of a later one.  [default: FILE.keys, if it exists]",
 )  # fmt: skip
 @click.option(
     "--keep-tokens", is_flag=True,
     help="Keep API tokens and temporary grants active, including those that were revoked after the backup.",
 )  # fmt: skip
-@click.option("--dry-run", "check", is_flag=True, help="Only read FILE and verify it; nothing is written.")
+@click.option("--dry-run", "check", is_flag=True, help="Verify FILE without writing anything.")
 @json_option
 def command(
     file: Path, data_dir: Path | None, keys: Path | None, keep_tokens: bool, check: bool, as_json: bool
@@ -62,7 +66,7 @@ def command(
         found = run_or_exit(lambda: check_backup(file, keys))
     elif data_dir is None:
         raise click.UsageError(
-            "give the new directory with --data-dir DIR, or --check to verify the file only"
+            "give the new directory with --data-dir DIR, or --dry-run to only verify the file"
         )
     else:
         found = run_or_exit(lambda: restore_backup(file, data_dir, keys, keep_tokens=keep_tokens))
@@ -108,7 +112,7 @@ def _print_classified_summary(
     )
     if not as_json:
         click.echo(
-            f"marked executions and kept values: {opened.whole} open, {opened.erased} erased or past their time "
+            f"executions and values with personal data: {opened.whole} readable, {opened.erased} erased or expired "
             f"since, {opened.without_key} without a key"
         )
     for text in _warnings(file, keys, found):
@@ -122,23 +126,23 @@ def _warnings(file: Path, keys: Path | None, found: CheckedBackup) -> Iterator[s
     newer = find_newer_key_file((found.keys or found).header, [file.parent, (keys or file).parent])
     if found.keys is None:
         yield (
-            "without a key file all marked values stay closed, and keys cannot be added afterwards; to open them, "
+            "without a key file, all personal data stays unreadable, and keys cannot be added later; to read it, "
             "restore with --keys and the newest key file"
         )
     else:
         if creation_time(found.keys) < creation_time(found):
-            yield "the key file is older than the backup: what was marked between them stays closed"
+            yield "the key file is older than the backup: personal data that was stored in between stays unreadable"
         yield (
-            f"whoever was erased after {creation_time(found.keys):%F %T} "
-            "UTC comes back with these keys: erase them again"
+            f"people who were erased after {creation_time(found.keys):%F %T} "
+            "UTC are restored by these keys; erase them again"
         )
     if newer is not None:
         yield f"there is a newer key file; restore with: --keys {shlex.quote(str(newer))}"
     if opened.live_closed:
-        yield f"live executions that lack their keys end as erased: {opened.live_closed}"
+        yield f"running executions that end as erased because their keys are missing: {opened.live_closed}"
     yield (
-        f"holds and unfinished erasures from after {creation_time(found):%F %T} "
-        "UTC are not in the backup: make them again"
+        f"legal holds and unfinished erasures from after {creation_time(found):%F %T} "
+        "UTC are not in the backup; create them again"
     )
     if opened.barred:
-        yield f"executions and kept values whose erasure waited for such a hold stay masked: {opened.barred}"
+        yield f"executions and values that stay masked because such a hold delayed their erasure: {opened.barred}"

@@ -32,18 +32,31 @@ command = CommandGroup()
 @command.command("request")
 @click.option(
     "--data-dir", type=click.Path(file_okay=False, path_type=Path), default=Path("thaiyyal-data"),
-    show_default=True, help="Of the node that will have the certificate; made if need be.",
+    show_default=True, help="Data directory of the node. It is created if necessary.",
 )  # fmt: skip
-@click.option("--role", type=click.Choice(["voter", "worker", "witness"]), default="voter", show_default=True)
+@click.option(
+    "--role",
+    type=click.Choice(["voter", "worker", "witness"]),
+    default="voter",
+    show_default=True,
+    help="Role of the node.",
+)
 @click.option(
     "--output", "-o", "out", type=click.Path(file_okay=False, exists=True, path_type=Path), default=Path("."),
-    show_default=True, help="Where node.key and node.csr are written.",
+    show_default=True, help="Folder for node.key and node.csr.",
 )  # fmt: skip
-def request_command(data_dir: Path, role: Literal["voter", "worker", "witness"], out: Path) -> None:
+@json_option
+def request_command(
+    data_dir: Path, role: Literal["voter", "worker", "witness"], out: Path, as_json: bool
+) -> None:
     """Create a key and a certificate signing request for your own PKI.
 
     The request names the node and its role as URI subject alternative names. Your CA must preserve both, and allow
     server and client authentication. A witness uses a voter's certificate.
+
+    \b
+    Example:
+      thaiyyal-node cluster certificates request --role worker
     """
     from node.identity.external_pki import write_request
     from node.process.bootstrap import node_name
@@ -53,9 +66,12 @@ def request_command(data_dir: Path, role: Literal["voter", "worker", "witness"],
         key, request = write_request(out, node_name(data_dir), "voter" if role == "witness" else role)
     except OSError as error:
         raise exits.Stop(f"{error.filename}: {error.strerror}", exits.NOT_OK) from None
+    if as_json:
+        print_json({"key": str(key), "request": str(request)})
+        return
     click.echo(f"{request}")
     note(
-        f"have it signed, then: thaiyyal-node start --data-dir {shlex.quote(str(data_dir))} --role {role} "
+        f"have it signed, then run: thaiyyal-node start --data-dir {shlex.quote(str(data_dir))} --role {role} "
         f"--tls-cert node.crt --tls-key {shlex.quote(str(key))} --tls-ca ca.crt"
         + (" --region REGION --join HOST:PORT --token TOKEN" if role == "witness" else "")
     )
@@ -68,6 +84,10 @@ def list_command(addresses: list[str], as_json: bool) -> None:
     """Show when node certificates expire, and any rotation in progress.
 
     Certificates are renewed automatically, long before they expire.
+
+    \b
+    Example:
+      thaiyyal-node cluster certificates list
     """
 
     async def request(client: Client) -> tuple[Cluster, tuple[Member, ...]]:
@@ -86,13 +106,13 @@ def list_command(addresses: list[str], as_json: bool) -> None:
             for member in members
         ],
     )
-    note(cluster.trust or "nothing is being replaced")
+    note(cluster.trust or "no rotation is in progress")
 
 
 def expiry_text(moment: str | None) -> str:
     """Format an expiry date with the time that remains."""
     if moment is None:
-        return "not told yet"
+        return "not reported yet"
     at = datetime.fromisoformat(moment)
     left = at - datetime.now(UTC)
     far = f"{left.days} days" if left.days >= 2 else f"{max(left.total_seconds(), 0) / 60:.0f} min"
@@ -101,14 +121,14 @@ def expiry_text(moment: str | None) -> str:
 
 _rotation_timeout_option = click.option(
     "--timeout", "timeout_s", type=click.FloatRange(min=0), default=30.0, show_default=True,
-    help="Wait so long, in seconds, for the end; the replacement goes on after it.",
+    help="Seconds to wait. After that, the rotation continues in the background.",
 )  # fmt: skip
 
 
 @command.command("rotate-ca")
 @click.option(
     "--finish", is_flag=True,
-    help="Go on without nodes that are away: they have to join anew with an empty data directory.",
+    help="Finish without offline nodes, which must then rejoin with an empty data directory.",
 )  # fmt: skip
 @_rotation_timeout_option
 @change_request_options
@@ -118,6 +138,10 @@ def rotate_ca_command(finish: bool, timeout_s: float, addresses: list[str], as_j
     """Rotate the cluster's CA without downtime.
 
     Both CAs are trusted until every node has a certificate from the new one. Existing join tokens become invalid.
+
+    \b
+    Example:
+      thaiyyal-node cluster certificates rotate-ca
     """
     _rotate("ca", finish, timeout_s, addresses, as_json)
 
@@ -128,7 +152,12 @@ def rotate_ca_command(finish: bool, timeout_s: float, addresses: list[str], as_j
 @node_option
 @json_option
 def rotate_gossip_command(timeout_s: float, addresses: list[str], as_json: bool) -> None:
-    """Rotate the gossip encryption key without disconnecting any node."""
+    """Rotate the gossip encryption key without disconnecting any node.
+
+    \b
+    Example:
+      thaiyyal-node cluster certificates rotate-gossip-keys
+    """
     _rotate("gossip_keys", False, timeout_s, addresses, as_json)
 
 
@@ -150,9 +179,9 @@ def _rotate(
     if as_json:
         print_json({"trust": state})
     elif not state:
-        note("the CA is replaced" if what == "ca" else "gossip's keys are replaced")
+        note("the CA was rotated" if what == "ca" else "the gossip keys were rotated")
     if state:
         raise exits.Stop(
-            f"not done yet, and it goes on by itself (thaiyyal-node cluster certificates list): {state}",
+            f"the rotation continues in the background (thaiyyal-node cluster certificates list): {state}",
             exits.NOT_OK,
         )

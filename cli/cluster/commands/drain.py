@@ -1,11 +1,15 @@
 """Stop sending new tasks to a node.
 
 Its running tasks finish or are handed over, and its leadership and vote move to other nodes. NODE is an id, an id
-prefix or an address (see `members`).
+prefix or an address (see `cluster members`).
 
 Use --within if the node will be shut down after a known time. Tasks that it has not started return to the queue. Pure
 and read steps that would not finish in time move to other nodes immediately, without using up a retry. A running write
 is never interrupted.
+
+\b
+Example:
+  thaiyyal-node cluster drain hostB:7411 --wait
 """
 
 from __future__ import annotations
@@ -36,16 +40,16 @@ _within_s_max: Final = 86_400.0
 
 @click.command()
 @click.argument("name", metavar="NODE")
-@click.option("--off", is_flag=True, help="Take the drain back: the node gets tasks again.")
+@click.option("--off", is_flag=True, help="Cancel the drain, so that the node gets tasks again.")
 @click.option(
-    "--within", "within_s", type=DurationParam(), help="The node will be gone after so long, such as 25s."
+    "--within", "within_s", type=DurationParam(), help="Time until the node shuts down, such as 25s."
 )
 @change_request_options_with(
-    "Return when nothing runs there, and it neither leads nor votes; where others have to agree, wait for that first."
+    "Wait until the node is idle and neither leads nor votes. If this needs approval, wait for that first."
 )
 @click.option(
     "--timeout", "timeout_s", type=click.FloatRange(min=0, min_open=True), default=600.0, show_default=True,
-    help="With --wait, in seconds.",
+    help="With --wait: maximum seconds to wait.",
 )  # fmt: skip
 @node_option
 @json_option
@@ -53,15 +57,17 @@ def command(
     name: str, off: bool, within_s: float | None, timeout_s: float, addresses: list[str], as_json: bool
 ) -> None:
     if within_s is not None and off:
-        raise click.UsageError("--within begins a drain, and --off takes one back: give one of them")
+        raise click.UsageError("--within starts a drain and --off cancels one; give only one of them")
     if within_s is not None and within_s > _within_s_max:
-        raise click.BadParameter("that is more than a day; drain without it", param_hint="--within")
+        raise click.BadParameter(
+            "the maximum is one day; for a longer time, omit the option", param_hint="--within"
+        )
     wait = current_approval_settings().wait and not off
 
     async def request(client: Client) -> Member:
         member = await client.cluster.drain(name, on=not off, within_s=within_s)
         if within_s is not None and member.gone_by is None:
-            note("--within has no effect until all nodes are upgraded: what runs there stays there")
+            note("--within has no effect until all nodes are upgraded, so running tasks are not moved")
         return await _wait_drained(client, member, timeout_s) if wait else member
 
     member = call_node(addresses, request)
@@ -70,14 +76,12 @@ def command(
     elif off:
         note(f"{member.id} at {member.address} gets tasks again")
     elif member.drained:
-        note(
-            f"{member.id} at {member.address} is drained; stop it, or let it go with{leave_command_hint(member)}"
-        )
+        note(f"{member.id} at {member.address} is drained; stop it, or remove it{leave_command_hint(member)}")
     elif member.gone_by is not None:
-        note(f"{member.id} at {member.address} drains until {member.gone_by}: {_running(member)}, and what "
-             "will not end by then goes to others, but for writes that have begun")  # fmt: skip
+        note(f"{member.id} at {member.address} is draining until {member.gone_by}: {_running(member)}; tasks that "
+             "cannot finish by then move to other nodes, except writes that have started")  # fmt: skip
     else:
-        note(f"{member.id} at {member.address} drains: {_running(member)}; take it back with: "
+        note(f"{member.id} at {member.address} is draining: {_running(member)}; to cancel: "
              f"thaiyyal-node cluster drain {member.id} --off")  # fmt: skip
     if not as_json and not off and is_regional_voter(member):
         note(one_line(member.detail))
@@ -102,7 +106,7 @@ async def _wait_drained(client: Client, member: Member, timeout_s: float) -> Mem
     reported, detail = None, ""
     while not member.drained:
         if not member.draining:
-            raise exits.Stop(f"somebody took the drain of {member.id} back", exits.NOT_OK)
+            raise exits.Stop(f"the drain of {member.id} was cancelled", exits.NOT_OK)
         state = member.running, vote_text(member), member.expected_empty is None
         if state != reported:
             note(f"{member.id}: {_running(member)}, {vote_text(member)}")
@@ -112,13 +116,13 @@ async def _wait_drained(client: Client, member: Member, timeout_s: float) -> Mem
             note(one_line(detail))
         if time.monotonic() >= deadline:
             raise exits.Stop(
-                f"{member.id} is not drained after {timeout_s:g} s: {member.running} tasks run, it is a "
-                f"{vote_text(member)}. {member.detail or 'The drain goes on.'}",
+                f"{member.id} is not drained after {timeout_s:g} s: {member.running} tasks are running, and it is a "
+                f"{vote_text(member)}. {member.detail or 'The drain continues.'}",
                 exits.NOT_OK,
             )
         await asyncio.sleep(_poll_s)
         members = {found.id: found for found in await client.cluster.members()}
         if member.id not in members:
-            raise exits.Stop(f"{member.id} is no member any more", exits.NOT_OK)
+            raise exits.Stop(f"{member.id} is no longer a member", exits.NOT_OK)
         member = members[member.id]
     return member

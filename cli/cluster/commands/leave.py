@@ -2,6 +2,10 @@
 
 The node drains, gives up its membership and exits. Its data directory cannot be reused. To return, it must join as a
 new node.
+
+\b
+Example:
+  thaiyyal-node cluster leave --node hostB:7410
 """
 
 from __future__ import annotations
@@ -27,7 +31,7 @@ PARENT = "cluster"
 @json_option
 def command(yes: bool, addresses: list[str], as_json: bool) -> None:
     if len(addresses) > 1:
-        raise click.UsageError("leave is about one node: name its API address with --node HOST:PORT")
+        raise click.UsageError("this command acts on one node; give its API address with --node HOST:PORT")
 
     async def request(client: Client) -> tuple[Cluster, tuple[Member, ...]]:
         return await client.cluster.view(), await client.cluster.members()
@@ -37,15 +41,15 @@ def command(yes: bool, addresses: list[str], as_json: bool) -> None:
     who = f"{cluster.answered_by}{f' at {here.address}' if here is not None else ''}"
     if len(members) == 1:
         raise exits.Stop(
-            f"{who} is the only member: nothing would be left of the cluster; stop the process instead",
+            f"{who} is the only member, so it cannot leave; stop the process instead",
             exits.REFUSED,
         )
-    confirm(f"Let {who} leave the cluster for good?", yes)
+    confirm(f"Permanently remove {who} from the cluster?", yes)
     left = call_node(addresses, lambda client: client.cluster.leave())
     if as_json:
         print_json({"leaving": left})
     else:
-        note(f"{left} leaves: it drains, then its process ends")
+        note(f"{left} is leaving: it drains, and then its process exits")
         if is_regional_voter(here):
-            note("it keeps its vote until that can move without a region's loss becoming fatal: `thaiyyal-node status` "
-                 "says if a node has to be started for that")  # fmt: skip
+            note("it stays a voter until the cluster can survive a region loss without it; `thaiyyal-node status` "
+                 "shows whether you must start another node")  # fmt: skip

@@ -2,11 +2,15 @@
 
 VOTE is leader or voter (stores the log), learner (catching up), standby (can vote, but is not needed) or worker.
 
-`WALLS` shows whether the node has a sandbox, which Python steps need if their tenant has `connect` rules.
+SANDBOX shows whether the node has a sandbox, which Python steps need if their tenant has `connect` rules.
 
 RESERVED shows what steps with `resources` have reserved, out of the node's capacity.
 
 REGION appears only if a node was started with --region.
+
+\b
+Example:
+  thaiyyal-node cluster members
 """
 
 from __future__ import annotations
@@ -48,9 +52,9 @@ def command(addresses: list[str], as_json: bool) -> None:
     at = MEMBER_COLUMNS.index("QUEUES") if sys.stdout.isatty() else len(MEMBER_COLUMNS)
     columns, rows = rows_with_capabilities(members, cluster.answered_by, at=at)
     at = columns.index("VOTE") if sys.stdout.isatty() else len(columns)
-    print_table(*with_regions(members, columns, rows, at=at), drops=("WALLS", "RESERVED", *MEMBER_DROPS))
+    print_table(*with_regions(members, columns, rows, at=at), drops=("SANDBOX", "RESERVED", *MEMBER_DROPS))
     if cluster.leader_id is None:
-        note(f"nobody leads: this is what {cluster.answered_by or 'the node'} sees")
+        note(f"there is no leader, so this is the view of {cluster.answered_by or 'the node'}")
     for line in missing_sandbox_lines(members):
         note(one_line(line))
     for line in limits_lines(members):

@@ -1,6 +1,10 @@
 """Permanently remove a dead node from the cluster.
 
-If the node is still running, drain it first (`cluster drain NODE --wait`) or use `leave`.
+If the node is still running, drain it first (`cluster drain NODE --wait`) or use `cluster leave`.
+
+\b
+Example:
+  thaiyyal-node cluster remove hostB:7411
 """
 
 from __future__ import annotations
@@ -27,7 +31,11 @@ _view_timeout_s: Final = 5.0
 
 @click.command()
 @click.argument("name", metavar="NODE")
-@click.option("--force", is_flag=True, help="Even though it lives and is not drained: what it runs is lost.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Remove it even if it is running and not drained. Its running tasks are lost.",
+)
 @yes_option
 @change_request_options
 @node_option
@@ -39,12 +47,12 @@ def command(name: str, force: bool, yes: bool, addresses: list[str], as_json: bo
         name = found.id
         cost = region_tolerance_warning(members, found) if is_regional_voter(found) else ""
         who = f"{found.id} at {found.address} ({vote_text(found)}, {state_text(found)})"
-        confirm(f"{cost}Forget {who} for ever?", yes)
+        confirm(f"{cost}Permanently remove {who}?", yes)
     call_node(addresses, lambda client: client.cluster.remove(name, force=force))
     if as_json:
         print_json({"removed": name})
     else:
-        note(f"{name} is no member any more, and can never be one again")
+        note(f"{name} was removed, and cannot rejoin")
         if is_regional_voter(found):
             # The called node may be the one that was removed.
             with contextlib.suppress(ApiError, Unreachable, TimeoutError):

@@ -2,6 +2,10 @@
 
 All other nodes close their connections to it and reject its certificate. Its tasks are handled as if it had died. The
 gossip keys and the cluster's CA are then rotated, because the node knows them.
+
+\b
+Example:
+  thaiyyal-node cluster revoke hostB:7411
 """
 
 from __future__ import annotations
@@ -29,10 +33,11 @@ def command(name: str, yes: bool, addresses: list[str], as_json: bool) -> None:
     if found is not None:
         name = found.id
         confirm(
-            f"Cut {found.id} at {found.address} ({vote_text(found)}, {state_text(found)}) off for ever?", yes
+            f"Permanently revoke {found.id} at {found.address} ({vote_text(found)}, {state_text(found)})?",
+            yes,
         )
     call_node(addresses, lambda client: client.cluster.revoke(name))
     if as_json:
         print_json({"revoked": name})
     else:
-        note(f"{name} is cut off; what it knew is being replaced: thaiyyal-node cluster certificates list")
+        note(f"{name} is revoked, and its keys are being rotated: thaiyyal-node cluster certificates list")

@@ -1,4 +1,9 @@
-"""Show the cluster's fault tolerance and load, and the node's status."""
+"""Show the cluster's fault tolerance and load, and the node's status.
+
+\b
+Example:
+  thaiyyal-node status
+"""
 
 from __future__ import annotations
 
@@ -25,7 +30,7 @@ ORDER = 100
 @node_option
 @json_option
 @click.option(
-    "--all", "everything", is_flag=True, help="Every figure of the node, its leader and the cluster."
+    "--all", "everything", is_flag=True, help="Show all statistics of the node, the leader and the cluster."
 )
 def command(addresses: list[str], as_json: bool, everything: bool) -> None:
     status = call_node(addresses, lambda client: client.status())
@@ -48,14 +53,14 @@ def command(addresses: list[str], as_json: bool, everything: bool) -> None:
     else:
         reason = str(status.get("reason") or "")
         also = f" ({reason})" if reason and reason not in missing else ""
-        note(f"nothing is known of the cluster: {missing}{also}")
+        note(f"the cluster's status is unavailable: {missing}{also}")
     if everything:
         rows = _flatten(status) + (_flatten(dict(cluster.raw), "cluster") if cluster is not None else [])
     else:
         rows = _summary_rows(status, dict(cluster.raw) if cluster is not None else {})
     print_table(("WHAT", "VALUE"), rows, whole=("VALUE",))
     if not everything:
-        note("All figures: thaiyyal-node status --all")
+        note("For all statistics: thaiyyal-node status --all")
 
 
 def print_fault_tolerance(cluster: Cluster) -> None:
@@ -126,7 +131,7 @@ def _summary_rows(status: Mapping[str, Any], cluster: Mapping[str, Any]) -> list
         if status.get(name) not in (None, "")
     ]
     rows += [
-        (text, "not known: nobody leads" if cluster[name] is None else value_text(cluster[name], width=80))
+        (text, "unknown (no leader)" if cluster[name] is None else value_text(cluster[name], width=80))
         for name, text in _WHOLE_CLUSTER
         if name in cluster
     ]

@@ -14,7 +14,7 @@ from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import DurationParam, json_option, node_option
 from cli.server.region_options import read_region
-from cli.ui.output import age_text, note, print_json, print_table
+from cli.ui.output import age_text, note, print_json, print_table, report_result
 from node.addresses import is_loopback, parse_address, port_is_free
 from node.sites import NO_SITE, Site
 from thaiyyal.api.cluster import JoinToken, Member
@@ -31,19 +31,19 @@ command = CommandGroup()
 @command.command("create")
 @click.option(
     "--role", type=click.Choice(["voter", "worker", "witness", "any"]), default="any", show_default=True,
-    help="What may join with it. A witness's is that of a voter.",
+    help="Role of the nodes that may join. A witness's token is the same as a voter's.",
 )  # fmt: skip
 @click.option(
-    "--region", metavar="NAME", callback=read_region, help="For the line: where the new node stands."
+    "--region", metavar="NAME", callback=read_region, help="Region of the new node, for the printed command."
 )
 @click.option(
-    "--ttl", default="1h", show_default=True, type=DurationParam(days_max=366), help="How long it is good."
+    "--ttl", default="1h", show_default=True, type=DurationParam(days_max=366), help="Lifetime of the token."
 )
 @click.option(
     "--uses", type=click.IntRange(1, 100_000), default=1, show_default=True, help="How many nodes may join."
 )
-@click.option("--note", "text", metavar="TEXT", default="", help="For `cluster tokens list`.")
-@click.option("--quiet", "-q", is_flag=True, help="Print the token alone, for scripts.")
+@click.option("--note", "text", metavar="TEXT", default="", help="Note to show in `cluster tokens list`.")
+@click.option("--quiet", "-q", is_flag=True, help="Print only the token.")
 @change_request_options
 @node_option
 @json_option
@@ -53,6 +53,10 @@ def create_command(
     """Create a join token, and print the command that uses it.
 
     Anyone who has the token can join the cluster, so treat it like a password.
+
+    \b
+    Example:
+      thaiyyal-node cluster tokens create --uses 2 --ttl 30m
     """
     site = Site(region, is_witness=role == "witness")
     role = "voter" if site.is_witness else role
@@ -71,20 +75,20 @@ def create_command(
         click.echo(line)
         several = "once" if token.uses_left == 1 else f"{token.uses_left} times"
         note(
-            f"good for {_time_left_text(token.expires_at)}, {several}; "
-            f"take it back with: thaiyyal-node cluster tokens delete {token.id}"
+            f"valid for {_time_left_text(token.expires_at)}, {several}; "
+            f"to revoke it: thaiyyal-node cluster tokens delete {token.id}"
         )
         if _REGION_PLACEHOLDER in line.split():
             known_regions = (
                 ", ".join(sorted({member.region for member in members if member.region})) or "none yet"
             )
             note(
-                f"For {_REGION_PLACEHOLDER} write where the new node stands; the members' regions: {known_regions}"
+                f"Replace {_REGION_PLACEHOLDER} with the new node's region. Current regions: {known_regions}"
             )
         if "--api" in line:
             note(
-                "The members listen on loopback, so only nodes of this machine can join; a directory and ports of its "
-                "own are what it needs beside them. For other hosts start the first node with --advertise HOST."
+                "The members listen on loopback, so only nodes on this machine can join, each with its own directory "
+                "and ports. For other hosts, start the first node with --advertise HOST."
             )
 
 
@@ -139,6 +143,10 @@ def list_command(addresses: list[str], as_json: bool) -> None:
     """List the join tokens that are still valid.
 
     A token's secret is shown only when it is created.
+
+    \b
+    Example:
+      thaiyyal-node cluster tokens list
     """
     tokens = call_node(addresses, lambda client: client.cluster.tokens())
     if as_json:
@@ -150,7 +158,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
         t for t in tokens if t.uses_left and datetime.fromisoformat(t.expires_at) > datetime.now(UTC)
     )
     if not tokens:
-        note("no token can be used; make one with: thaiyyal-node cluster tokens create")
+        note("there are no valid join tokens; create one with: thaiyyal-node cluster tokens create")
         return
     print_table(
         ("ID", "ROLE", "USES", "EXPIRES", "MADE", "NOTE"),
@@ -172,7 +180,13 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 @click.argument("token_id", metavar="ID")
 @change_request_options
 @node_option
-def revoke_command(token_id: str, addresses: list[str]) -> None:
-    """Revoke a join token. Nodes that have already joined stay."""
+@json_option
+def revoke_command(token_id: str, addresses: list[str], as_json: bool) -> None:
+    """Revoke a join token. Nodes that have already joined stay.
+
+    \b
+    Example:
+      thaiyyal-node cluster tokens delete ID
+    """
     call_node(addresses, lambda client: client.cluster.revoke_token(token_id))
-    note(f"{token_id} is good for nothing any more")
+    report_result(f"{token_id} is revoked", {"deleted": token_id}, as_json=as_json)

@@ -1,6 +1,11 @@
 """Show live cluster activity, until Ctrl-C.
 
 If the output is not a terminal, each update is printed below the previous one.
+
+\b
+Examples:
+  thaiyyal-node cluster top
+  thaiyyal-node cluster top --json   # Print one reading and exit
 """
 
 from __future__ import annotations
@@ -23,9 +28,9 @@ from cli.cluster.member_output import (
     member_rows,
     with_regions,
 )
-from cli.common.node_calls import FAIL_FAST
-from cli.common.options import node_option
-from cli.ui.output import live_console, note, out_console, plain_table
+from cli.common.node_calls import FAIL_FAST, call_node
+from cli.common.options import json_option, node_option
+from cli.ui.output import live_console, note, out_console, plain_table, print_json
 from cli.ui.wait_notices import explained_waits
 from thaiyyal.api.cluster import Cluster, Member
 from thaiyyal.client import ApiError, Client, ClientError
@@ -53,11 +58,17 @@ class ClusterReading:
     type=click.FloatRange(min=0.1),
     default=1.0,
     show_default=True,
-    help="Seconds between two pictures.",
+    help="Seconds between updates.",
 )
-@click.option("--once", is_flag=True, help="One picture, then end.")
+@click.option("--once", is_flag=True, help="Print one update and exit.")
 @node_option
-def command(interval: float, once: bool, addresses: list[str]) -> None:
+@json_option
+def command(interval: float, once: bool, addresses: list[str], as_json: bool) -> None:
+    if as_json:  # Programs get a single reading.
+        now = call_node(addresses, _read)
+        members = [dict(member.raw) for member in now.members]
+        print_json({"cluster": dict(now.cluster.raw), "members": members, "autoscale": dict(now.demand)})
+        return
     asyncio.run(_watch(addresses, interval, once=once))
 
 
@@ -111,7 +122,7 @@ def render_screen(before: ClusterReading | None, now: ClusterReading) -> Group:
     """Render one reading, with rates if there is a previous one."""
     cluster = now.cluster
     leader = next((member for member in now.members if member.id == cluster.leader_id), None)
-    led_by = f"{leader.id} at {leader.address}" if leader is not None else cluster.leader_id or "nobody"
+    led_by = f"{leader.id} at {leader.address}" if leader is not None else cluster.leader_id or "no node"
     used = sum(member.running or 0 for member in now.members)
     slots = sum(member.slots for member in now.members)
     lines = [

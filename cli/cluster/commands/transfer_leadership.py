@@ -1,4 +1,9 @@
-"""Transfer leadership to NODE, or to the most up-to-date voter."""
+"""Transfer leadership to NODE, or to the most up-to-date voter.
+
+\b
+Example:
+  thaiyyal-node cluster transfer-leadership hostB:7411
+"""
 
 from __future__ import annotations
 

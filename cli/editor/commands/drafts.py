@@ -1,4 +1,4 @@
-"""List, show or discard unsaved drafts from the console's editor."""
+"""List, show or delete unsaved drafts from the console's editor."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import click
 from cli.command_registry import CommandGroup
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
-from cli.ui.output import age_text, note, print_json, print_table
+from cli.ui.output import age_text, note, print_json, print_table, report_result
 from thaiyyal.api.editor.drafts import Draft
 
 PARENT = "workflows"
@@ -19,16 +19,21 @@ command = CommandGroup()
 
 
 @command.command("list")
-@click.option("--workflow", "workflow_id", metavar="ID", help="Everybody's drafts of this workflow.")
+@click.option("--workflow", "workflow_id", metavar="ID", help="List all users' drafts of this workflow.")
 @node_option
 @json_option
 def list_command(workflow_id: str | None, addresses: list[str], as_json: bool) -> None:
-    """List your drafts, most recently changed first."""
+    """List your drafts, most recently changed first.
+
+    \b
+    Example:
+      thaiyyal-node workflows drafts list --workflow order
+    """
     drafts = call_node(addresses, lambda client: client.drafts.list(workflow_id=workflow_id))
     if as_json:
         print_json({"drafts": list(map(_object, drafts))})
     elif not drafts:
-        note("no drafts; they come from drawing in the console: thaiyyal-node console")
+        note("no drafts; the console's editor creates them: thaiyyal-node console")
     else:
         print_table(
             ("ID", "OF", "STEPS", "CHANGED", "BY", "NAME"),
@@ -44,7 +49,12 @@ def list_command(workflow_id: str | None, addresses: list[str], as_json: bool) -
 @node_option
 @json_option
 def show_command(draft_id: str, addresses: list[str], as_json: bool) -> None:
-    """Print a draft as a workflow file."""
+    """Print a draft as a workflow file.
+
+    \b
+    Example:
+      thaiyyal-node workflows drafts show ID > order.json
+    """
     draft = call_node(addresses, lambda client: client.drafts.get(draft_id))
     if as_json:
         print_json(asdict(draft))
@@ -56,10 +66,16 @@ def show_command(draft_id: str, addresses: list[str], as_json: bool) -> None:
 @command.command("delete")
 @click.argument("draft_id", metavar="ID")
 @node_option
-def discard_command(draft_id: str, addresses: list[str]) -> None:
-    """Permanently discard one of your drafts, including browser copies."""
+@json_option
+def discard_command(draft_id: str, addresses: list[str], as_json: bool) -> None:
+    """Permanently delete one of your drafts, including browser copies.
+
+    \b
+    Example:
+      thaiyyal-node workflows drafts delete ID
+    """
     call_node(addresses, lambda client: client.drafts.discard(draft_id))
-    note(f"the draft {draft_id} is discarded")
+    report_result(f"the draft {draft_id} is deleted", {"deleted": draft_id}, as_json=as_json)
 
 
 def _base_version_text(draft: Draft) -> str:

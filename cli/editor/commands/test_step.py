@@ -2,6 +2,10 @@
 
 Values come from --input, from `_samples` in the file, and from --execution. A step that writes runs only if you name it
 with --send. Otherwise its pinned result is used, if it has one.
+
+\b
+Example:
+  thaiyyal-node workflows test-step order.json total -i quantity=3
 """
 
 from __future__ import annotations
@@ -39,7 +43,7 @@ PARENT = "workflows"
     "executions",
     metavar="ID",
     multiple=True,
-    help="Take values of this execution; of several the first that has one counts.",
+    help="Take values from this execution. If repeated, the first that has a value is used.",
 )
 @click.option(
     "--input",
@@ -48,18 +52,22 @@ PARENT = "workflows"
     metavar="NAME=VALUE|NAME=@FILE|@FILE",
     multiple=True,
     callback=parse_pairs,
-    help="An input, as for `run`; it goes before a pinned one.",
+    help="An input, as for `run`. It overrides a pinned input.",
 )
 @click.option(
     "--item",
     type=click.IntRange(0),
     metavar="N",
     multiple=True,
-    help="In a loop: which element, from 0; once for each loop around the step, the outermost first.",
+    help="Index of the loop item, from 0. Repeat it for nested loops, outermost first.",
 )
-@click.option("--up-to", is_flag=True, help="Run all that leads to the step, too, but for pinned steps.")
-@click.option("--send", metavar="STEP", multiple=True, help="This step may write, for real.")
-@click.option("--draft-of", metavar="ID", help="With the rights of this workflow, if you may register it.")
+@click.option("--up-to", is_flag=True, help="Also run the upstream steps, except those with a pinned result.")
+@click.option("--send", metavar="STEP", multiple=True, help="Allow this step to perform its real write.")
+@click.option(
+    "--draft-of",
+    metavar="ID",
+    help="Use the permissions of this workflow. You must be allowed to register it.",
+)
 @change_request_options
 @why_option
 @node_option
@@ -105,17 +113,17 @@ def command(
         print_json(test_run.results[step])
     if test_run.error is not None:
         note(
-            f"{test_run.error.get('place') or test_run.error['node'] or 'the trial'} failed: "
+            f"{test_run.error.get('place') or test_run.error['node'] or 'the test run'} failed: "
             f"{test_run.error['message']}"
         )
     elif test_run.status != "completed":
-        note(f"the trial was {test_run.status}")
+        note(f"the test run was {test_run.status}")
     elif step not in test_run.results:
         raise exits.Stop(
             f"{step} was not reached with these values; without --up-to it runs anyway", exits.NOT_OK
         )
     elif step in test_run.given:
-        note(f"this is its pinned result; it runs for real with --send {shlex.quote(step)}")
+        note(f"this is the pinned result; to really run the step, add --send {shlex.quote(step)}")
     exit_unless_completed(test_run.status)
 
 
@@ -124,6 +132,6 @@ def _advice(refusal: ApiError, *, up_to: bool) -> str:
         options = " ".join(f"--send {shlex.quote(str(problem['path']))}" for problem in refusal.problems)
         return f"Nothing has run. Allow it with {options}, or pin a result under `_samples.results`."
     if refusal.code == "values_missing":
-        further = "" if up_to else ", or run what leads here with --up-to"
-        return f"Pin them under `_samples`, or give them by --input or --execution ID{further}."
+        further = "" if up_to else ", or run the upstream steps with --up-to"
+        return f"Pin them under `_samples`, or give them with --input or --execution ID{further}."
     return ""

@@ -4,12 +4,13 @@ DOCUMENT is the text itself, a file, or `-` for standard input. The response is 
 one line per message until it completes or you press Ctrl-C. If its node fails, it continues on another node given in
 --node.
 
+The exit status is 1 if part of the request failed, 4 if all of it failed, and 7 if it needs approval.
+
 \b
+Examples:
   thaiyyal-node graphql '{ executions(first: 5) { nodes { id status } } }'
   thaiyyal-node graphql failed.graphql -i workflow=order
   thaiyyal-node graphql --schema > schema.graphql
-
-The exit status is 1 if part of the request failed, 4 if all of it failed, and 7 if it needs approval.
 """
 
 from __future__ import annotations
@@ -59,8 +60,8 @@ def _checked_key(context: click.Context, parameter: click.Parameter, key: str | 
 
 @click.command()
 @click.argument("document", required=False, shell_complete=complete_file_path)
-@click.option("--document-id", metavar="ID", help="Run a trusted document, of `access documents`, instead.")
-@click.option("--operation", metavar="NAME", help="Which one, where the document has several.")
+@click.option("--document-id", metavar="ID", help="Run a trusted document (see `access documents`).")
+@click.option("--operation", metavar="NAME", help="Operation to run, if the document has several.")
 @click.option(
     "--input",
     "--variable",
@@ -69,8 +70,8 @@ def _checked_key(context: click.Context, parameter: click.Parameter, key: str | 
     metavar="NAME=VALUE|NAME=@FILE|@FILE",
     multiple=True,
     callback=parse_pairs,
-    help="A variable. JSON where it is JSON (3, true, [1]), else text. NAME=@FILE: what the file has; @@ for an "
-    "at-sign. @FILE: an object of variables.",
+    help="A variable, parsed as JSON if valid and otherwise as text. NAME=@FILE reads it from a file, "
+    "@FILE reads an object of variables, and @@ is a literal @.",
 )
 @click.option(
     "--file",
@@ -78,12 +79,17 @@ def _checked_key(context: click.Context, parameter: click.Parameter, key: str | 
     metavar="NAME=PATH",
     multiple=True,
     callback=parse_files,
-    help="A variable that is a file as it is: a picture, a PDF.",
+    help="A variable that is a file, such as an image or a PDF.",
 )
 @click.option(
-    "--key", metavar="TEXT", callback=_checked_key, help="Idempotency key: the same key starts nothing twice."
+    "--key",
+    metavar="TEXT",
+    callback=_checked_key,
+    help="Idempotency key. Repeating it does not start a second execution.",
 )
-@click.option("--after", metavar="CURSOR", help="Go on behind the message that had this extensions.cursor.")
+@click.option(
+    "--after", metavar="CURSOR", help="Resume a subscription after the message with this extensions.cursor."
+)
 @click.option("--schema", is_flag=True, help="Print the node's schema.")
 @strong_option
 @why_option
@@ -102,7 +108,7 @@ def command(
     as_json: bool,
 ) -> int:
     if (document is not None) + (document_id is not None) + schema != 1:
-        raise click.UsageError("give one of these: a document, --document-id ID, --schema")
+        raise click.UsageError("give exactly one of a document, --document-id ID and --schema")
     if schema:
         _print_schema(addresses, as_json=as_json)
         return exits.OK
@@ -112,7 +118,7 @@ def command(
     is_subscription = after is not None if known is None else known.kind == "subscription"
     if after is not None and not (is_subscription and after.isascii() and after.isprintable()):
         raise click.UsageError(
-            "--after goes with a subscription, and takes the extensions.cursor of a message"
+            "--after requires a subscription, and takes the extensions.cursor of a message"
         )
 
     async def follow(client: Client) -> int:
@@ -169,7 +175,7 @@ def _source_and_text(given: str) -> tuple[str, str]:
     path = given if os.path.exists(given) else given.removeprefix("@")
     if path != "-" and not os.path.exists(path):
         raise exits.Stop(
-            f"there is no file {path}; a document as a text has braces, and an id goes behind --document-id",
+            f"there is no file {path}; an inline document needs braces, and an ID needs --document-id",
             exits.USAGE,
         )
     return path, read_document(path).text
@@ -178,7 +184,7 @@ def _source_and_text(given: str) -> tuple[str, str]:
 def _variables(pairs: InputPairs, files: dict[str, File], known: Operation | None) -> dict[str, Any]:
     """Build the variables. Those declared as String or ID keep their original text, as in `order=4711`."""
     if (twice := next((name for name in files if name in pairs), None)) is not None:
-        raise click.UsageError(f"{twice!r} is given by --input and by --file")
+        raise click.UsageError(f"{twice!r} is given with both --input and --file")
     texts = frozenset() if known is None else known.text_variables
     typed = {name: text for name, text in pairs.texts.items() if name in texts and pairs[name] is not None}
     return {**pairs, **typed, **files}
@@ -197,7 +203,7 @@ def _print_errors(response: GraphQLResponse, source: str, status: int) -> int:
             if line:
                 click.echo(with_node(one_line(line)), err=True)
     if len(failed) > _errors_shown_max:
-        click.echo(f"… and {len(failed) - _errors_shown_max} more errors, which the answer has", err=True)
+        click.echo(f"… and {len(failed) - _errors_shown_max} more errors in the response", err=True)
     for error in response.errors:
         if isinstance(error, ApprovalRequired):
             print_pending_approval(error, before=f"{_error_location(error, source)}: ")

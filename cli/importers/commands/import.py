@@ -5,6 +5,10 @@ runs no code from the file. Its report lists each part as the same, different, o
 never imported.
 
 The exit status is 1 if any part is not carried over.
+
+\b
+Example:
+  thaiyyal-node workflows import n8n-export.json --output workflows
 """
 
 from __future__ import annotations
@@ -31,15 +35,15 @@ PARENT = "workflows"
     type=click.Path(file_okay=False, path_type=Path),
     default="imported",
     show_default=True,
-    help="Where the workflows are written.",
+    help="Folder for the converted workflows.",
 )
 @click.option(
     "--from",
     "engine",
     type=click.Choice([each.replace("_", "-") for each in ENGINES]),
-    help="The engine that the file is of, where it does not tell.",
+    help="Engine that the file comes from, if it cannot be detected.",
 )
-@click.option("--force", is_flag=True, help="Write over files that are there and differ.")
+@click.option("--force", is_flag=True, help="Overwrite existing files that differ.")
 @json_option
 def command(file: str, folder: Path, engine: str | None, force: bool, as_json: bool) -> None:
     import msgspec

@@ -16,6 +16,10 @@ CMD runs with these variables:
   THAIYYAL_REGION     the region, with --region
 It is retried later if it fails. For example:
   --exec 'kubectl scale deployment/worker --replicas=$THAIYYAL_WORKERS'
+
+\b
+Example:
+  thaiyyal-node cluster autoscale --min 1 --max 8
 """
 
 from __future__ import annotations
@@ -60,7 +64,7 @@ WORKERS_MAX: Final = 1000
     type=click.IntRange(0, WORKERS_MAX),
     default=1,
     show_default=True,
-    help="Workers at least.",
+    help="Minimum number of workers.",
 )
 @click.option(
     "--max",
@@ -68,66 +72,70 @@ WORKERS_MAX: Final = 1000
     type=click.IntRange(1, WORKERS_MAX),
     default=8,
     show_default=True,
-    help="Workers at most.",
+    help="Maximum number of workers.",
 )
 @click.option(
     "--exec",
     "command",
     metavar="CMD",
-    help="Run this in a shell for each new number; see below.  [default: processes here]",
+    help="Shell command that sets the number of workers.  [default: local processes]",
 )
 @click.option(
     "--pool",
     "pools",
     metavar="NAME=LEAST-MOST",
     multiple=True,
-    help="A kind of node, such as spot=0-20, instead of --min and --max; once for each.",
+    help="A pool of nodes, such as spot=0-20, instead of --min and --max. Can be repeated.",
 )
 @click.option(
     "--pool-labels",
     metavar="POOL:NAME=VALUE,…",
     multiple=True,
-    help="The labels of its nodes beside `class`, such as spot:preemptible=true.  [default: as its first node tells]",
+    help="A pool's labels other than `class`, such as spot:preemptible=true.  [default: from its first node]",
 )
 @click.option(
     "--pool-resources",
     metavar="POOL:NAME=AMOUNT,…",
     multiple=True,
-    help="What each of its nodes has, such as big:memory=64GiB,gpu=1.  [default: as its first node tells]",
+    help="Resources of each node in a pool, such as big:memory=64GiB,gpu=1.  [default: from its first node]",
 )
 @click.option(
     "--next-after",
     default="2m",
     show_default=True,
     type=DurationParam(),
-    help="With --pool: nodes that have not come for so long are asked of the next pool.",
+    help="With --pool: time to wait for new nodes before using the next pool.",
 )
 @click.option(
     "--region",
     metavar="NAME",
     callback=read_region,
-    help="Where its workers stand; with --exec those elsewhere are left alone.  [default: here the cluster's only one]",
+    help="Region of the workers. With --exec, other regions are ignored.  [default: the cluster's only region]",
 )
-@click.option("--queue", metavar="NAME", help="Go by the load of this queue.  [default: all work]")
+@click.option("--queue", metavar="NAME", help="Scale by the load of this queue.  [default: all work]")
 @click.option(
     "--slots",
     type=click.IntRange(1, 1024),
-    help="Runners of each worker.  [default: with --exec as they have, else 1]",
+    help="Slots of each worker.  [default: detected with --exec, otherwise 1]",
 )
 @click.option(
-    "--grow-after", default="3s", show_default=True, type=DurationParam(), help="Too few for so long: more."
+    "--grow-after",
+    default="3s",
+    show_default=True,
+    type=DurationParam(),
+    help="Add workers after there have been too few for this long.",
 )
 @click.option(
     "--shrink-after",
     default="1m",
     show_default=True,
     type=DurationParam(),
-    help="Too many for so long: fewer.",
+    help="Remove workers after there have been too many for this long.",
 )
 @click.option(
     "--data-dir",
     type=click.Path(file_okay=False, path_type=Path),
-    help="Of processes here.  [default: a temporary one]",
+    help="Folder for the data of local workers.  [default: a temporary one]",
 )
 @click.argument("options", metavar="[-- START OPTIONS]", nargs=-1)
 @node_option
@@ -151,9 +159,7 @@ def command(
     if least > most:
         raise click.UsageError(f"--min {least} is more than --max {most}")
     if command is not None and (options or data_dir is not None):
-        raise click.UsageError(
-            "--data-dir and what follows -- are for workers on this machine, not for --exec"
-        )
+        raise click.UsageError("--data-dir and options after -- apply only to local workers, not to --exec")
     bounds = ScalingLimits(least=least, most=most, grow_after_s=grow_after, shrink_after_s=shrink_after)
     source = click.get_current_context().get_parameter_source
     given = {
@@ -163,7 +169,7 @@ def command(
     }
     if pools and given - {"next_after"}:
         raise click.UsageError(
-            "each --pool has its own bounds and takes all queues that its nodes do: leave out --min, --max and --queue"
+            "each --pool has its own limits and serves all queues of its nodes; omit --min, --max and --queue"
         )
     if not pools and (pool_labels or pool_resources or "next_after" in given):
         raise click.UsageError("--pool-labels, --pool-resources and --next-after need a --pool")
@@ -172,7 +178,7 @@ def command(
     stated = read_pools(pools, pool_labels, pool_resources, WORKERS_MAX)
     if any(option.partition("=")[0] == "--region" for option in options):
         raise click.UsageError(
-            "give --region to `cluster autoscale` itself, before --: it has to know where its workers stand"
+            "give --region to `cluster autoscale` itself, before --, because it must know the region of its workers"
         )
 
     def create_scaler(members: Sequence[Member]) -> _Scaling:
@@ -197,7 +203,7 @@ def _only_region(members: Sequence[Member]) -> str:
     regions = sorted({member.region for member in members if member.region})
     if len(regions) > 1:
         raise click.UsageError(
-            f"the cluster has several regions ({', '.join(regions)}): say with --region NAME where this machine is"
+            f"the cluster has several regions ({', '.join(regions)}); give this machine's region with --region NAME"
         )
     return regions[0] if regions else ""
 

@@ -24,7 +24,12 @@ command = CommandGroup()
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool) -> None:
-    """List the circuit breakers and their states."""
+    """List the circuit breakers and their states.
+
+    \b
+    Example:
+      thaiyyal-node cluster breakers list
+    """
     _show_breakers(call_node(addresses, lambda client: client.breakers()), as_json=as_json)
 
 
@@ -39,7 +44,12 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 def force_command(
     breaker_id: str, state: str, reason: str, by: str, addresses: list[str], as_json: bool
 ) -> None:
-    """Force a breaker open or closed, or return it to `auto`."""
+    """Force a breaker open or closed, or return it to `auto`.
+
+    \b
+    Example:
+      thaiyyal-node cluster breakers force ID closed --reason "service is back"
+    """
     found = call_node(addresses, lambda client: client.force_breaker(breaker_id, state, reason=reason, by=by))
     _show_breakers(found, as_json=as_json)
 

@@ -23,7 +23,12 @@ command = CommandGroup()
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool) -> None:
-    """List queues with their waiting tasks, workers and pause status."""
+    """List queues with their waiting tasks, workers and pause status.
+
+    \b
+    Example:
+      thaiyyal-node cluster queues list
+    """
     _show_queues(call_node(addresses, lambda client: client.queues()), as_json=as_json)
 
 
@@ -35,7 +40,12 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def pause_command(name: str, reason: str, by: str, addresses: list[str], as_json: bool) -> None:
-    """Stop dispatching a queue's tasks. Running tasks continue."""
+    """Stop dispatching a queue's tasks. Running tasks continue.
+
+    \b
+    Example:
+      thaiyyal-node cluster queues pause mail --reason maintenance
+    """
     queues = call_node(addresses, lambda client: client.pause_queue(name, reason=reason, by=by))
     _show_queues(queues, as_json=as_json)
 
@@ -48,7 +58,12 @@ def pause_command(name: str, reason: str, by: str, addresses: list[str], as_json
 @node_option
 @json_option
 def resume_command(name: str, reason: str, by: str, addresses: list[str], as_json: bool) -> None:
-    """Resume dispatching the tasks of a paused queue."""
+    """Resume dispatching the tasks of a paused queue.
+
+    \b
+    Example:
+      thaiyyal-node cluster queues resume mail
+    """
     queues = call_node(addresses, lambda client: client.pause_queue(name, on=False, reason=reason, by=by))
     _show_queues(queues, as_json=as_json)
 
@@ -63,7 +78,7 @@ def _show_queues(queues: Sequence[Mapping[str, Any]], *, as_json: bool) -> None:
         print_json([dict(queue) for queue in queues])
         return
     if not queues:
-        note("no queue has tasks, or is paused")
+        note("no queue has tasks or is paused")
         return
     rows = [
         (

@@ -1,6 +1,6 @@
 """Pause or resume the dispatch of tasks to a node.
 
-Use `members` to list the nodes.
+Use `cluster members` to list the nodes.
 """
 
 from __future__ import annotations
@@ -32,6 +32,10 @@ def pause_command(name: str, reason: str, by: str, addresses: list[str], as_json
     """Stop sending new tasks to a node.
 
     Running tasks continue, and the node keeps its role as leader or voter.
+
+    \b
+    Example:
+      thaiyyal-node cluster workers pause ID --reason "disk check"
     """
     member = call_node(addresses, lambda client: client.cluster.pause(name, reason=reason, by=by))
     _show_worker(member, as_json=as_json)
@@ -43,7 +47,12 @@ def pause_command(name: str, reason: str, by: str, addresses: list[str], as_json
 @node_option
 @json_option
 def resume_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Resume sending tasks to a paused node."""
+    """Resume sending tasks to a paused node.
+
+    \b
+    Example:
+      thaiyyal-node cluster workers resume ID
+    """
     _show_worker(call_node(addresses, lambda client: client.cluster.pause(name, on=False)), as_json=as_json)
 
 

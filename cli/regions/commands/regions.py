@@ -40,7 +40,7 @@ _drill_s_max: Final = 3600.0
 
 def _require_region(context: click.Context, parameter: click.Parameter, name: str) -> str:
     if not name:
-        raise click.BadParameter("it is empty; `thaiyyal-node cluster regions list` shows the names")
+        raise click.BadParameter("the name is empty; `thaiyyal-node cluster regions list` shows the names")
     return read_region(context, parameter, name)
 
 
@@ -54,7 +54,12 @@ command = CommandGroup()
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool) -> None:
-    """List the regions and their fault tolerance."""
+    """List the regions and their fault tolerance.
+
+    \b
+    Example:
+      thaiyyal-node cluster regions list
+    """
     view = call_node(addresses, lambda client: client.regions.view(), retry=WAIT_FOR_DIAGNOSIS)
     if as_json:
         print_json(dict(view.raw))
@@ -74,11 +79,11 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 @command.command("drain")
 @_region_argument
 @change_request_options_with(
-    "Return when it does not lead and nothing runs there; where others have to agree, wait for that first."
+    "Wait until the region is idle and has no leader. If this needs approval, wait for that first."
 )
 @click.option(
     "--timeout", "timeout_s", type=click.FloatRange(min=0, min_open=True), default=600.0, show_default=True,
-    help="With --wait, in seconds.",
+    help="With --wait: maximum seconds to wait.",
 )  # fmt: skip
 @node_option
 @json_option
@@ -86,9 +91,13 @@ def drain_command(region: str, timeout_s: float, addresses: list[str], as_json: 
     """Drain a region before maintenance.
 
     The leader moves to another region, running tasks finish, and new tasks go elsewhere.
+
+    \b
+    Example:
+      thaiyyal-node cluster regions drain eu-west --wait
     """
     wait = current_approval_settings().wait
-    back = f"take it back: {lines.undrain_command(region)}"
+    back = f"to cancel: {lines.undrain_command(region)}"
     has_started = False
 
     async def request(client: Client) -> RegionDrain:
@@ -101,7 +110,7 @@ def drain_command(region: str, timeout_s: float, addresses: list[str], as_json: 
         drain = call_node(addresses, request)
     except KeyboardInterrupt:
         if has_started:
-            note(f"the drain of {region} goes on; {back}")
+            note(f"the drain of {region} continues; {back}")
         raise
     report_result(f"{lines.drain_line(drain)}; {back}", dict(drain.raw), as_json=as_json)
 
@@ -113,7 +122,7 @@ async def _wait_drained(client: Client, drain: RegionDrain, timeout_s: float) ->
         if (line := lines.drain_line(drain)) != reported:
             note(reported := line)
         if time.monotonic() >= deadline:
-            text = f"{drain.region} is not drained after {timeout_s:g} s, and the drain goes on"
+            text = f"{drain.region} is not drained after {timeout_s:g} s; the drain continues"
             raise exits.Stop(text, exits.NOT_OK)
         await asyncio.sleep(_poll_s)
         view = await client.regions.view()
@@ -121,9 +130,7 @@ async def _wait_drained(client: Client, drain: RegionDrain, timeout_s: float) ->
             continue
         found = next((each.drain for each in view.regions if each.name == drain.region), None)
         if found is None:
-            raise exits.Stop(
-                f"{drain.region} is not being drained any more: that was taken back", exits.NOT_OK
-            )
+            raise exits.Stop(f"the drain of {drain.region} was cancelled", exits.NOT_OK)
         drain = found
     return drain
 
@@ -134,17 +141,27 @@ async def _wait_drained(client: Client, drain: RegionDrain, timeout_s: float) ->
 @node_option
 @json_option
 def undrain_command(region: str, addresses: list[str], as_json: bool) -> None:
-    """Cancel a drain, so that the region can run tasks and lead again."""
+    """Cancel a drain, so that the region can run tasks and lead again.
+
+    \b
+    Example:
+      thaiyyal-node cluster regions undrain eu-west
+    """
     drain = call_node(addresses, lambda client: client.regions.undrain(region))
-    report_result(f"{region} is not drained any more", dict(drain.raw), as_json=as_json)
+    report_result(f"{region} is no longer drained", dict(drain.raw), as_json=as_json)
 
 
 @command.command("drill")
 @_region_argument
-@click.option("--for", "for_s", type=DurationParam(), help="So long it is silent, 10s to 1h.  [default: 1m]")
-@click.option("--detach", is_flag=True, help="Return once it has begun; it ends by itself.")
-@click.option("--follow", is_flag=True, help="Begin none: show the one that runs, or the last one's report.")
-@click.option("--end", is_flag=True, help="Begin none: end the one that runs.")
+@click.option(
+    "--for",
+    "for_s",
+    type=DurationParam(),
+    help="Duration of the simulated outage, from 10s to 1h.  [default: 1m]",
+)
+@click.option("--detach", is_flag=True, help="Return once the drill has started. It ends automatically.")
+@click.option("--follow", is_flag=True, help="Follow the running drill, or show the last report.")
+@click.option("--end", is_flag=True, help="End the running drill.")
 @yes_option
 @change_request_options
 @node_option
@@ -161,11 +178,15 @@ def drill_command(
 
     The exit status is 1 if the drill ends early for that reason, or if the cluster does not return to its previous
     state.
+
+    \b
+    Example:
+      thaiyyal-node cluster regions drill eu-west --for 2m
     """
     if follow and (end or detach):
-        raise click.UsageError("--follow only looks on: it goes with neither --end nor --detach")
+        raise click.UsageError("--follow cannot be used with --end or --detach")
     if for_s is not None and (follow or end):
-        raise click.UsageError("--for is of a drill that begins; --follow and --end are of one that runs")
+        raise click.UsageError("--for starts a new drill, so it cannot be used with --follow or --end")
     if for_s is not None and not _drill_s_min <= for_s <= _drill_s_max:
         raise click.BadParameter("a drill lasts 10s to 1h", param_hint="--for")
     if follow:
@@ -190,7 +211,7 @@ def drill_command(
 def _last_drill(view: RegionsOverview, region: str) -> Drill:
     found = next((drill for drill in view.drills if drill.region == region), None)
     if found is None:
-        raise exits.Stop(f"no drill of {region} is known; begin one without --follow", exits.NOT_OK)
+        raise exits.Stop(f"there has been no drill of {region}; to start one, omit --follow", exits.NOT_OK)
     return found
 
 
@@ -199,13 +220,13 @@ def _start_drill(addresses: list[str], region: str, for_s: float, *, yes: bool) 
     target = next((each for each in view.regions if each.name == region), None)
     if target is not None and view.leader_id is not None and region not in view.fatal and view.drill is None:
         time_text = f"{for_s / 60:g} min" if for_s % 60 == 0 else f"{for_s:g} s"
-        pause = " It leads: for some seconds nobody will decide." if target.leads else ""
-        confirm(f"Let all nodes of {region} fall silent for {time_text}?{pause}", yes)
+        pause = " It has the leader, so writes will pause for a few seconds." if target.leads else ""
+        confirm(f"Disconnect all nodes of {region} for {time_text}?{pause}", yes)
     else:  # The node will reject it with a reason, unless the state has just changed.
-        confirm(f"Ask for a drill of {region}?", yes)
+        confirm(f"Request a drill of {region}?", yes)
     drill = call_node(addresses, lambda client: client.regions.drill(region, for_s=for_s))
     if view.answered_in == region:
-        note("the node that is asked falls silent too: it tells the rest when it is back")
+        note("this command's node is disconnected too, so the report continues when it returns")
     return drill
 
 
@@ -220,7 +241,7 @@ async def _end_drill(client: Client, region: str) -> Drill:
         members = ()
     others = [each.api_address for each in members if each.region != region and each.api_address]
     raise exits.Stop(
-        f"the node that is asked is silent in this drill, and reaches no leader; ask one of another region: "
+        f"this command's node is disconnected by the drill; use a node in another region: "
         f"thaiyyal-node cluster regions drill {region} --end --node {one_line(others[0]) if others else 'ADDRESS'}",
         exits.REFUSED,
     )
@@ -239,7 +260,7 @@ def _follow_drill(addresses: list[str], drill: Drill) -> Drill:
     try:
         return call_node(addresses, request, retry=WAIT_FOR_DIAGNOSIS)
     except KeyboardInterrupt:
-        note(f"the drill of {drill.region} goes on, and ends by itself\n{_drill_hints(drill)}")
+        note(f"the drill of {drill.region} continues, and ends automatically\n{_drill_hints(drill)}")
         raise
 
 

@@ -11,7 +11,7 @@ from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
-from cli.ui.output import note, print_json, print_table
+from cli.ui.output import note, print_json, print_table, report_result
 from cli.ui.wait_notices import waiting_for
 
 SECTION = "Build"
@@ -37,7 +37,7 @@ def set_command(name: str, addresses: list[str], as_json: bool) -> None:
     """
     value = _read_value()
     call_node(addresses, lambda client: client.set_secret(name, value))
-    _report({"name": name}, f"stored; steps can read it as {{{{ secrets.{name} }}}}", as_json=as_json)
+    report_result(f"stored; steps can read it as {{{{ secrets.{name} }}}}", {"name": name}, as_json=as_json)
 
 
 def _read_value() -> str:
@@ -77,7 +77,7 @@ def link_command(name: str, place: str, addresses: list[str], as_json: bool) -> 
     """
     call_node(addresses, lambda client: client.link_secret(name, place))
     text = f"linked; steps can read it as {{{{ secrets.{name} }}}} or ctx.secret({name!r})"
-    _report({"name": name, "place": place}, text, as_json=as_json)
+    report_result(text, {"name": name, "place": place}, as_json=as_json)
 
 
 @command.command("unlink")
@@ -95,7 +95,7 @@ def unlink_command(name: str, addresses: list[str], as_json: bool) -> None:
       thaiyyal-node secrets unlink refund_db
     """
     call_node(addresses, lambda client: client.unlink_secret(name))
-    _report({"unlinked": name}, "unlinked", as_json=as_json)
+    report_result("unlinked", {"unlinked": name}, as_json=as_json)
 
 
 @command.command("list")
@@ -136,11 +136,4 @@ def delete_command(name: str, addresses: list[str], as_json: bool) -> None:
       thaiyyal-node secrets delete BILLING_TOKEN
     """
     call_node(addresses, lambda client: client.delete_secret(name))
-    _report({"deleted": name}, "deleted", as_json=as_json)
-
-
-def _report(result: dict[str, str], text: str, *, as_json: bool) -> None:
-    if as_json:
-        print_json(result)
-    else:
-        note(text)
+    report_result("deleted", {"deleted": name}, as_json=as_json)

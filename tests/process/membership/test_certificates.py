@@ -81,7 +81,7 @@ def test_no_request_fails_during_certificate_renewal_ca_rotation_and_node_revoca
             eventually(lambda: min(map(renewals, cluster.alive())) >= 1, what="all have renewed")
 
             leader.request("POST", "/v1/cluster/trust", {"replace": "ca"})
-            eventually(lambda: cluster.view(leader)["trust"] == "", what="the CA is replaced")
+            eventually(lambda: cluster.view(leader)["trust"] == "", what="the CA was rotated")
 
             stolen = load_identity(thief.data_dir)
             assert stolen is not None
