@@ -93,7 +93,7 @@ def root_field(name: str) -> GraphQLField:
 @cache
 def route_of(name: str) -> tuple[str, str] | None:
     """Return the method and path of a field's route, as given in its description."""
-    found = re.search(r"As `(\w+) (\S+)`, with", root_field(name).description or "")
+    found = re.search(r"Equivalent to `(\w+) (\S+)`\. Requires", root_field(name).description or "")
     return found and (found[1], found[2])
 
 

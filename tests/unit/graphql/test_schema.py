@@ -37,7 +37,7 @@ SCHEMAS = openapi()["components"]["schemas"]
 def fields_of(operation: str) -> list:
     """Return the root fields whose description names this HTTP operation."""
     roots = schema().query_type, schema().mutation_type, schema().subscription_type
-    mark = f"As `{OPERATIONS[operation][0]}`,"
+    mark = f"Equivalent to `{OPERATIONS[operation][0]}`."
     return [each for root in roots for each in root.fields.values() if mark in (each.description or "")]
 
 

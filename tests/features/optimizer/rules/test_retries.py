@@ -54,7 +54,7 @@ def test_a_code_that_retries_never_fixed_becomes_non_retryable_and_the_predictio
     assert new == {"max_attempts": 4, "non_retryable": ["other", "http_bad_json"]}
     assert (found.title, found.evidence.text) == (
         transcribed("http_bad_json"),
-        "129 retries, 0 cured",
+        "129 retries, 0 succeeded",
     )
     assert (found.promise.text, found.needs_person) == ("-3 attempts for 14 %", "")
     assert found.promise.low < mean_attempts(played(new, hopeless("http_bad_json"))) < found.promise.high

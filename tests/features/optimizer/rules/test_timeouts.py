@@ -72,7 +72,7 @@ def test_in_language_version_1_a_request_gets_a_policy_that_needs_review():
     payload = flow(step("quote"), language=1)
     [found] = calls(hung=(30.0, {**HUNG, "error_code": "step_failed"})).found("timeouts", payload)
     assert after(payload, found)["quote"]["policy"] == {"timeout_s": 1}
-    assert "`timeout`, not `step_failed`" in found.needs_person
+    assert "`timeout` instead of `step_failed`" in found.needs_person
 
 
 def test_other_versions_count_where_the_step_does_the_same_and_had_as_much_time():

@@ -274,7 +274,7 @@ async def test_a_request_is_named_without_its_secrets():
     url = "http://ann:pw@127.0.0.1:9/hooks/{{ secrets.key }}/{{ inputs.n }}?sign=pw"
     await runs.through(flow(step("a", "http", method="POST", url=url)), n=1)
     assert runs.told("node.a") == [
-        "fine | node.a | answer | answer of POST /hooks/***/1",
+        "fine | node.a | answer | response from POST /hooks/***/1",
         "  ? | secrets.key | secret | a secret",
         "  1 | inputs.n | input",
     ]
