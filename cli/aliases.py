@@ -165,6 +165,7 @@ _HOLD: Final = OptionAlias("--hold", "--stage")
 _OUT: Final = OptionAlias("--out", "--output")
 
 OPTION_ALIASES: Final[dict[str, list[OptionAlias]]] = {
+    "access review": [OptionAlias("--take-away", "--revoke")],
     "analytics anomalies": [_UNTIL],
     "analytics compare": [_UNTIL],
     "analytics export": [_UNTIL],
@@ -179,11 +180,12 @@ OPTION_ALIASES: Final[dict[str, list[OptionAlias]]] = {
     "cost export": [_UNTIL],
     "cost report": [_UNTIL],
     "cost usage": [_UNTIL],
-    "debug replay": [_UNTIL, OptionAlias("--trials", "--test-runs")],
+    "debug breakpoints create": [OptionAlias("--most", "--max-paused")],
+    "debug replay": [_UNTIL, OptionAlias("--trials", "--test-runs"), OptionAlias("--answer", "--mock")],
     "executions show": [OptionAlias("--save", "--output")],
     "plan": [_HOLD],
     "privacy export": [_OUT],
-    "schedules backfills create": [_FROM, _TO],
+    "schedules backfills create": [_FROM, _TO, OptionAlias("--again", "--include-completed")],
     "schedules calendars set": [OptionAlias("--until", "--last-day")],
     "schedules next": [_FROM, _UNTIL],
     "start": [  # The old keys of the configuration file and the old environment variables follow from these.
@@ -191,9 +193,19 @@ OPTION_ALIASES: Final[dict[str, list[OptionAlias]]] = {
         OptionAlias("--wall-write", "--sandbox-write"),
         OptionAlias("--walled-runners-max", "--sandbox-runners-max"),
     ],
-    "templates publish": [OptionAlias("--to", "--output")],
-    "templates update": [_HOLD, OptionAlias("--add-packages", "--add-integrations")],
-    "templates use": [OptionAlias("--add-packages", "--add-integrations")],
+    "templates publish": [OptionAlias("--to", "--output"), OptionAlias("--untaken", "--allow-untested")],
+    "templates update": [
+        _HOLD,
+        OptionAlias("--add-packages", "--add-integrations"),
+        OptionAlias("--despite-lacks", "--allow-missing"),
+        OptionAlias("--despite-samples", "--allow-failed-samples"),
+    ],
+    "templates use": [
+        OptionAlias("--add-packages", "--add-integrations"),
+        OptionAlias("--despite-lacks", "--allow-missing"),
+        OptionAlias("--no-try", "--skip-tests"),
+    ],
+    "workflows optimizations list": [OptionAlias("--look", "--refresh")],
     "workflows register": [_HOLD],
 }
 

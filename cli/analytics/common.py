@@ -42,17 +42,19 @@ _CLI_WORDING: Final = {
 """Maps API wording in error messages to the equivalent commands and options."""
 
 all_tenants_option = click.option(
-    "--all-tenants", is_flag=True, help="Of all tenants; it needs a role that holds for all."
+    "--all-tenants", is_flag=True, help="Include all tenants. This needs a cluster-wide role."
 )
 
 
 def period_options(command: Command) -> Command:
     """Add the options `--last`, `--since`, `--before` and `--version` to a command."""
     options = (
-        click.option("--last", metavar="DURATION", help="What ended within so long: 90m, 30d. Else 7d."),
+        click.option("--last", metavar="DURATION", help="Length of the period, such as 90m.  [default: 7d]"),
         period_option("--since", "since"),
         period_option("--before", "until"),
-        click.option("--version", type=click.IntRange(1, 2**31 - 1), metavar="N", help="Only this version."),
+        click.option(
+            "--version", type=click.IntRange(1, 2**31 - 1), metavar="N", help="Filter by workflow version."
+        ),
     )
     return option_group(*options)(command)
 
@@ -114,7 +116,7 @@ def explain_empty_result(addresses: list[str], workflow: str, period: Period) ->
     """Print why a result has no executions, and what to try."""
     known = _known_workflows(addresses)
     if known is None:
-        note("no executions in this period: look at the workflow's name, and at --last")
+        note("no executions in this period; check the workflow's name and --last")
     elif (own := known.get(workflow)) is None:
         note(one_line(unknown_workflow_text(workflow, known)))
     else:
@@ -148,10 +150,12 @@ def unknown_workflow_text(workflow: str, known: Collection[str]) -> str:
     text = f"no execution of {workflow!r} has ended"
     name, at, pin = workflow.partition("@")
     if at and pin.isdigit() and name in known:
-        return f"{text}; for a version write: {shlex.quote(name)} --version {pin}"
+        return f"{text}; to select a version, write: {shlex.quote(name)} --version {pin}"
     folded = {name.casefold().removeprefix("log/"): name for name in known if name}
     if matches := difflib.get_close_matches(workflow.casefold().removeprefix("log/"), folded, n=3):
         return f"{text}; did you mean {' or '.join(repr(folded[name]) for name in matches)}?"
     if not known:
-        return f"{text}, nor of another workflow"
-    return f"{text}; `thaiyyal-node analytics workflows` lists those that have: {abbreviate_list(known)}"
+        return f"{text}, and none of any other workflow"
+    return (
+        f"{text}; `thaiyyal-node analytics workflows` lists the workflows with data: {abbreviate_list(known)}"
+    )

@@ -61,15 +61,17 @@ def _periods(context: click.Context, parameter: click.Parameter, text: str | Non
 
 @click.command("compare")
 @click.argument("workflow")
-@click.option("--versions", metavar="A,B", callback=_versions, help="Two versions, at any time: 3,4.")
+@click.option("--versions", metavar="A,B", callback=_versions, help="Two versions to compare, such as 3,4.")
 @click.option(
     "--periods",
     metavar="A,B",
     callback=_periods,
-    help="Or two periods, each as 2026-11, 2026-W48, 2026-11-03 or 2026-11-01..2026-11-07.",
+    help="Two periods to compare, each written as 2026-11, 2026-W48, 2026-11-03 or 2026-11-01..2026-11-07.",
 )
 @period_options
-@click.option("--all", "everything", is_flag=True, help="The figures of each step and kind of time, too.")
+@click.option(
+    "--all", "everything", is_flag=True, help="Also show the figures for each step and time category."
+)
 @node_option
 @json_option
 def compare_command(
@@ -85,6 +87,10 @@ def compare_command(
 
     Without --versions or --periods, the last 7 days (or --last) are compared with the preceding period of the same
     length. A difference whose confidence interval contains zero is not significant.
+
+    \b
+    Example:
+      thaiyyal-node analytics compare order --versions 3,4
     """
     found = call_analytics(
         addresses, lambda analytics: analytics.compare(workflow, versions=versions, periods=periods, **period)
@@ -102,8 +108,8 @@ def compare_command(
 
 def _empty_hint(of_versions: bool) -> str:
     if of_versions:
-        return "`thaiyyal-node analytics sql 'select distinct workflow, version from executions'` has the versions"
-    return "try another --last, such as 1h, or --versions 1,2; `thaiyyal-node analytics workflows` says since when"
+        return "`thaiyyal-node analytics sql 'select distinct workflow, version from executions'` lists them"
+    return "try another --last, such as 1h, or --versions 1,2; `thaiyyal-node analytics workflows` shows the dates"
 
 
 def _side_text(side: JsonObject) -> str:
@@ -127,9 +133,7 @@ def print_comparison(found: JsonObject, *, everything: bool = False) -> None:
     for amount, cause in zip(amounts, causes, strict=True):
         print_line(f"  {amount:>{max(map(len, amounts))}}  {cause.text}")
     if _is_mix_alone(found):
-        print_line(
-            "That comes from the mix, how often steps are taken; in their pace no difference can be told."
-        )
+        print_line("The cause is how often steps run. Their speed shows no significant difference.")
     failures = found["failure_rate"]
     if failures["verdict"] in _SIGNIFICANT:
         more = "More" if failures["verdict"] == "higher" else "Fewer"
@@ -181,7 +185,7 @@ def causes_of(found: JsonObject) -> list[DurationChangeCause]:
             [f"an attempt takes {_against(seconds_text, time)}"] if _is_pace_change_relevant(step) else []
         )
         if often["verdict"] in _SIGNIFICANT:
-            details.append(f"attempts in an execution: {_against(number_text, often)}")
+            details.append(f"attempts per execution: {_against(number_text, often)}")
         if details:
             causes.append(
                 DurationChangeCause(step["slower_s"] + step["mix_s"], f"{step['step']}: {'; '.join(details)}")
@@ -195,7 +199,7 @@ def causes_of(found: JsonObject) -> list[DurationChangeCause]:
         causes.append(DurationChangeCause(split["other_steps_s"], abbreviate_list(alone)))
     if found["mean_s"]["verdict"] in _SIGNIFICANT:
         causes.append(
-            DurationChangeCause(split["outside_steps_s"], "outside of steps: executions wait as a whole")
+            DurationChangeCause(split["outside_steps_s"], "outside of steps: whole executions wait")
         )
     causes.sort(key=lambda cause: -abs(cause.seconds))
     greatest = max(abs(each) for each in (found["mean_s"]["difference"], *(c.seconds for c in causes)))
@@ -226,15 +230,15 @@ def _print_figures(found: JsonObject, names: Sequence[str], *, everything: bool)
         or (kind["mean_s"]["verdict"] in _SIGNIFICANT and abs(kind["mean_s"]["difference"]) >= least_s)
     ]
     if everything and found["split"] is not None:
-        rows.append(_row("mean, by the pace of steps", seconds_text, found["split"]["slower"]))
-        rows.append(_row("mean, by the mix of steps", seconds_text, found["split"]["mix"]))
+        rows.append(_row("mean, due to step speed", seconds_text, found["split"]["slower"]))
+        rows.append(_row("mean, due to step frequency", seconds_text, found["split"]["mix"]))
     for step in found["steps"] if everything else ():
         rows.append(_row(f"{step['step']}: an attempt", seconds_text, step["time_per_attempt_s"]))
         rows.append(_row(f"{step['step']}: attempts", number_text, step["attempts_per_execution"]))
     interval = f"{found['confidence'] * 100:g} % INTERVAL"
     print_columns(("", *names, "CHANGE", interval), rows, left=(0, 4), drops=("CHANGE",))
     if not everything and found["steps"]:
-        note("--all has the figures of each step")
+        note("add --all for the figures of each step")
 
 
 def _row(label: str, text: Format, difference: JsonObject) -> tuple[str, ...]:

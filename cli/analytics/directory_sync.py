@@ -123,7 +123,8 @@ class _SyncRun:
         self._previous = _read(directory / MANIFEST_FILE, SyncManifest)
         if self._previous is not None and self._previous.format != _FORMAT:
             raise exits.Stop(
-                f"{directory / MANIFEST_FILE} is of a later version; upgrade this command", exits.NOT_OK
+                f"{directory / MANIFEST_FILE} was written by a newer version; upgrade this program",
+                exits.NOT_OK,
             )
         self._known = {entry.path: entry for entry in self._previous.files} if self._previous else {}
         self._voter = options.voter or (self._previous.node if self._previous else None)
@@ -150,8 +151,8 @@ class _SyncRun:
             return DirectorySyncResult(
                 manifest, len(self._fetched), sum(self._fetched), self._commit(manifest, missing)
             )
-        text = f"after {rounds_max} tries the copy is not whole: {reason}"
-        raise exits.Stop(f"{text}. What has come is kept; run it again", exits.NOT_OK)
+        text = f"after {rounds_max} tries the copy is still incomplete: {reason}"
+        raise exits.Stop(f"{text}. The downloaded files are saved; run the command again", exits.NOT_OK)
 
     async def _list(self) -> TableFiles:
         try:
@@ -162,7 +163,7 @@ class _SyncRun:
             listed = await self._calls.files(all_tenants=self._options.all_tenants)
             if listed.node != self._voter:
                 self._report(
-                    f"voter {self._voter} does not answer; {listed.node} has other files, all are fetched"
+                    f"voter {self._voter} does not respond, so all files are downloaded from {listed.node}"
                 )
         self._voter = listed.node
         return listed
@@ -213,7 +214,7 @@ class _SyncRun:
 
                 def write(chunk: bytes) -> None:
                     if out.tell() + len(chunk) > entry.bytes:
-                        raise _StaleListing(f"{file.name} has more bytes than its voter says")
+                        raise _StaleListing(f"{file.name} is larger than its voter reported")
                     out.write(chunk)
 
                 await self._calls.read_file(write, listed, file)
@@ -224,7 +225,7 @@ class _SyncRun:
                 raise
             raise _StaleListing(str(error)) from error
         if not self._is_intact(path, entry):
-            raise _StaleListing(f"{file.name} has another hash than its voter says")
+            raise _StaleListing(f"{file.name} does not have the hash that its voter reported")
         self._fetched.append(entry.bytes)
 
     def _commit(self, manifest: SyncManifest, missing: list[SyncManifestEntry]) -> int:
@@ -269,7 +270,7 @@ class _SyncRun:
 def _entry(file: TableFile) -> SyncManifestEntry:
     path = f"{file.table}/tenant={file.tenant}/day={file.day}/{file.name.partition('.')[0]}.parquet"
     if not _PATH.match(path):
-        raise exits.Stop(f"the node names a file that has no place in the copy: {path[:200]!r}", exits.NOT_OK)
+        raise exits.Stop(f"the node listed a file with an invalid path: {path[:200]!r}", exits.NOT_OK)
     return SyncManifestEntry(path, file.table, file.tenant, file.day, file.rows, file.bytes, file.sha256)
 
 
@@ -284,7 +285,7 @@ def _read(path: Path, kind: type[T]) -> T | None:
     except FileNotFoundError:
         return None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        text = f"{path} is not a list that this command has written ({error})"
+        text = f"{path} is not a manifest that this command wrote ({error})"
         raise exits.Stop(f"{text}; give another directory, or empty this one", exits.NOT_OK) from None
 
 
@@ -296,7 +297,7 @@ def _locked(directory: Path) -> Iterator[None]:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise exits.Stop(
-                f"another sync into {directory} is under way; wait for it", exits.NOT_OK
+                f"another sync into {directory} is running; wait for it to finish", exits.NOT_OK
             ) from None
         except OSError:  # Mounted buckets do not support locks.
             pass

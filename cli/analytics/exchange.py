@@ -20,7 +20,7 @@ from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.common.time_options import period_option
-from cli.ui.output import age_text, note, one_line, print_json, print_table, size_text
+from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result, size_text
 from thaiyyal.client import RetrySettings
 
 upload_bytes_max: Final = 256 * 1024 * 1024
@@ -43,24 +43,26 @@ _GZIP: Final = b"\x1f\x8b"
     "--format",
     "form",
     type=click.Choice(["parquet", "csv", "xes", "ocel"]),
-    help="Else what the name of --output says, or csv.",
+    help="File format.  [default: from the extension of --output, or csv]",
 )
 @click.option(
     "--table",
     type=click.Choice(["executions", "steps", "waits"]),
-    help="Of parquet and csv; else executions.",
+    help="Table to export as Parquet or CSV.  [default: executions]",
 )
-@click.option("--last", metavar="DURATION", help="What ended within so long: 90m, 30d. Else 7d.")
+@click.option("--last", metavar="DURATION", help="Length of the period, such as 90m.  [default: 7d]")
 @period_option("--since", "since")
 @period_option("--before", "until")
-@click.option("--tag", "tags", metavar="NAME", multiple=True, help="Of ocel: this tag's values are objects.")
-@click.option("--starts", is_flag=True, help="Of xes: an event for the start of each attempt, too.")
+@click.option(
+    "--tag", "tags", metavar="NAME", multiple=True, help="For OCEL: export this tag's values as objects."
+)
+@click.option("--starts", is_flag=True, help="For XES: add an event for the start of each attempt.")
 @click.option(
     "--output",
     "-o",
     metavar="FILE",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="It appears when it is whole. Else standard output.",
+    help="File to write. It appears only when it is complete.  [default: standard output]",
 )
 @node_option
 def export_command(
@@ -69,6 +71,10 @@ def export_command(
     """Export executions as a Parquet, CSV, XES or OCEL 2.0 file.
 
     Without WORKFLOW, all workflows are exported.
+
+    \b
+    Example:
+      thaiyyal-node analytics export order --last 30d -o order.parquet
     """
     output = None if output == Path("-") else output
     ending = output.suffix.lower() if output else ""
@@ -79,7 +85,7 @@ def export_command(
             exits.USAGE,
         )
     if chosen == "parquet" and output is None and sys.stdout.isatty():
-        raise exits.Stop("Parquet is not for a terminal; give --output FILE", exits.USAGE)
+        raise exits.Stop("Parquet cannot be printed to a terminal; give --output FILE", exits.USAGE)
     with _open_output(output) as out:
 
         def write(chunk: bytes) -> None:
@@ -98,7 +104,7 @@ def export_command(
     warn_of_gaps(exported.gaps)
     warn_of_withheld(exported.withheld)
     if not any(exported.counts.values()) and not (workflow and report_if_unknown(addresses, workflow)):
-        note("nothing has ended in this period: try a longer --last")
+        note("no execution ended in this period; try a longer --last")
 
 
 class _OutputError(Exception):
@@ -131,13 +137,20 @@ def _open_output(output: Path | None) -> Iterator[BinaryIO]:
 
 @click.command("import")
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True))
-@click.option("--name", metavar="NAME", help="The tables call it log/NAME. Else by the file's name.")
-@click.option("--replace", is_flag=True, help="In the place of another log of this name.")
+@click.option(
+    "--name", metavar="NAME", help="Name of the log, which appears as log/NAME.  [default: the file's name]"
+)
+@click.option("--replace", is_flag=True, help="Replace an existing log with this name.")
 @change_request_options
 @node_option
 @json_option
 def import_command(file: str, name: str | None, replace: bool, addresses: list[str], as_json: bool) -> None:
-    """Import an external event log from FILE.xes or FILE.xes.gz."""
+    """Import an external event log from FILE.xes or FILE.xes.gz.
+
+    \b
+    Example:
+      thaiyyal-node analytics import orders.xes --name orders
+    """
     chosen = name or _name_of(file)
     content = _read_compressed(file)
     log = call_node(addresses, lambda client: client.analytics.import_log(chosen, content, replace=replace))
@@ -154,7 +167,7 @@ def _name_of(file: str) -> str:
     stem = re.sub(r"(?i)(\.xes|\.xml)?(\.gz)?$", "", Path(file).name)
     name = re.sub(r"[^A-Za-z0-9._-]+", "-", stem).strip("._-")[:100]
     if not name:
-        raise exits.Stop("the file gives the log no name; say --name NAME", exits.USAGE)
+        raise exits.Stop("cannot derive the log's name from the file; add --name NAME", exits.USAGE)
     return name
 
 
@@ -168,7 +181,7 @@ def _read_compressed(file: str) -> bytes:
             while chunk:
                 content += chunk if compressor is None else compressor.compress(chunk)
                 if len(content) > upload_bytes_max:
-                    text = f"{file} has more than {size_text(upload_bytes_max)} when it is packed"
+                    text = f"{file} has more than {size_text(upload_bytes_max)} after compression"
                     raise exits.Stop(f"{text} (limit: upload_bytes_max); split the log", exits.USAGE)
                 chunk = source.read(1 << 20)
     except OSError as error:
@@ -176,19 +189,24 @@ def _read_compressed(file: str) -> bytes:
     return bytes(content + (b"" if compressor is None else compressor.flush()))
 
 
-logs_command = CommandGroup("logs", help="The event logs that were imported: list, delete.")
+logs_command = CommandGroup("logs", help="List or delete imported event logs.")
 
 
 @logs_command.command("list")
 @node_option
 @json_option
 def list_logs_command(addresses: list[str], as_json: bool) -> None:
-    """List the imported logs."""
+    """List the imported logs.
+
+    \b
+    Example:
+      thaiyyal-node analytics logs list
+    """
     logs = call_node(addresses, lambda client: client.analytics.logs())
     if as_json:
         print_json({"logs": [asdict(log) for log in logs]})
     elif not logs:
-        note("no imported logs; read one with: thaiyyal-node analytics import FILE.xes")
+        note("no imported logs; import one with: thaiyyal-node analytics import FILE.xes")
     else:
         print_table(
             ("WORKFLOW", "CASES", "EVENTS", "SIZE", "IMPORTED", "BY"),
@@ -203,18 +221,28 @@ def list_logs_command(addresses: list[str], as_json: bool) -> None:
 @click.argument("name")
 @change_request_options
 @node_option
-def delete_log_command(name: str, addresses: list[str]) -> None:
-    """Delete an imported log, with its rows."""
+@json_option
+def delete_log_command(name: str, addresses: list[str], as_json: bool) -> None:
+    """Delete an imported log, with its rows.
+
+    \b
+    Example:
+      thaiyyal-node analytics logs delete orders
+    """
     call_node(addresses, lambda client: client.analytics.delete_log(name))
-    note(f"the log {one_line(name)} is deleted")
+    report_result(f"the log {one_line(name)} is deleted", {"deleted": name}, as_json=as_json)
 
 
 @click.command("sync")
 @click.argument("directory", type=click.Path(file_okay=False, path_type=Path))
-@click.option("--all-tenants", is_flag=True, help="Needs a role that holds for all.")
-@click.option("--voter", metavar="NODE_ID", help="Its files, or none. Else those of the last time's voter.")
-@click.option("--verify", "verifies", is_flag=True, help="Check the hashes of the files that are there, too.")
-@click.option("--accept-gaps", "accepts_gaps", is_flag=True, help="Also while the voter lacks executions.")
+@click.option("--all-tenants", is_flag=True, help="Include all tenants. This needs a cluster-wide role.")
+@click.option(
+    "--voter", metavar="NODE_ID", help="Copy only from this voter.  [default: the one used last time]"
+)
+@click.option("--verify", "verifies", is_flag=True, help="Also verify the hashes of existing files.")
+@click.option(
+    "--accept-gaps", "accepts_gaps", is_flag=True, help="Sync even if the voter's tables have gaps."
+)
 @node_option
 @json_option
 def sync_command(directory: Path, addresses: list[str], as_json: bool, **options: Any) -> None:
@@ -222,6 +250,10 @@ def sync_command(directory: Path, addresses: list[str], as_json: bool, **options
 
     Tools such as Trino, ClickHouse and Spark can read the copy. Run the command again to update it. It is safe to
     interrupt at any time.
+
+    \b
+    Example:
+      thaiyyal-node analytics sync warehouse/
     """
     from cli.analytics.directory_sync import DirectorySyncOptions, sync
 

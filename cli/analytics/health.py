@@ -25,14 +25,14 @@ _SLOS_TIMEOUT_S: Final = 8.0
 _TABLES_CHECK: Final = "analytics"
 _SLOS_CHECK: Final = "goals"
 _STATUS: Final = "`thaiyyal-node analytics status`"
-_CLOSES: Final = f"It closes by itself: {_STATUS} shows how far that is."
+_CLOSES: Final = f"The gap closes automatically; {_STATUS} shows the progress."
 _GAP_ADVICE: Final = {
     "taking_over": _CLOSES,
-    "copying": f"{_CLOSES} The other voters have to be up.",
-    "not_taken": "Unless another voter has them, they are lost to the tables. The node's log says what has held the "
-    "tables up; a greater history_keep_s gives them more time.",
-    "unreadable": "This is a fault of ours: please report it with the node's log.",
-    "disk": "They do not come back. To keep more, raise analytics_bytes_max, or keep a copy: "
+    "copying": f"{_CLOSES} The other voters must be running.",
+    "not_taken": "Unless another voter has them, the rows are lost. The node's log shows what delayed the "
+    "tables; a larger history_keep_s gives them more time.",
+    "unreadable": "This is a bug. Please report it with the node's log.",
+    "disk": "They cannot be restored. To retain more, raise analytics_bytes_max, or save a copy: "
     "`thaiyyal-node analytics sync DIRECTORY`.",
 }
 _EXPECTED_GAP_REASONS: Final = ("taking_over", "copying", "disk")
@@ -62,7 +62,7 @@ async def gather(client: Client) -> AnalyticsHealth:
         async with asyncio.timeout(_SLOS_TIMEOUT_S):
             return AnalyticsHealth(voters, (await _fetch_slos(client, all_tenants=bool(voters)))["items"])
     except TimeoutError:
-        return AnalyticsHealth(voters, slo_error=f"they were not counted within {_SLOS_TIMEOUT_S:g} s")
+        return AnalyticsHealth(voters, slo_error=f"the SLOs were not evaluated within {_SLOS_TIMEOUT_S:g} s")
     except ApiError as error:
         is_absent = error.status in (401, 403, 404, 405, 409)
         return AnalyticsHealth(voters, slo_error="" if is_absent else error.detail or error.title)
@@ -87,7 +87,7 @@ def findings(health: AnalyticsHealth, now: datetime, expected: Collection[str]) 
     voters = [voter for voter in health.voters if voter["is_heard"] or voter["node"] in expected]
     found = check_slos(health.slos) + check_voters(voters, now)
     if health.slo_error:
-        advice = "Ask for them alone: `thaiyyal-node analytics slos list`."
+        advice = "Query them separately: `thaiyyal-node analytics slos list`."
         found.insert(
             0, HealthFinding(_SLOS_CHECK, "unknown", one_line(f"not known: {health.slo_error}"), advice)
         )
@@ -101,22 +101,26 @@ def check_slos(slos: Sequence[JsonObject]) -> list[HealthFinding]:
         slo = burning[0]
         text = f"{_name(slo)} burns: {_burn(slo)}{_also(burning)}"
         advice = (
-            f"`{_command(slo, 'goal show', slo['name'])}` says how it is missed, and "
-            f"`{_command(slo, 'compare', slo['workflow'])} --last 1h` what has changed."
+            f"`{_command(slo, 'slos show', slo['name'])}` shows the misses, and "
+            f"`{_command(slo, 'compare', slo['workflow'])} --last 1h` shows what has changed."
         )
         found.append(HealthFinding(_SLOS_CHECK, "warn", text, advice))
     if unnotified := [slo for slo in slos if notify_problem(slo)]:
-        text = f"nobody is told of {_name(unnotified[0])}: {notify_problem(unnotified[0])}{_also(unnotified)}"
-        advice = "Mend that, or put the goal with another --notify; it is tried again while the breach lasts."
+        text = (
+            f"no alert is sent for {_name(unnotified[0])}: {notify_problem(unnotified[0])}{_also(unnotified)}"
+        )
+        advice = (
+            "Fix that, or set the SLO with another --notify. The alert is retried while the breach lasts."
+        )
         found.append(HealthFinding(_SLOS_CHECK, "warn", text, advice))
     if missed := [slo for slo in slos if slo_state(slo) == "missed"]:
         slo = missed[0]
         met = share_text(slo["standing"]["share"])
-        text = f"{_name(slo)} does not burn, but its budget is spent: {met} have met it{_also(missed)}"
-        advice = f"It comes back as the misses grow old: `{_command(slo, 'goal show', slo['name'])}`."
+        text = f"{_name(slo)} is not burning, but its error budget is spent: {met} have met it{_also(missed)}"
+        advice = f"The budget recovers as the misses age out: `{_command(slo, 'slos show', slo['name'])}`."
         found.append(HealthFinding(_SLOS_CHECK, "warn", text, advice))
     if slos and not found:
-        found.append(HealthFinding(_SLOS_CHECK, "ok", f"{count_text(len(slos), 'goal')}, and none burns"))
+        found.append(HealthFinding(_SLOS_CHECK, "ok", f"{count_text(len(slos), 'SLO')}, and none is burning"))
     return found
 
 
@@ -156,22 +160,24 @@ def check_voters(
 def _check_voter(voter: JsonObject, now: datetime) -> list[HealthFinding]:
     node, problem = voter["node"], one_line(voter["problem"] or "")
     if not voter["is_heard"]:
-        advice = "Other voters answer meanwhile. If the node is up, look into its log."
+        advice = "Other voters serve queries meanwhile. If the node is running, check its log."
         return [
-            HealthFinding(_TABLES_CHECK, "warn", f"{node} does not say how its tables are: {problem}", advice)
+            HealthFinding(
+                _TABLES_CHECK, "warn", f"{node} does not report the status of its tables: {problem}", advice
+            )
         ]
     found = []
     lag = now - datetime.fromisoformat(voter["complete_until"])
     is_behind = lag > lag_warn and voter["untaken"]
     if problem or is_behind:
-        waiting = f"{count_text(voter['untaken'], 'execution')} to take over"
+        waiting = f"{count_text(voter['untaken'], 'execution')} to ingest"
         state = (
             f"are {seconds_text(lag.total_seconds())} behind, with {waiting}"
             if is_behind
             else "have a problem"
         )
         advice = (
-            "Look into its log for the events analytics.*, and at its disk and processor. It catches up by itself; "
+            "Check its log for analytics.* events, and its disk and CPU. It catches up automatically; "
             "rows are lost only when they have waited for twice history_keep_s."
         )
         text = f"the tables of {node} {state}" + (f": {problem}" if problem else "")
@@ -184,17 +190,15 @@ def _check_voter(voter: JsonObject, now: datetime) -> list[HealthFinding]:
 
 def _damaged(node: str, files: Sequence[str], *, is_repaired: bool) -> HealthFinding:
     text = one_line(
-        f"{node} has set aside {count_text(len(files), 'damaged file')}: {abbreviate_list(files)}"
+        f"{node} has quarantined {count_text(len(files), 'damaged file')}: {abbreviate_list(files)}"
     )
     if is_repaired:
-        return HealthFinding(
-            _TABLES_CHECK, "unknown", f"{text}; the rows are back", "Have a look at its disk."
-        )
+        return HealthFinding(_TABLES_CHECK, "unknown", f"{text}; the rows were restored", "Check its disk.")
     advice = (
-        "Have a look at its disk. The rows are made again from its history, or copied from another voter; "
-        "where neither has them, answers name the gap."
+        "Check its disk. The rows are rebuilt from its history, or copied from another voter; "
+        "if neither has them, query results report the gap."
     )
-    return HealthFinding(_TABLES_CHECK, "warn", f"{text}; the rows are not back yet", advice)
+    return HealthFinding(_TABLES_CHECK, "warn", f"{text}; the rows are not restored yet", advice)
 
 
 def _check_gaps(voters: Sequence[JsonObject], now: datetime, all_gaps: bool) -> list[HealthFinding]:
@@ -210,7 +214,7 @@ def _check_gaps(voters: Sequence[JsonObject], now: datetime, all_gaps: bool) -> 
         for gap, nodes in newest_first if all_gaps else newest_first[:1]:
             is_known = why in _EXPECTED_GAP_REASONS or now - datetime.fromisoformat(gap["until"]) > gap_warn
             verdict: Verdict = "unknown" if is_known else "warn"
-            advice = _GAP_ADVICE.get(why, "Answers name the gap while it lasts.")
+            advice = _GAP_ADVICE.get(why, "Query results report the gap while it lasts.")
             found.append(
                 HealthFinding(
                     _TABLES_CHECK, verdict, f"on {abbreviate_list(nodes)} {gap_text(gap)}{more}", advice

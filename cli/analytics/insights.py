@@ -65,6 +65,10 @@ def time_command(
 
     Only the critical path counts, so parallel steps are not counted twice and the rows of each table add up to the
     mean.
+
+    \b
+    Example:
+      thaiyyal-node analytics time order --last 7d
     """
     found = call_analytics(addresses, lambda analytics: analytics.time(workflow, **period))
     if as_json:
@@ -121,7 +125,7 @@ def _spent(part: JsonObject) -> tuple[str, str, str]:
     default=20,
     show_default=True,
     metavar="N",
-    help="The most frequent; the others stand together.",
+    help="Number of paths to show. The rest are combined in one row.",
 )
 @node_option
 @json_option
@@ -132,6 +136,10 @@ def paths_command(
 
     Each path has its frequency, duration and failures. Steps are listed in the order in which they started. A step in a
     loop is listed once with its count, such as `item ×3–40`.
+
+    \b
+    Example:
+      thaiyyal-node analytics paths order --limit 5
     """
     found = call_analytics(addresses, lambda analytics: analytics.paths(workflow, limit=limit, **period))
     if as_json:
@@ -142,7 +150,7 @@ def paths_command(
         explain_empty_result(addresses, workflow, period)
     elif not as_json and found["rare"]["variants"] and len(found["variants"]) == limit < _variants_max:
         more = min(_variants_max, limit + found["rare"]["variants"])
-        note(f"the rare ones too: {repeat_command_with('--limit', str(more))}")
+        note(f"to include rare paths: {repeat_command_with('--limit', str(more))}")
     if not found["are_quantiles_exact"]:
         note("median and p95 are approximate; those of a shorter period are exact")
     print_freshness(found["complete_until"], found["gaps"], as_json=as_json)
@@ -179,7 +187,7 @@ def path_text(variant: JsonObject) -> str:
         parts.append(
             step if least == most == 1 else f"{step} ×{least}" + (f"–{most}" if most > least else "")
         )
-    return " > ".join(parts) or "(no step began)"
+    return " > ".join(parts) or "(no step started)"
 
 
 @click.command("anomalies")
@@ -202,6 +210,10 @@ def anomalies_command(
 
     Each hour is compared with the same hour of earlier weeks. Without WORKFLOW, all workflows are checked. The period
     can be at most 31 days.
+
+    \b
+    Example:
+      thaiyyal-node analytics anomalies order --last 30d
     """
     found = call_analytics(addresses, lambda analytics: analytics.anomalies(workflow, limit=limit, **period))
     if as_json:
@@ -213,7 +225,7 @@ def anomalies_command(
     if not as_json and found["found"] > limit:
         more = repeat_command_with("--limit", str(min(_anomalies_max, found["found"])))
         note(
-            f"these are {limit} of {found['found']:,}; "
+            f"showing {limit} of {found['found']:,}; "
             + (more if limit < _anomalies_max else "narrow the period")
         )
     print_freshness(found["complete_until"], found["gaps"], as_json=as_json)
@@ -233,10 +245,10 @@ def print_anomalies(found: JsonObject) -> None:
             print_line(f"  {slow['id']}  {seconds_text(slow['took_s'])}")
     evaluated, without_baseline = found["hours_judged"], found["hours_without_past"]
     if not evaluated:
-        why = "too little past" if without_baseline else "too few attempts"
+        why = "too little history" if without_baseline else "too few attempts"
         note(
-            f"{why} to judge: a step needs 50 attempts in an hour, and as many in the same hour of three of the six "
-            "weeks before. `thaiyyal-node analytics compare WORKFLOW` needs less"
+            f"{why}: a step needs 50 attempts in an hour, and as many in the same hour of three of the six "
+            "weeks before. `thaiyyal-node analytics compare WORKFLOW` needs less data"
         )
         return
     if not found["anomalies"]:
@@ -244,7 +256,7 @@ def print_anomalies(found: JsonObject) -> None:
             f"no anomalies in {count_text(evaluated, 'hour')} of steps, {period_text(found['since'], found['until'])}"
         )
     if without_baseline:
-        note(f"too little past to judge {count_text(without_baseline, 'more hour')} of steps")
+        note(f"too little history to evaluate {count_text(without_baseline, 'more hour')} of steps")
 
 
 COMMANDS: Final = (time_command, paths_command, anomalies_command)

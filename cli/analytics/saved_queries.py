@@ -53,17 +53,15 @@ _CONCURRENT_PANELS: Final = 2  # Matches a tenant's limit on concurrent queries.
 _panel_rows_max: Final = 50
 _BAR_WIDTH: Final = 30
 
-query_command = CommandGroup("queries", help="Queries that are kept under names: put, list, show, delete.")
-dashboard_command = CommandGroup(
-    "dashboards", help="Dashboards, whose panels are queries: put, list, show, delete."
-)
+query_command = CommandGroup("queries", help="Manage saved SQL queries.")
+dashboard_command = CommandGroup("dashboards", help="Manage dashboards, whose panels are SQL queries.")
 
 
 @query_command.command("set", cls=SqlArgumentCommand)
 @click.argument("name")
 @click.argument("query", required=False, shell_complete=complete_file_path)
 @file_option
-@click.option("--about", metavar="TEXT", help="What it is for. Else as before.")
+@click.option("--about", metavar="TEXT", help="Description of the query.  [default: unchanged]")
 @change_request_options
 @node_option
 @json_option
@@ -73,9 +71,13 @@ def put_query_command(
     """Save QUERY under NAME.
 
     Use `-` to read the query from standard input. It is validated but not run.
+
+    \b
+    Example:
+      thaiyyal-node analytics queries set by-status --file by-status.sql
     """
     if (query is None) == (file is None) or file == "":
-        raise click.UsageError("give one of these: a query, - for standard input, --file FILE")
+        raise click.UsageError("give exactly one of a query, - for standard input, and --file FILE")
     sql = read_query(query, file)
 
     async def put(analytics: Analytics) -> JsonObject:
@@ -101,12 +103,17 @@ async def _current_description(analytics: Analytics, name: str) -> str:
 @node_option
 @json_option
 def list_queries_command(addresses: list[str], as_json: bool) -> None:
-    """List the saved queries."""
+    """List the saved queries.
+
+    \b
+    Example:
+      thaiyyal-node analytics queries list
+    """
     queries = call_analytics(addresses, lambda analytics: analytics.queries())
     if as_json:
         print_json({"items": queries})
     elif not queries:
-        note("no saved queries yet; keep one with: thaiyyal-node analytics queries set NAME --file FILE")
+        note("no saved queries yet; save one with: thaiyyal-node analytics queries set NAME --file FILE")
     else:
         rows = [(q["name"], age_text(q["changed_at"]), q["changed_by"], q["about"]) for q in queries]
         print_table(("QUERY", "CHANGED", "BY", "ABOUT"), rows, drops=("BY", "CHANGED"))
@@ -120,6 +127,10 @@ def show_query_command(name: str, addresses: list[str], as_json: bool) -> None:
     """Print the SQL of a saved query.
 
     To run it, use `analytics sql --saved NAME`.
+
+    \b
+    Example:
+      thaiyyal-node analytics queries show by-status
     """
     found = call_analytics(addresses, lambda analytics: analytics.query(name))
     if as_json:
@@ -136,10 +147,16 @@ def show_query_command(name: str, addresses: list[str], as_json: bool) -> None:
 @click.argument("name")
 @change_request_options
 @node_option
-def delete_query_command(name: str, addresses: list[str]) -> None:
-    """Delete a saved query that no dashboard uses."""
+@json_option
+def delete_query_command(name: str, addresses: list[str], as_json: bool) -> None:
+    """Delete a saved query that no dashboard uses.
+
+    \b
+    Example:
+      thaiyyal-node analytics queries delete by-status
+    """
     call_analytics(addresses, lambda analytics: analytics.delete_query(name))
-    note(f"the query {one_line(name)} is deleted")
+    report_result(f"the query {one_line(name)} is deleted", {"deleted": name}, as_json=as_json)
 
 
 @dashboard_command.command("set")
@@ -156,6 +173,10 @@ def put_dashboard_command(name: str, file: str, addresses: list[str], as_json: b
       panels:      # shown as table, bars, lines or number
         - {title: Ends, query: by-status, show: bars}
         - {title: Attempts, sql: "select count(*) from steps", show: number}
+
+    \b
+    Example:
+      thaiyyal-node analytics dashboards set weekly weekly.yaml
     """
     source = read_object(file, "a dashboard is an object with `panels`")
     print_source_warnings(file, source)
@@ -163,7 +184,7 @@ def put_dashboard_command(name: str, file: str, addresses: list[str], as_json: b
     for field in given:
         if field not in (*_FIELDS, *_SERVER_FIELDS):
             matches = difflib.get_close_matches(str(field), _FIELDS, n=1)
-            hint = f"did you mean {matches[0]!r}?" if matches else "it has `title` and `panels`"
+            hint = f"did you mean {matches[0]!r}?" if matches else "its fields are `title` and `panels`"
             raise exits.Stop(f"{file}: a dashboard has no field {field!r}; {hint}", exits.NOT_OK)
     if not isinstance(given.get("panels"), list):
         raise exits.Stop(f"{file}: a dashboard needs `panels`, a list", exits.NOT_OK)
@@ -183,12 +204,17 @@ def put_dashboard_command(name: str, file: str, addresses: list[str], as_json: b
 @node_option
 @json_option
 def list_dashboards_command(addresses: list[str], as_json: bool) -> None:
-    """List the dashboards."""
+    """List the dashboards.
+
+    \b
+    Example:
+      thaiyyal-node analytics dashboards list
+    """
     found = call_analytics(addresses, lambda analytics: analytics.dashboards())
     if as_json:
         print_json({"items": found})
     elif not found:
-        note("no dashboards yet; keep one with: thaiyyal-node analytics dashboards set NAME FILE")
+        note("no dashboards yet; save one with: thaiyyal-node analytics dashboards set NAME FILE")
     else:
         rows = [
             (d["name"], len(d["panels"]), age_text(d["changed_at"]), d["changed_by"], d["title"])
@@ -199,7 +225,9 @@ def list_dashboards_command(addresses: list[str], as_json: bool) -> None:
 
 @dashboard_command.command("show")
 @click.argument("name")
-@click.option("--definition", is_flag=True, help="Run nothing: print it as `put` takes it.")
+@click.option(
+    "--definition", is_flag=True, help="Print the definition, in the format of `set`, without running it."
+)
 @param_option
 @all_tenants_option
 @node_option
@@ -215,6 +243,10 @@ def show_dashboard_command(
     """Run a dashboard's panels and print the results.
 
     The exit status is 1 if any panel's query is rejected.
+
+    \b
+    Example:
+      thaiyyal-node analytics dashboards show weekly
     """
     dashboard = call_analytics(addresses, lambda analytics: analytics.dashboard(name))
     if definition:
@@ -285,17 +317,23 @@ def _print_panel(panel: JsonObject, result: Rows | ApiError) -> None:
     else:
         print_rows(result, rows)
     if more := len(result.rows) - len(rows):
-        print_line(f"and {count_text(more, 'more row')}; --json has all")
+        print_line(f"and {count_text(more, 'more row')}; use --json to see all")
 
 
 @dashboard_command.command("delete")
 @click.argument("name")
 @change_request_options
 @node_option
-def delete_dashboard_command(name: str, addresses: list[str]) -> None:
-    """Delete a dashboard, but not the saved queries that it uses."""
+@json_option
+def delete_dashboard_command(name: str, addresses: list[str], as_json: bool) -> None:
+    """Delete a dashboard, but not the saved queries that it uses.
+
+    \b
+    Example:
+      thaiyyal-node analytics dashboards delete weekly
+    """
     call_analytics(addresses, lambda analytics: analytics.delete_dashboard(name))
-    note(f"the dashboard {one_line(name)} is deleted")
+    report_result(f"the dashboard {one_line(name)} is deleted", {"deleted": name}, as_json=as_json)
 
 
 COMMANDS: Final = (query_command, dashboard_command)

@@ -21,7 +21,7 @@ from cli.analytics.formatting import (
 from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
 from cli.common.options import json_option, node_option
-from cli.ui.output import age_text, count_text, note, one_line, print_json
+from cli.ui.output import age_text, count_text, note, one_line, print_json, report_result
 from node.language.durations import DurationInvalid, parse_duration_or_days
 from node.request_times import duration_s
 from thaiyyal.api.analytics.queries import JsonObject
@@ -33,13 +33,13 @@ _SHARE: Final = re.compile(r"([0-9]{0,3}[.,]?[0-9]{1,12})\s*(%?)")
 def _share(context: click.Context, parameter: click.Parameter, text: str) -> float:
     found = _SHARE.fullmatch(text.strip())
     if found is None:
-        raise click.BadParameter(f"{text!r} is no share; write 99%, 99.9% or 0.99")
+        raise click.BadParameter(f"{text!r} is not a percentage; write 99%, 99.9% or 0.99")
     number = Decimal(found[1].replace(",", "."))
     if not found[2] and 1 < number < 100:
-        raise click.BadParameter(f"{text!r} is more than all; write {number}% or {number / 100}")
+        raise click.BadParameter(f"{text!r} is more than 100%; write {number}% or {number / 100}")
     share = number / 100 if found[2] else number
     if not Decimal("0.01") <= share <= Decimal("0.999999"):
-        raise click.BadParameter(f"{text!r} is not from 1% to 99.9999%; a goal needs room for some misses")
+        raise click.BadParameter(f"{text!r} is not from 1% to 99.9999%; an SLO must allow some misses")
     return float(share)
 
 
@@ -84,6 +84,10 @@ def list_command(all_tenants: bool, addresses: list[str], as_json: bool) -> None
     """List SLOs and their status.
 
     At a burn rate of 1, the error budget lasts exactly as long as the SLO's period.
+
+    \b
+    Example:
+      thaiyyal-node analytics slos list
     """
     _list(addresses, all_tenants=all_tenants, as_json=as_json)
 
@@ -94,7 +98,7 @@ def _list(addresses: list[str], *, all_tenants: bool, as_json: bool) -> None:
     if as_json:
         print_json(found)
     elif not slos:
-        note("no goals yet; set one with: thaiyyal-node analytics slos set WORKFLOW --within 60s --share 99%")
+        note("no SLOs yet; set one with: thaiyyal-node analytics slos set WORKFLOW --within 60s --share 99%")
         return
     else:
         headings = ("GOAL", "STATE", "WANTED", "MET", "BUDGET LEFT", "BURN 5M", "BURN 1H", "BURN 6H")
@@ -151,13 +155,26 @@ def _terms(slo: JsonObject) -> str:
 
 @slo_command.command("set")
 @click.argument("name")
-@click.option("--share", required=True, metavar="SHARE", callback=_share, help="So many complete: 99%, 0.99.")
-@click.option("--within", "within_s", type=_DurationType(0.001), help="So soon: 500ms, 60s, 2h. Else at all.")
 @click.option(
-    "--over", "over_s", type=_DurationType(3600), default="28d", show_default=True, help="Of so long a past."
+    "--share",
+    required=True,
+    metavar="SHARE",
+    callback=_share,
+    help="Share of executions that must complete, such as 99%.",
 )
-@click.option("--notify", metavar="WORKFLOW", help="It is started once for each breach.")
-@click.option("--workflow", metavar="ID", help="Of which workflow, where that is not NAME.")
+@click.option(
+    "--within", "within_s", type=_DurationType(0.001), help="Time limit, such as 60s.  [default: none]"
+)
+@click.option(
+    "--over",
+    "over_s",
+    type=_DurationType(3600),
+    default="28d",
+    show_default=True,
+    help="Length of the rolling window.",
+)
+@click.option("--notify", metavar="WORKFLOW", help="Workflow to start once for each breach.")
+@click.option("--workflow", metavar="ID", help="Workflow to measure.  [default: NAME]")
 @change_request_options
 @node_option
 @json_option
@@ -165,6 +182,7 @@ def put_command(name: str, addresses: list[str], as_json: bool, **terms: Any) ->
     """Create or replace an SLO for the registered workflow NAME.
 
     \b
+    Examples:
       thaiyyal-node analytics slos set order --within 60s --share 99% \\
         --over 28d --notify tell-the-team
     """
@@ -175,9 +193,9 @@ def put_command(name: str, addresses: list[str], as_json: bool, **terms: Any) ->
         notification = (
             f"a breach starts {slo['notify']}"
             if slo["notify"]
-            else "without --notify a breach starts nothing"
+            else "a breach sends no alert without --notify"
         )
-        note(f"the goal {slo['name']}: {_terms(slo)}; {notification}")
+        note(f"SLO {slo['name']}: {_terms(slo)}; {notification}")
         if slo["standing"] is not None:
             note(f"{slo_state(slo)}: {_progress_text(slo['standing'])}")
     if slo["standing"] is not None:
@@ -197,7 +215,12 @@ def _progress_text(status: JsonObject) -> str:
 @node_option
 @json_option
 def show_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Show an SLO's misses, burn rates and most recent breach."""
+    """Show an SLO's misses, burn rates and most recent breach.
+
+    \b
+    Example:
+      thaiyyal-node analytics slos show order
+    """
     slo = call_analytics(addresses, lambda analytics: analytics.slo(name))
     if as_json:
         print_json(slo)
@@ -213,19 +236,19 @@ def _print_slo(slo: JsonObject) -> None:
     )
     print_line(f"goal     {_terms(slo)}")
     print_line(f"so far   {_progress_text(status)}")
-    miss_kinds = {"failed": "failed", "slow": "ended too late", "late": "under way and too late"}
+    miss_kinds = {"failed": "failed", "slow": "ended too late", "late": "running and overdue"}
     if status["missed"]:
         print_line(
             f"missed   {', '.join(f'{status[kind]:,} {words}' for kind, words in miss_kinds.items() if status[kind])}"
         )
     print_line(f"notify   {slo['notify'] or 'nobody'}")
     if breach:
-        end = f"until {minute_text(breach['until'])} UTC" if breach["until"] else "UTC, and it goes on"
+        end = f"until {minute_text(breach['until'])} UTC" if breach["until"] else "UTC, ongoing"
         print_line(f"breach   from {minute_text(breach['since'])} {end}")
         if breach["execution_id"]:
-            print_line(f"told by  {breach['execution_id']}")
+            print_line(f"alert    {breach['execution_id']}")
         elif breach["problem"]:
-            print_line(f"not told {breach['problem']}")
+            print_line(f"no alert {breach['problem']}")
     print_line(f"changed  {age_text(slo['changed_at'])} by {slo['changed_by']}")
     print_line("")
     rows = [
@@ -247,10 +270,16 @@ def _print_slo(slo: JsonObject) -> None:
 @click.argument("name")
 @change_request_options
 @node_option
-def delete_command(name: str, addresses: list[str]) -> None:
-    """Delete an SLO."""
+@json_option
+def delete_command(name: str, addresses: list[str], as_json: bool) -> None:
+    """Delete an SLO.
+
+    \b
+    Example:
+      thaiyyal-node analytics slos delete order
+    """
     call_analytics(addresses, lambda analytics: analytics.delete_slo(name))
-    note(f"the goal {one_line(name)} is deleted")
+    report_result(f"the SLO {one_line(name)} is deleted", {"deleted": name}, as_json=as_json)
 
 
 COMMANDS: Final = (slo_command,)

@@ -28,7 +28,7 @@ _BLANK: Final = " \t\n\x1a"  # Old Windows programs end files with Ctrl-Z.
 _COMMENT: Final = re.compile(r"--(?![\w-]+=)[^\n]*\n")
 
 file_option = click.option(
-    "--file", "-f", metavar="FILE", shell_complete=complete_file_path, help="The query is in this file."
+    "--file", "-f", metavar="FILE", shell_complete=complete_file_path, help="Read the query from this file."
 )
 param_option = click.option(
     "--param",
@@ -37,7 +37,7 @@ param_option = click.option(
     metavar="NAME=VALUE",
     multiple=True,
     callback=parse_pairs,
-    help="What $NAME stands for. JSON where it is JSON (3, true, [1,2], '\"3\"'), else text.",
+    help="Value of $NAME, parsed as JSON if valid (3, true, [1,2], '\"3\"') and otherwise as text.",
 )
 
 
@@ -61,7 +61,7 @@ def read_query(text: str | None, file: str | None) -> str:
     query = (text if text is not None else read_text(file or "-")).lstrip("\ufeff").rstrip(_BLANK)
     if not query:
         where = {None: "the query", "-": "standard input"}.get(file, file)
-        raise exits.Stop(f"{where} is empty; a query is such as: {_EXAMPLE}", exits.USAGE)
+        raise exits.Stop(f"{where} is empty; it needs a query, such as: {_EXAMPLE}", exits.USAGE)
     return query
 
 
@@ -77,10 +77,10 @@ def parameter_values(params: InputPairs | None) -> dict[str, Any]:
 @click.command("sql", cls=SqlArgumentCommand)
 @click.argument("query", required=False, shell_complete=complete_file_path)
 @file_option
-@click.option("--saved", metavar="NAME", help="The query was saved by `analytics queries set`.")
+@click.option("--saved", metavar="NAME", help="Run a query saved with `analytics queries set`.")
 @param_option
 @all_tenants_option
-@click.option("--csv", "as_csv", is_flag=True, help="Print CSV in UTF-8, with a line of headings.")
+@click.option("--csv", "as_csv", is_flag=True, help="Print CSV in UTF-8, with a header row.")
 @node_option
 @json_option
 def sql_command(
@@ -99,11 +99,14 @@ def sql_command(
     the columns.
 
     \b
+    Examples:
       thaiyyal-node analytics sql -p w=order \\
         'select step, median(ran_s) from steps where workflow = $w group by 1'
     """
     if [query, file, saved].count(None) != 2 or "" in (file, saved):
-        raise click.UsageError("give one of these: a query, - for standard input, --file FILE, --saved NAME")
+        raise click.UsageError(
+            "give exactly one of a query, - for standard input, --file FILE and --saved NAME"
+        )
     if as_csv and as_json:
         raise click.UsageError("give --csv or --json, not both")
     text = read_query(query, file) if saved is None else ""
@@ -122,7 +125,7 @@ def sql_command(
     elif found.rows:
         print_rows(found, found.rows)
     if not found.rows and not as_json:
-        note("no rows; `thaiyyal-node analytics workflows` says which executions there are, and of when")
+        note("no rows; `thaiyyal-node analytics workflows` shows which workflows and dates have data")
     print_freshness(found.complete_until, found.gaps, as_json=as_json)
     warn_of_withheld(found.withheld)
 
@@ -181,7 +184,12 @@ def _csv_cell(cell: Any) -> Any:
 @node_option
 @json_option
 def tables_command(table: str | None, addresses: list[str], as_json: bool) -> None:
-    """List the analytics tables, or describe the columns of TABLE."""
+    """List the analytics tables, or describe the columns of TABLE.
+
+    \b
+    Example:
+      thaiyyal-node analytics tables steps
+    """
     tables = {each["name"]: each for each in call_analytics(addresses, lambda analytics: analytics.tables())}
     if table is None:
         if as_json:
@@ -191,12 +199,12 @@ def tables_command(table: str | None, addresses: list[str], as_json: bool) -> No
             (name, len(each["columns"]), " ".join(each["about"].split())) for name, each in tables.items()
         ]
         print_table(("TABLE", "COLUMNS", "ABOUT"), rows)
-        note("the columns of one: thaiyyal-node analytics tables steps")
+        note("to see a table's columns: thaiyyal-node analytics tables steps")
         return
     found = tables.get(table.lower())
     if found is None:
         matches = difflib.get_close_matches(table.lower(), tables, n=1)
-        hint = f"did you mean {matches[0]!r}?" if matches else f"there are {', '.join(tables)}"
+        hint = f"did you mean {matches[0]!r}?" if matches else f"the tables are {', '.join(tables)}"
         raise exits.Stop(f"there is no table {table!r}; {hint}", exits.USAGE)
     if as_json:
         print_json(found)
@@ -210,7 +218,12 @@ def tables_command(table: str | None, addresses: list[str], as_json: bool) -> No
 @node_option
 @json_option
 def workflows_command(addresses: list[str], as_json: bool) -> None:
-    """List the workflows and imported logs in the analytics tables."""
+    """List the workflows and imported logs in the analytics tables.
+
+    \b
+    Example:
+      thaiyyal-node analytics workflows
+    """
     found = call_analytics(addresses, lambda analytics: analytics.workflows())
     if as_json:
         print_json(found)

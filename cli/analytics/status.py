@@ -19,7 +19,12 @@ from thaiyyal.api.analytics.queries import JsonObject
 @node_option
 @json_option
 def status_command(addresses: list[str], as_json: bool) -> None:
-    """Show the freshness, size and gaps of each voter's tables."""
+    """Show the freshness, size and gaps of each voter's tables.
+
+    \b
+    Example:
+      thaiyyal-node analytics status
+    """
     voters = call_analytics(addresses, lambda analytics: analytics.status())
     if as_json:
         print_json({"voters": voters})

@@ -28,7 +28,7 @@ _SHARE: Final = re.compile(r"([0-9]{0,3}\.?[0-9]{1,6})\s*(%?)")
 _ACTION_TEXTS: Final = {
     "hold": "new executions are held",
     "refuse": "new executions are refused",
-    "nothing": "executions go on",
+    "nothing": "executions continue",
 }
 _UNPRICED: Final = (
     "there is no price list, so nothing is spent and no budget stops anything; set one with: "
@@ -41,8 +41,8 @@ def _amount(context: click.Context, parameter: click.Parameter, text: str | None
         return None
     if not _AMOUNT.fullmatch(text) or not Decimal(text):
         raise click.BadParameter(
-            f"{text!r} is no amount; write 1000 or 12.50: above 0, below a billion, and without the currency, which "
-            "is that of the price list"
+            f"{text!r} is not a valid amount; write a number above 0 and below a billion, such as 12.50, without "
+            "a currency (the price list sets it)"
         )
     return f"{Decimal(text):f}"
 
@@ -54,7 +54,7 @@ def _warn(context: click.Context, parameter: click.Parameter, text: str | None) 
     share = Decimal(found[1]) / (100 if found[2] else 1) if found else Decimal(0)
     if not Decimal("0.01") <= share < 1:
         raise click.BadParameter(
-            f"{text!r} is no part of the amount from 1% to below 100%; write 80%, 0.8 or none"
+            f"{text!r} is not a percentage from 1% to below 100%; write 80%, 0.8 or none"
         )
     return float(share)
 
@@ -64,7 +64,7 @@ def _priority(context: click.Context, parameter: click.Parameter, text: str | No
         return text
     if not re.fullmatch("[1-9]", text):
         raise click.BadParameter(
-            f"{text!r} is no priority from 1 to 9, nor none; executions have 5 unless they say"
+            f"{text!r} is not a priority from 1 to 9, or none; the default priority of executions is 5"
         )
     return int(text)
 
@@ -74,23 +74,32 @@ group = CommandGroup("budgets", help="List, set or delete the budgets of tenants
 
 @group.command("set")
 @click.argument("tenant")
-@click.option("--workflow", metavar="ID", help="For this registered workflow alone.")
-@click.option("--month", metavar="AMOUNT", callback=_amount, help="So much in a month of the calendar (UTC).")
-@click.option("--day", metavar="AMOUNT", callback=_amount, help="So much in a day (UTC).")
-@click.option("--warn", metavar="SHARE", callback=_warn, help="Warn at this part of it: 80%; or none.")
+@click.option("--workflow", metavar="ID", help="Apply the budget only to this registered workflow.")
+@click.option("--month", metavar="AMOUNT", callback=_amount, help="Amount per calendar month (UTC).")
+@click.option("--day", metavar="AMOUNT", callback=_amount, help="Amount per day (UTC).")
+@click.option("--warn", metavar="SHARE", callback=_warn, help="Warning threshold, such as 80%, or none.")
 @click.option(
-    "--notify", metavar="WORKFLOW", help="Started once at the warning, once when it is used up; or none."
+    "--notify",
+    metavar="WORKFLOW",
+    help="Workflow to start at the warning and when the budget is used up, or none.",
 )
 @click.option(
     "--then",
     type=click.Choice(list(_ACTION_TEXTS)),
-    help="What is done to new executions when it is used up; hold unless it is said.",
+    help="Action for new executions once the budget is used up.  [default: hold]",
 )
 @click.option(
-    "--except-priority", metavar="N", callback=_priority, help="This and higher ones pass; or none."
+    "--except-priority",
+    metavar="N",
+    callback=_priority,
+    help="Exempt executions with this or a higher priority, or none.",
 )
-@click.option("--period", type=click.Choice(["day", "month"]), help="Which is meant, where there are both.")
-@click.option("--remove", is_flag=True, help="Take it away; what it holds goes on.")
+@click.option(
+    "--period",
+    type=click.Choice(["day", "month"]),
+    help="Budget to use if there is a daily and a monthly one.",
+)
+@click.option("--remove", is_flag=True, hidden=True)
 @change_request_options
 @node_option
 @json_option
@@ -110,19 +119,20 @@ def budget_command(
     Only the options that you give are changed. A budget never stops executions that are already running.
 
     \b
-      thaiyyal-node cost budgets set shop --month 1000 --warn 80% --notify alert
-      thaiyyal-node cost budgets set shop --month 1500   # blocked executions resume
-      thaiyyal-node cost budgets set default --workflow train --day 20 --then refuse
+    Examples:
+      thaiyyal-node cost budgets set shop --month 1000 --warn 80%
+      thaiyyal-node cost budgets set shop --notify alert
+      thaiyyal-node cost budgets set default --workflow train --day 20
     """
     amounts = {name: amount for name, amount in (("day", day), ("month", month)) if amount is not None}
     named = {name: None if value == _NONE else value for name, value in terms.items() if value is not None}
     if remove and (amounts or named):
-        raise click.UsageError("choose one: what the budget is to be, or --remove")
+        raise click.UsageError("--remove cannot be combined with the budget's settings")
     if period and amounts:
-        raise click.UsageError("--period goes without --day and --month, which say it themselves")
+        raise click.UsageError("--period cannot be used with --day or --month, which already name the period")
     if workflow == "" or ":" in tenant:
         raise click.UsageError(
-            "name a tenant, and a workflow by --workflow: cost budget shop --workflow order"
+            "give a tenant, and any workflow with --workflow: cost budgets set shop --workflow order"
         )
     if amounts:
         budgets = [
@@ -133,7 +143,7 @@ def budget_command(
         budgets = _existing(addresses, tenant, workflow, period)
         if len(budgets) > 1 and (named or remove):
             raise click.UsageError(
-                "there is a budget by day and one by month: say --period day or --period month"
+                "there is a daily and a monthly budget; add --period day or --period month"
             )
         if remove:
             _remove(addresses, budgets[0], as_json=as_json)
@@ -152,6 +162,24 @@ def budget_command(
         _warn_if_tenant_inactive(addresses, budgets[0])
 
 
+@group.command("delete")
+@click.argument("tenant")
+@click.option("--workflow", metavar="ID", help="Delete the budget of this workflow.")
+@click.option("--period", type=click.Choice(["day", "month"]), help="Budget to delete if there are both.")
+@change_request_options
+@node_option
+@json_option
+def delete_command(**options: Any) -> None:
+    """Delete a budget of TENANT. The executions that it blocks then continue.
+
+    \b
+    Example:
+      thaiyyal-node cost budgets delete shop --period month
+    """
+    assert budget_command.callback is not None
+    budget_command.callback(**options, month=None, day=None, remove=True)
+
+
 @group.command("list")
 @click.argument("tenant", required=False, envvar=TENANT_VARIABLE)
 @node_option
@@ -163,6 +191,10 @@ def budgets_command(tenant: str | None, addresses: list[str], as_json: bool) -> 
 
     A monthly forecast is based on the last seven days, and needs spending on at least two of them. A daily forecast is
     based on the day so far, and is available from 03:00 UTC.
+
+    \b
+    Example:
+      thaiyyal-node cost budgets list shop
     """
     budgets = call_node(addresses, lambda client: _list_budgets(client, tenant))
     if as_json:
@@ -200,7 +232,7 @@ def _existing(addresses: list[str], tenant: str, workflow: str | None, period: s
         return found
     owner = f"tenant {tenant}" if workflow is None else f"workflow {workflow} of tenant {tenant}"
     hint = (
-        "`thaiyyal-node cost budgets list` lists the others" if every else "give it one with --month or --day"
+        "`thaiyyal-node cost budgets list` lists the others" if every else "create one with --month or --day"
     )
     raise click.ClickException(one_line(f"{owner} has no budget{f' by {period}' * bool(period)}; {hint}"))
 
@@ -267,27 +299,29 @@ def _print_budget(budget: Budget) -> None:
     amount, state, passes = budget["amount"], budget["state"], budget["except_priority"]
     print_line(f"{budget['id']}  {state.replace('_', ' ')}", "bold red" if state == "used_up" else "bold")
     whole = f"{_money(amount, amount)} {budget['currency'] or ''}".strip()
-    print_line(f"amount    {whole} a {budget['period']}; the next begins {minute_text(budget['until'])} UTC")
+    print_line(
+        f"amount    {whole} a {budget['period']}; the next period starts {minute_text(budget['until'])} UTC"
+    )
     if state != "unpriced":
         print_line(f"spent     {_money(budget['spent'], amount)} ({_spent_share_text(budget)})")
     if state in ("free", "warned"):
         print_line(f"forecast  {_forecast_text(budget)}")
     if budget["warn"] is not None:
         print_line(f"warns at  {share_text(budget['warn'])}")
-    but = f", but for those of priority {passes}{' and above' * (passes < 9)}" if passes else ""
+    but = f", except those of priority {passes}{' and above' * (passes < 9)}" if passes else ""
     print_line(f"then      {_ACTION_TEXTS[budget['then']]}{but * (budget['then'] != 'nothing')}")
     if budget["held"]:
         print_line(f"holds     {count_text(budget['held'], 'execution')}")
     if running := budget.get("under_way"):
         end = running["expected_end"]
         until = f"; the last is expected to end {range_text(end['earliest'], end['latest'])}" if end else ""
-        print_line(f"charges   {count_text(running['executions'], 'execution')} under way{until}")
+        print_line(f"charges   {count_text(running['executions'], 'execution')} running{until}")
     print_line(f"notify    {budget['notify'] or 'nobody'}")
     for notice in budget["notices"]:
         if notice["execution_id"]:
             what = notice["what"].replace("_", " ")
             print_line(
-                f"told      {what}, {minute_text(notice['at'])} UTC: execution {notice['execution_id']}"
+                f"alerted   {what}, {minute_text(notice['at'])} UTC: execution {notice['execution_id']}"
             )
     print_line(f"changed   {age_text(budget['changed_at'])} by {budget['changed_by']}")
 
@@ -304,7 +338,7 @@ def _warn_if_tenant_inactive(addresses: list[str], budget: Budget) -> None:
         if not call_node(addresses, lambda client: client.usage(tenant=tenant, limit=1), retry=FAIL_FAST)[
             "usage"
         ]:
-            note(one_line(f"tenant {tenant} has run nothing lately: is it spelt so?"))
+            note(one_line(f"tenant {tenant} has no recent executions; check the spelling"))
 
 
 def _print_problems(budgets: Sequence[Budget]) -> None:

@@ -28,13 +28,14 @@ from cli.ui.output import note
     "-o",
     metavar="FILE",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="Else standard output.",
+    help="File to write.  [default: standard output]",
 )
 @node_option
 def export_command(output: Path | None, addresses: list[str], **options: Any) -> None:
     """Export the bill as CSV for cloud cost management tools.
 
     \b
+    Examples:
       thaiyyal-node cost export --month 2026-12 --format focus-1.0 > december.csv
     """
     chunks: list[bytes] = []  # Buffer everything, because a truncated bill would look complete.
@@ -48,9 +49,9 @@ def export_command(output: Path | None, addresses: list[str], **options: Any) ->
         except OSError as error:
             raise exits.Stop(f"{output}: {error.strerror or error}", exits.NOT_OK) from None
     if content.count(b"\n") == 1:
-        note("nothing was counted in this period: the file has only its header")
+        note("there was no usage in this period, so the file has only its header")
     elif b",false\r\n" in content:  # x_Priced is the last column.
-        note("some rows lack a price (x_Priced is false); `thaiyyal-node cost report` names what has none")
+        note("some rows lack a price (x_Priced is false); `thaiyyal-node cost report` lists them")
 
 
 COMMANDS: Final = (export_command,)

@@ -25,9 +25,7 @@ from thaiyyal.client import ApiError
 _ERROR_POSITION: Final = re.compile(r" \(at line ([0-9]+), column ([0-9]+)\)$")
 _ROW: Final = re.compile(r"\b(nodes|meters)\[([0-9]+)\]")
 
-prices_command = CommandGroup(
-    "prices", help="What an hour of a node costs, and a unit of a meter: set, show."
-)
+prices_command = CommandGroup("prices", help="Set or show the prices of node hours and metered units.")
 
 
 @prices_command.command("set")
@@ -51,6 +49,10 @@ def set_command(file: str, addresses: list[str], as_json: bool) -> None:
       name = "llm_tokens"
       price = "3.00"
       per = 1000000
+
+    \b
+    Example:
+      thaiyyal-node cost prices set prices.toml
     """
     text = read_text(file)
     body = _as_json(_parse_toml(file, text))
@@ -60,7 +62,7 @@ def set_command(file: str, addresses: list[str], as_json: bool) -> None:
         if not error.problems:
             raise
         lines = [_problem_text(file, text, problem) for problem in error.problems]
-        raise exits.Stop("\n".join(["the price list stays as it was", *lines]), exits.NOT_OK) from None
+        raise exits.Stop("\n".join(["the price list was not changed", *lines]), exits.NOT_OK) from None
     rows = f"{count_text(len(price_list['nodes']), 'price')} of nodes and {len(price_list['meters']):,} of meters"
     report_result(
         f"revision {price_list['revision']} of the price list has {rows}, in {price_list['currency']}",
@@ -74,7 +76,12 @@ def set_command(file: str, addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def show_command(addresses: list[str], as_json: bool) -> None:
-    """Print the price list in the TOML format that `set` reads."""
+    """Print the price list in the TOML format that `set` reads.
+
+    \b
+    Example:
+      thaiyyal-node cost prices show > prices.toml
+    """
     price_list = cost.as_json(call_node(addresses, lambda client: client.cost.prices()))
     if as_json:
         print_json(price_list)
@@ -89,10 +96,14 @@ def show_command(addresses: list[str], as_json: bool) -> None:
 
 def _warn_of_unpriced(price_list: Mapping[str, Any]) -> None:
     if nodes := price_list["unpriced_nodes"]:
-        note(one_line(f"no row fits {abbreviate_list(nodes)} today; one without labels would fit every node"))
+        note(
+            one_line(
+                f"no price matches {abbreviate_list(nodes)} today; a price without labels would match every node"
+            )
+        )
     if parts := price_list["unoffered_parts"]:
         text = (
-            f"a node has a price with the part {abbreviate_list(parts)}, and offers none: that share is idle"
+            f"a node has a price with the part {abbreviate_list(parts)} but offers none, so it counts as idle"
         )
         note(f"{text}. Parts are cpu, memory, and the names of `start --resources`")
 
@@ -103,7 +114,7 @@ def _parse_toml(file: str, text: str) -> dict[str, Any]:
         return tomllib.loads(text, parse_float=Decimal)
     except tomllib.TOMLDecodeError as error:
         found = _ERROR_POSITION.search(str(error))
-        reason = f"this is no TOML: {_ERROR_POSITION.sub('', str(error))}"
+        reason = f"invalid TOML: {_ERROR_POSITION.sub('', str(error))}"
         if found is not None:
             reason += _hint(text.split("\n")[int(found[1]) - 1])
         raise InvalidDocumentFile(
@@ -111,7 +122,7 @@ def _parse_toml(file: str, text: str) -> dict[str, Any]:
         ) from None
     except (ValueError, ArithmeticError, RecursionError):
         raise InvalidDocumentFile(
-            file, "it has a number, or tables in tables, beyond all measure", None
+            file, "a number is too large, or tables are nested too deeply", None
         ) from None
 
 
@@ -121,7 +132,7 @@ def _hint(line: str) -> str:
     if re.search(r"=\s*[0-9]+,[0-9]", line):
         return "; write a point before the decimals, as 0.12"
     if "\u00a0" in line:
-        return "; the line has a no-break space: type its spaces anew"
+        return "; the line has a no-break space: retype its spaces"
     return ""
 
 

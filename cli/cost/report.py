@@ -44,14 +44,18 @@ _LINE_LABELS: Final = {
 def scope_options(command: Command) -> Command:
     """Add the options that select the days, tenant and workflow."""
     options = (
-        click.option("--last", metavar="DAYS", help="So many days (UTC) with today: 7d.  [default: 30d]"),
-        click.option("--month", metavar="MONTH", help="Or a month: 2026-12."),
+        click.option(
+            "--last",
+            metavar="DAYS",
+            help="Number of days (UTC), including today, such as 7d.  [default: 30d]",
+        ),
+        click.option("--month", metavar="MONTH", help="Month, such as 2026-12, instead of --last."),
         period_option("--since", "since", to_day, metavar="DAY", help="First day (UTC), instead of --last."),
         period_option("--before", "until", to_day, metavar="DAY"),
         click.option(
-            "--tenant", metavar="NAME", envvar=TENANT_VARIABLE, show_envvar=True, help="Only this one."
+            "--tenant", metavar="NAME", envvar=TENANT_VARIABLE, show_envvar=True, help="Filter by tenant."
         ),
-        click.option("--workflow", metavar="ID", help="Only this one."),
+        click.option("--workflow", metavar="ID", help="Filter by workflow."),
     )
     return option_group(*options)(command)
 
@@ -77,21 +81,30 @@ group = CommandGroup()
     metavar="WHAT",
     default="workflow",
     show_default=True,
-    help="workflow, tenant, day, day,workflow, tag:NAME, step or execution.",
+    help="Group by workflow, tenant, day, day,workflow, tag:NAME, step or execution.",
 )
 @scope_options
-@click.option("--limit", type=click.IntRange(1, 1000), help="Lines; one more has the rest.  [default: 100]")
-@click.option("--digits", type=click.IntRange(0, 9), help="Behind the point.  [default: 2; more below 1]")
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 1000),
+    help="Number of rows. One more row sums the rest.  [default: 100]",
+)
+@click.option("--digits", type=click.IntRange(0, 9), help="Decimal places.  [default: 2, or more below 1]")
 @node_option
 @json_option
 def report_command(addresses: list[str], as_json: bool, **options: Any) -> None:
-    """Show what steps have cost, by workflow, tenant, day, tag, step or execution."""
+    """Show what steps have cost, by workflow, tenant, day, tag, step or execution.
+
+    \b
+    Example:
+      thaiyyal-node cost report --by tag:team --month 2026-12
+    """
     found = call_cost_api(addresses, lambda client: client.cost.report(**options))
     if as_json:
         print_json(cost.as_json(found))
     elif found["currency"] is None:
         note("there is no price list yet; set one with: thaiyyal-node cost prices set prices.toml")
-        note("`thaiyyal-node cost prices set --help` shows such a file")
+        note("`thaiyyal-node cost prices set --help` shows the file format")
     else:
         (_print_days if found["by"] == "day" else _print_lines)(found)
         _print_notes(found)
@@ -164,25 +177,23 @@ def _print_notes(found: Json) -> None:
         note(one_line(f"none of these executions has the tag {found['by'].partition(':')[2]!r}"))
     if "not_in_tables" in sorts:
         until = found["tables"]["complete_until"]
-        note(f"not in the tables: above all executions that had not ended by {until}")
+        note(f"not in the tables: mostly executions that had not ended by {until}")
     if not found["lines"]:
-        note("nothing was counted: look at the days, and at the names of tenant and workflow")
+        note("no usage was found; check the dates, the tenant and the workflow")
 
 
 def _warn_of_missing_data(found: Json) -> None:
     """Warn about missing days, gaps and prices. This is also done with JSON output, which a script may not check."""
     if found["since"] < found["kept_since"]:
-        note(f"days before {found['kept_since']} are not kept, and count as nothing")
+        note(f"days before {found['kept_since']} are no longer retained, and count as 0")
     warn_of_gaps((found["tables"] or {}).get("gaps", ()))
     unpriced = found["unpriced"]
     nodes = [f"{_labels_text(each['labels'])} ({each['hours']:,.2f} h)" for each in unpriced["nodes"]]
     classes = [f"class={name}" if name else "no class" for name in unpriced["classes"]]
     if nodes or classes:
-        note(
-            one_line(f"without a price, and so counted as 0: nodes with {abbreviate_list(nodes or classes)}")
-        )
+        note(one_line(f"no price, so counted as 0: nodes with {abbreviate_list(nodes or classes)}"))
     if meters := [f"{each['name']} ({each['units']:,.10g})" for each in unpriced["meters"]]:
-        note(one_line(f"without a price, and so counted as 0: the meter {abbreviate_list(meters)}"))
+        note(one_line(f"no price, so counted as 0: the meter {abbreviate_list(meters)}"))
 
 
 def _labels_text(labels: Mapping[str, str]) -> str:

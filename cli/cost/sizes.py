@@ -19,8 +19,8 @@ from thaiyyal.client import ApiError
 _VERDICTS: Final = {
     "keep": "fits",
     "change": "change it",
-    "add": "give it resources",
-    "slot": "a slot will do",
+    "add": "add resources",
+    "slot": "a slot is enough",
     "too_few": "too few attempts",
     "not_measured": "not measured",
 }
@@ -32,7 +32,12 @@ _WHICH_WORKFLOWS: Final = (
 
 @click.command("sizes")
 @click.argument("workflow", required=False)
-@click.option("--nodes", "only_nodes", is_flag=True, help="Only the nodes; it needs a role for all tenants.")
+@click.option(
+    "--nodes",
+    "only_nodes",
+    is_flag=True,
+    help="Show only the advice for nodes. This needs a cluster-wide role.",
+)
 @node_option
 @json_option
 def sizes_command(workflow: str | None, only_nodes: bool, addresses: list[str], as_json: bool) -> None:
@@ -45,9 +50,13 @@ def sizes_command(workflow: str | None, only_nodes: bool, addresses: list[str], 
     nodes. --json then prints only the steps.
 
     The steps are those of your tenant. If you have a role for all tenants, set THAIYYAL_TENANT to select another.
+
+    \b
+    Example:
+      thaiyyal-node cost sizes order
     """
     if only_nodes and workflow is not None:
-        raise click.UsageError("nodes are of no workflow: give WORKFLOW or --nodes")
+        raise click.UsageError("give either WORKFLOW or --nodes, not both")
     try:
         found = call_node(
             addresses, lambda client: client.cost.node_sizes() if only_nodes else client.cost.sizes(workflow)
@@ -73,7 +82,7 @@ def _add_nodes(addresses: list[str]) -> None:
     except ApiError as error:
         if error.status != 403:
             raise
-        note("how many nodes would do is shown to a role that holds for all tenants")
+        note("the recommended number of nodes is shown only to cluster-wide roles")
         return
     print_line("")
     print_nodes(found)
@@ -101,7 +110,7 @@ def print_steps(found: JsonObject, *, explains_all: bool) -> None:
         )
         for s in steps
     ]
-    headings = ("WORKFLOW", "STEP", "ASKS FOR", "99 % NEED", "ATTEMPTS", "ADVICE")
+    headings = ("WORKFLOW", "STEP", "REQUESTS", "99 % NEED", "ATTEMPTS", "ADVICE")
     print_columns(headings, rows, left=(0, 1, 2, 3, 5), drops=("ATTEMPTS", *headings[:explains_all]))
     for step in steps:
         is_to_change = step["verdict"] in ("change", "add")
@@ -113,7 +122,7 @@ def print_steps(found: JsonObject, *, explains_all: bool) -> None:
             if is_to_change:
                 print_line(f"  {step['line']}")
             elif step["verdict"] == "slot" and step["line"]:
-                print_line(f"  for a runner of its own all the same: {step['line']}")
+                print_line(f"  to give it a dedicated runner anyway: {step['line']}")
     if found["left_out"]:
         note(f"{count_text(found['left_out'], 'more step')} are left out; those with `resources` come first")
 
@@ -165,7 +174,11 @@ def _recommendation_text(kind: JsonObject) -> str:
         return "no advice"
     if kind["would_do"] == kind["nodes"]:
         return "none to spare"
-    return f"{kind['would_do']} would do at the same waiting time" if kind["would_do"] else "none is needed"
+    return (
+        f"{kind['would_do']} would be enough for the same waiting time"
+        if kind["would_do"]
+        else "none is needed"
+    )
 
 
 COMMANDS: Final = (sizes_command,)

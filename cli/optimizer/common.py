@@ -48,7 +48,7 @@ class _OptimizeGroup(CommandGroup):
             return super().parse_args(ctx, [_LIST, *args])
         if len(positions) == 1 and not {*args} & {*ctx.help_option_names}:
             raise click.UsageError(
-                f"`{first}` needs a workflow. For one that is called so: optimize {_LIST} {first}",
+                f"`{first}` needs a workflow. For a workflow with that name: workflows optimizations {_LIST} {first}",
                 click.Context(verb, ctx, first),
             )
         return super().parse_args(ctx, [first, *args[: positions[0]], *args[positions[0] + 1 :]])
@@ -56,12 +56,12 @@ class _OptimizeGroup(CommandGroup):
     def _usage_hint(self, words: list[str]) -> str:
         first, second, *rest = words
         if second in self.commands:
-            return f"the command comes first: optimize {shlex.join([second, first, *rest])}"
+            return f"the verb comes first: workflows optimizations {shlex.join([second, first, *rest])}"
         if matches := difflib.get_close_matches(first, self.commands, n=1):
             return f"No such command {first!r}. Did you mean {matches[0]!r}?"
         if second.isdigit():
-            return f"to look at a suggestion: optimize show {shlex.join([first, second])}"
-        return f"No such command {first!r}; without one it takes a single workflow."
+            return f"to see a suggestion: workflows optimizations show {shlex.join([first, second])}"
+        return f"No such command {first!r}. Without a command, give only a workflow."
 
 
 @click.group(cls=_OptimizeGroup, subcommand_metavar="WORKFLOW | COMMAND [ARGS]...")
@@ -73,12 +73,10 @@ def group(addresses: list[str], as_json: bool) -> None:
 
 def _parse_workflow_id(context: click.Context, parameter: click.Parameter, name: str) -> str:
     if name in ("", ".", "..") or "/" in name:
-        raise click.BadParameter(
-            "it is the id of a registered workflow, as `thaiyyal-node workflows list` has them"
-        )
+        raise click.BadParameter("give the ID of a registered workflow (see `thaiyyal-node workflows list`)")
     id, _ = parse_workflow_ref(name)
     if "@" in name:
-        raise click.BadParameter(f"it is about the version that is live: write {id}")
+        raise click.BadParameter(f"suggestions always apply to the live version; write {id}")
     return id
 
 
@@ -100,10 +98,12 @@ def call_optimizer(addresses: list[str], request: Callable[[Client], Coroutine[A
         elif error.code == "not_found":
             is_about_suggestion = "suggestion" in error.detail
             error.what_to_do = (
-                "" if is_about_suggestion else "`thaiyyal-node workflows list` has those that are registered."
+                ""
+                if is_about_suggestion
+                else "`thaiyyal-node workflows list` shows the registered workflows."
             )
         elif error.code == "workflow_invalid":
-            error.what_to_do = "`thaiyyal-node validate FILE` names the lines."
+            error.what_to_do = "`thaiyyal-node validate FILE` shows the lines."
         elif error.code in ("conflict", "too_large"):
             error.what_to_do = ""  # The detail already has the advice.
         raise

@@ -32,13 +32,15 @@ _POLL_INTERVAL_S: Final = 1.0
     default="5%,25%,100%",
     show_default=True,
     callback=read_shares,
-    help="Shares of the starts.",
+    help="Percentages of new executions, one for each stage.",
 )
 @every_option
 @min_option
 @by_option
-@click.option("--dry-run", is_flag=True, help="Only say how long it would take.")
-@click.option("--follow", is_flag=True, help="Stay until it has ended; exit status 1 unless all were kept.")
+@click.option("--dry-run", is_flag=True, help="Only show how long it would take.")
+@click.option(
+    "--follow", is_flag=True, help="Wait for the end. The exit status is 1 unless all were adopted."
+)
 @reason_option
 @change_request_options
 @node_option
@@ -58,9 +60,13 @@ def try_command(
     The command first prints how long that will take. Both versions are compared over the same period. The release is
     rolled back if it does not improve as predicted, or if there is no verdict after 14 days. Suggestions that change
     the same step are tried one after the other.
+
+    \b
+    Example:
+      thaiyyal-node workflows optimizations try order 1 2 --follow
     """
     if dry_run and follow:
-        raise click.UsageError("a dry run begins nothing that could be followed")
+        raise click.UsageError("--follow cannot be used with --dry-run")
     plan = call_optimizer(addresses, lambda client: client.optimizer.plan(workflow, numbers, **terms))
     if dry_run and as_json:
         print_json(plan)
@@ -87,8 +93,8 @@ def try_command(
         if started["trying"] is not None:
             print_line("")
             output.print_experiment(started["trying"])
-        note(f"look at it: {command_line('list', workflow)}")
-        note(f"stop it:    thaiyyal-node workflows rollback {shlex.quote(workflow)}")
+        note(f"to follow it: {command_line('list', workflow)}")
+        note(f"to stop it:   thaiyyal-node workflows rollback {shlex.quote(workflow)}")
 
 
 def _plan_lines(plan: JsonObject) -> list[str]:
@@ -135,7 +141,7 @@ def _print_end(found: JsonObject, numbers: tuple[int, ...], *, as_json: bool) ->
         {number for number in numbers if outcomes.get(number, {}).get("outcome") != "kept"}
     ):
         raise exits.Stop(
-            f"{output.numbers_text(not_adopted)} {'was' if len(not_adopted) == 1 else 'were'} not kept",
+            f"{output.numbers_text(not_adopted)} {'was' if len(not_adopted) == 1 else 'were'} not adopted",
             exits.NOT_OK,
         )
 
@@ -152,6 +158,10 @@ def auto_command(workflow: str, switch: str | None, addresses: list[str], as_jso
     It tries suggestions that cannot change a result: retries, timeouts, hedging, sizes, placement and concurrency. It
     skips steps whose failure is caught, and anything that could affect a write. It acts with your permissions, and is
     not available for a workflow that is applied from a folder.
+
+    \b
+    Example:
+      thaiyyal-node workflows optimizations auto order on
     """
     found = call_optimizer(
         addresses,
@@ -167,16 +177,16 @@ def auto_command(workflow: str, switch: str | None, addresses: list[str], as_jso
     auto = found["auto"]
     output.print_labeled("", f"{workflow}: {output.auto_text(auto)}")
     if auto["until"]:
-        output.print_labeled("  ", f"until {minute_text(auto['until'])} UTC, when that login counts no more")
+        output.print_labeled("  ", f"until {minute_text(auto['until'])} UTC, when that login expires")
     if not auto["on"] and auto["refused"] and auto["refused"] != auto["ended"]:
         output.print_labeled("  ", f"it cannot be switched on: {auto['refused']}")
     for each in found["suggestions"] if auto["on"] else ():
         label, why = f"  {each['number']}  ", each["needs_person"]
         output.print_labeled(label, each["title"])
-        output.print_labeled(" " * len(label), f"needs a person: {why}" if why else "auto takes it")
+        output.print_labeled(" " * len(label), f"needs a person: {why}" if why else "auto will try it")
     if switch == "off" and found["trying"] is not None:
         note(
-            f"what is being tried goes on; stop it with: thaiyyal-node workflows rollback {shlex.quote(workflow)}"
+            f"the running experiment continues; stop it with: thaiyyal-node workflows rollback {shlex.quote(workflow)}"
         )
 
 

@@ -86,9 +86,9 @@ def track_record_text(kind: JsonObject) -> str:
 def auto_text(auto: JsonObject) -> str:
     """Describe whether auto mode is on, and why it is off or waiting."""
     if not auto["on"]:
-        return f"auto has gone off: {auto['ended']}" if auto["ended"] else "auto is off"
+        return f"auto was turned off: {auto['ended']}" if auto["ended"] else "auto is off"
     waits = f", and waits: {auto['hindered']}" if auto["hindered"] else ""
-    return f"auto is on, with the rights of {auto['by']}{waits}"
+    return f"auto is on, with the permissions of {auto['by']}{waits}"
 
 
 def print_experiment(experiment: JsonObject) -> None:
@@ -98,7 +98,9 @@ def print_experiment(experiment: JsonObject) -> None:
         head += f" as version {experiment['to_version']}, on {experiment['share']:g} % of the starts"
     head += f"; then {numbers_text(experiment['waiting'])}" if experiment["waiting"] else ""
     print_labeled("", head, "bold")
-    print_labeled("  ", f"begun {age_text(experiment['started_at'])} by {experiment['started_by'] or 'auto'}")
+    print_labeled(
+        "  ", f"started {age_text(experiment['started_at'])} by {experiment['started_by'] or 'auto'}"
+    )
     print_labeled("  ", f"waits for {experiment['waits_for']}")
 
 
@@ -108,7 +110,7 @@ def print_outcomes(outcomes: Sequence[JsonObject]) -> None:
     for each in outcomes[:_outcomes_shown_max]:
         print_outcome(each, "  ")
     if len(outcomes) > _outcomes_shown_max:
-        print_line(f"  and {len(outcomes) - _outcomes_shown_max} more, which --json has")
+        print_line(f"  and {len(outcomes) - _outcomes_shown_max} more; use --json to see all")
 
 
 def print_outcome(outcome: JsonObject, margin: str = "") -> None:

@@ -67,8 +67,8 @@ def print_patch(patch: SuggestionPatch, workflow_id: str) -> None:
     else:
         click.echo(patch.content, nl=False)
     if patch.file is None:
-        note(f"no file below this folder is named after {workflow_id}: name yours behind --patch")
-        note(f"this is for the one that is written by: thaiyyal-node workflows export . {workflow_id}")
+        note(f"no file below this folder is named after {workflow_id}; give your file after --patch")
+        note(f"this patch is for the file from: thaiyyal-node workflows export . {workflow_id}")
     elif os.path.exists(f"{patch.file}.sig"):
         note(one_line(f"{patch.file} is signed: sign it again after the change"))
     if patch.folder != Path.cwd().resolve():
@@ -85,7 +85,7 @@ def _find_workflow_file(workflow_id: str) -> Path | None:
             Path(parent, name) for name in sorted(names) if form_of(name) and id_of(Path(name)) == workflow_id
         ]
     if len(found) > 1:
-        text = f"{abbreviate_list(map(str, found))} are named after {workflow_id}: name one behind --patch"
+        text = f"{abbreviate_list(map(str, found))} are named after {workflow_id}; give one of them after --patch"
         raise exits.Stop(one_line(text), exits.USAGE)
     return found[0] if found else None
 
@@ -104,19 +104,23 @@ def _changed_text(name: str, source: WorkflowSource, before: Tree, after: Tree) 
     """Return the file's text with the change merged in. Edits made since registration are preserved."""
     own = parse_tree(source.json)
     if not all(map(is_graph, (before, own, after))):
-        raise InvalidDocumentFile(name, "a step has no id of its own, or an edge lacks an end", None)
+        raise InvalidDocumentFile(
+            name, "a step has no unique id, or an edge lacks its source or target", None
+        )
     tree, conflicts = merge_definitions(before, own, after)
     if conflicts:
         places = abbreviate_list(
             ", ".join(filter(None, (each.step, each.field))) or "the workflow" for each in conflicts
         )
-        text = f"it differs from the registered version where the change is ({places}): make it by hand"
+        text = f"it differs from the registered version where the change applies ({places}); make the change manually"
         raise InvalidDocumentFile(name, one_line(text), None)
     if not diff_definitions(own, tree):
         raise InvalidDocumentFile(name, "it has this change already", None)
     if others := [each for each in diff_definitions(before, own) if not each.field.startswith("packages")]:
         note(
-            one_line(f"{name} differs from the registered version ({summarize_changes(others)}); that stays")
+            one_line(
+                f"{name} differs from the registered version ({summarize_changes(others)}); those differences remain"
+            )
         )
     if source.positions is None:
         return format_json_like(tree, source.text)
@@ -125,7 +129,9 @@ def _changed_text(name: str, source: WorkflowSource, before: Tree, after: Tree) 
 
     if (edited := edit_yaml_to_match(tree, source.text)) is None:
         note(
-            one_line(f"{name} is written anew, without its comments and anchors: its lines could not be kept")
+            one_line(
+                f"{name} is rewritten without its comments and anchors, because its layout could not be preserved"
+            )
         )
     return edited or as_yaml(tree, source.text)
 
@@ -152,7 +158,7 @@ def _encode_like(name: str, text: str, original: bytes) -> bytes:
         return original[:bom_length] + "".join(lines).encode(encoding)
     except UnicodeEncodeError:
         raise InvalidDocumentFile(
-            name, "its encoding lacks a character of the change: save it as UTF-8", None
+            name, "its encoding cannot represent the change; save it as UTF-8", None
         ) from None
 
 

@@ -28,7 +28,7 @@ from thaiyyal.client import ApiError, Client
 
 @click.command("list")
 @workflow_argument
-@click.option("--look", is_flag=True, help="Let the rules look again, also if they have just done so.")
+@click.option("--refresh", "look", is_flag=True, help="Analyze again, even if the last analysis is recent.")
 @node_option
 @json_option
 def list_command(workflow: str, look: bool, addresses: list[str], as_json: bool) -> None:
@@ -36,6 +36,10 @@ def list_command(workflow: str, look: bool, addresses: list[str], as_json: bool)
 
     Suggestions are based on the executions of the live version in the last 14 days. Each number identifies one change,
     and is never reused.
+
+    \b
+    Example:
+      thaiyyal-node workflows optimizations list order
     """
 
     async def request(client: Client) -> JsonObject:
@@ -44,13 +48,13 @@ def list_command(workflow: str, look: bool, addresses: list[str], as_json: bool)
         if found["missing"] or not (look or found["is_stale"] or is_empty):
             return found
         if sys.stderr.isatty():
-            note(f"looking at the executions of {workflow}@{found['version']} …")
+            note(f"analyzing the executions of {workflow}@{found['version']} …")
         try:
             return await client.optimizer.analyze(workflow)
         except ApiError as error:
             if look or found["looked_at"] is None or error.status not in (429, 503):
                 raise
-            note(one_line(f"the rules cannot look again at present: {error.detail}"))
+            note(one_line(f"cannot analyze again now: {error.detail}"))
             return found
 
     found = call_optimizer(addresses, request)
@@ -85,28 +89,28 @@ def _print_all(found: JsonObject) -> None:
         note(one_line(output.auto_text(auto)))
     if found["suggestions"]:
         executions_text = f", {count_text(found['executions'], 'execution')}" if found["executions"] else ""
-        analyzed_text = f", looked at {age_text(found['looked_at'])}" if found["looked_at"] else ""
+        analyzed_text = f", analyzed {age_text(found['looked_at'])}" if found["looked_at"] else ""
         note(f"{id}@{found['version']}{executions_text}{analyzed_text}")
-        note(f"look at one: {command_line('show', id, found['suggestions'][0]['number'])}")
+        note(f"to see one: {command_line('show', id, found['suggestions'][0]['number'])}")
 
 
 def _explain_no_suggestions(found: JsonObject) -> None:
     name, count = f"{found['id']}@{found['version']}", found["executions"]
     has = f"{count_text(count, 'execution')} in the last 14 days"
     if found["problems"]:
-        note(f"the look at {name} is incomplete: there may be something to suggest")
+        note(f"the analysis of {name} is incomplete, so suggestions may be missing")
     elif found["is_stale"]:
-        note(f"nothing to suggest yet for {name}, by {count_text(count, 'execution')}")
-        note("the newest do not count yet: ask again in a minute")
+        note(f"nothing to suggest yet for {name}, based on {count_text(count, 'execution')}")
+        note("the newest executions are not included yet; try again in a minute")
     elif not count:
         note(f"nothing to suggest yet: no execution of {name} has ended in the last 14 days")
         if not found["outcomes"]:
             note(f"start one with: thaiyyal-node run --id {shlex.quote(found['id'])}")
     elif count < found["executions_min"]:
         note(f"nothing to suggest yet: {name} has {has}")
-        note(f"the rules need {found['executions_min']} at least, and most of them some hundreds")
+        note(f"the rules need at least {found['executions_min']}, and most need several hundred")
     else:
-        note(f"nothing to suggest for {name}, by its {has}")
+        note(f"nothing to suggest for {name}, based on its {has}")
         note(f"where its time goes: thaiyyal-node analytics time {shlex.quote(found['id'])}")
 
 
@@ -114,7 +118,7 @@ def _explain_no_suggestions(found: JsonObject) -> None:
 @workflow_argument
 @click.argument("number", type=NUMBER)
 @click.argument("file", required=False, shell_complete=complete_file_path)
-@click.option("--patch", is_flag=True, help="Print only the change of FILE, for `git apply`.")
+@click.option("--patch", is_flag=True, help="Print only the patch for FILE, for `git apply`.")
 @node_option
 @json_option
 def show_command(
@@ -127,12 +131,13 @@ def show_command(
     write.
 
     \b
-      thaiyyal-node workflows optimizations show order 3 --patch order.yaml | git apply
+    Examples:
+      thaiyyal-node workflows optimizations show order 3 --patch | git apply
     """
     if file is not None and not patch:
-        raise click.UsageError("it shows one suggestion; a file goes with --patch")
+        raise click.UsageError("give only one suggestion; a file requires --patch")
     if file == "-":
-        raise click.UsageError("a patch names its file: give a path, not standard input")
+        raise click.UsageError("a patch needs a file name, so give a path instead of standard input")
     if patch and as_json:
         raise click.UsageError("give --patch or --json, not both")
     found = call_optimizer(addresses, lambda client: client.optimizer.suggestion(workflow, number))
@@ -163,7 +168,7 @@ def _print_one(found: JsonObject) -> None:
         ("promises (90 %)", [found["promise"]["text"]]),
         ("assumes", found["assumes"]),
         ("could differ", found["could_differ"]),
-        ("costs", found["costs"] or ["nothing that is known"]),
+        ("costs", found["costs"] or ["none known"]),
         ("needs a person", [why or "no: it changes no result, so `auto` may try it"]),
         ("evidence", [found["evidence"]["text"] + version_note]),
     ):
@@ -173,8 +178,8 @@ def _print_one(found: JsonObject) -> None:
     _print_evidence(found["evidence"])
     if found["state"] == "open":
         note("")
-        note(f"try it:     {command_line('try', id, number)}")
-        note(f"or say no:  {command_line('no', id, number, '--reason TEXT')}")
+        note(f"to try it:     {command_line('try', id, number)}")
+        note(f"to decline it: {command_line('decline', id, number, '--reason TEXT')}")
 
 
 def _print_evidence(evidence: JsonObject) -> None:
@@ -195,12 +200,17 @@ def _quote_for_shell(sql: str) -> str:
 @click.command("decline")
 @workflow_argument
 @click.argument("number", type=NUMBER)
-@click.option("--reason", default="", metavar="TEXT", help="Why not; others see it in the list.")
+@click.option("--reason", default="", metavar="TEXT", help="Reason, which others see in the list.")
 @change_request_options
 @node_option
 @json_option
 def no_command(workflow: str, number: int, reason: str, addresses: list[str], as_json: bool) -> None:
-    """Decline a suggestion until its evidence has doubled."""
+    """Decline a suggestion until its evidence has doubled.
+
+    \b
+    Example:
+      thaiyyal-node workflows optimizations decline order 3
+    """
     found = call_optimizer(
         addresses, lambda client: client.optimizer.decline(workflow, number, reason=reason)
     )

@@ -39,22 +39,24 @@ def _parse_rate(context: click.Context, parameter: click.Parameter, text: str | 
         return None
     found = re.fullmatch(r"[x×]?([0-9]{0,9}\.?[0-9]{1,9})[x×]?", text.strip().lower())
     if found is None:
-        raise click.BadParameter(f"{text!r}: give how many times the recorded starts, as in x2 or x0.5")
+        raise click.BadParameter(f"{text!r}: give a multiple of the recorded load, such as x2 or x0.5")
     return float(found[1])
 
 
 @click.command("what-if")
 @workflow_argument
 @click.argument("suggestion", metavar="[NUMBER]", type=NUMBER, required=False)
-@click.option("--workers", type=click.IntRange(1), metavar="N", help="So many nodes like the present ones.")
-@click.option("--slots", type=click.IntRange(1), metavar="N", help="So many slots on each.")
-@click.option("--rate", metavar="x2", callback=_parse_rate, help="So many times the starts.")
+@click.option(
+    "--workers", type=click.IntRange(1), metavar="N", help="Number of workers like the current ones."
+)
+@click.option("--slots", type=click.IntRange(1), metavar="N", help="Number of slots on each worker.")
+@click.option("--rate", metavar="x2", callback=_parse_rate, help="Multiple of the recorded load.")
 @click.option(
     "--patch",
     "file",
     metavar="FILE",
     shell_complete=complete_file_path,
-    help="This whole definition instead.",
+    help="Simulate this workflow file instead.",
 )
 @click.option(
     "--last",
@@ -62,7 +64,7 @@ def _parse_rate(context: click.Context, parameter: click.Parameter, text: str | 
     type=DurationParam(14),
     default="7d",
     show_default=True,
-    help="What ended within so long.",
+    help="Length of the period whose executions are simulated.",
 )
 @node_option
 @json_option
@@ -74,6 +76,10 @@ def what_if_command(
     The simulation replays recent executions, and runs no steps. NUMBER is a suggestion to apply. The recorded history
     is first replayed unchanged. If that misses the recorded p95 by more than 15%, or the new load is higher than any
     observed, the command says so and makes no prediction.
+
+    \b
+    Example:
+      thaiyyal-node workflows optimizations what-if order --workers 6
     """
     if file is not None and change["suggestion"] is not None:
         raise click.UsageError("give a suggestion's number or --patch, not both")
@@ -112,7 +118,7 @@ def _change_text(
         file and f"the definition in {'standard input' if file == '-' else file}",
     ]
     summary = ", ".join([str(each) for each in parts if each])
-    return summary or "nothing is changed; name --workers, --slots, --rate, --patch or a suggestion"
+    return summary or "nothing is changed; give --workers, --slots, --rate, --patch or a suggestion"
 
 
 def _print(found: JsonObject, change: str) -> None:

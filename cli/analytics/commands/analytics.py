@@ -1,6 +1,7 @@
 """Analyze ended executions: SQL queries, timing, paths and SLOs.
 
 \b
+Examples:
   thaiyyal-node analytics compare order  # slower than last week? where?
   thaiyyal-node analytics time order --last 7d
   thaiyyal-node analytics sql 'select count(*) from executions'

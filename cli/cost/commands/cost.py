@@ -1,6 +1,7 @@
 """Show what steps cost, and set prices and budgets.
 
 \b
+Examples:
   thaiyyal-node cost prices set prices.toml
   thaiyyal-node cost report --by workflow --last 30d
   thaiyyal-node cost report --by tag:team --month 2026-12
