@@ -612,7 +612,7 @@ async def test_a_repeated_operation_is_carried_out_once(rig: Rig) -> None:
     ).status == "terminated"
     types = [event.type for event in await rig.engine.call_leader(GetHistory(waiting.id))]
     assert [types.count(f"execution_{what}") for what in ("paused", "resumed", "terminated")] == [1, 1, 1]
-    with pytest.raises(Conflict, match="is terminated already"):
+    with pytest.raises(Conflict, match="is already terminated"):
         await rig.engine.call_leader(OperateOnExecution(waiting.id, TerminateOperation()))
     with pytest.raises(NotFound):
         await rig.engine.call_leader(OperateOnExecution("0" * 26, PauseOperation()))

@@ -329,7 +329,7 @@ def test_a_value_is_refused_where_the_ports_of_the_step_decide_what_follows():
     (letter,) = dead_letters_of(machine)
     (answer,) = machine.do(c.ResolveDeadLetterCommand(letter.number, b"\x2a")).answers
     assert isinstance(answer, CommandRefused)
-    assert "ports" in answer.message
+    assert "the port that it takes" in answer.message
     assert dead_letters_of(machine) == [letter]
 
 

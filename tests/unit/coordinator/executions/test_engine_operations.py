@@ -140,7 +140,7 @@ async def test_operations_on_ended_or_unknown_executions_are_rejected(tmp_path):
     async with running(tmp_path, {"plan": ONE}) as rig:
         view = await rig.run()
         for operation in (PauseOperation(), ResumeOperation(), TerminateOperation()):
-            with pytest.raises(Conflict, match="is completed already"):
+            with pytest.raises(Conflict, match="is already completed"):
                 await operate(rig.engine, view.id, operation)
             with pytest.raises(NotFound):
                 await operate(rig.engine, "0" * 26, operation)
