@@ -226,9 +226,9 @@ def late_timestamp_error(until: int, outside_time: int, late_hours: float) -> Au
         return None
     return AuditVerificationError(
         "late",
-        f"it ends at {format_time(until)} and has no timestamp before {format_time(outside_time)}: it was "
-        "rewritten, or the authority was unavailable. If you know of such an outage, allow the delay with "
-        f"--late {-((until - outside_time) // _HOUR_MS)}",
+        f"it ends at {format_time(until)} and has no timestamp before {format_time(outside_time)}: "
+        "it was rewritten, or the authority was unavailable. If you know of such an outage, "
+        f"use --late {-((until - outside_time) // _HOUR_MS)} to allow the delay",
     )
 
 
