@@ -147,7 +147,7 @@ def _print_statistics(found: JsonObject) -> None:
     prediction = found["prediction"] or {}
     sides = {
         "RECORDED": found["recorded"],
-        "ON PAPER": found["replayed"],
+        "SIMULATED": found["replayed"],
         "WHAT IF": prediction.get("figures"),
     }
     sides = {heading: side for heading, side in sides.items() if side is not None}

@@ -237,7 +237,7 @@ class VaultManager(VaultRows):
                 if self.has_class_key(tenant):
                     continue
                 if self._masters is None:
-                    text = f"what has a `class` or a `subject` is sealed, and {self._no_master}"
+                    text = f"data with a `class` or a `subject` is encrypted, but {self._no_master}"
                     raise RequestInvalid(text, code="master_key_needed", status=409)
                 value = self._wrap(tenant, *_CLASS_KEY, self._rng.randbytes(KEY_BYTES))
                 with contextlib.suppress(Conflict):  # another node was faster
@@ -292,7 +292,7 @@ class VaultManager(VaultRows):
     def encrypt_credentials(self, tenant: str, name: str, value: bytes) -> bytes:
         """Encrypt a connection's secret fields for its row. Raises `RequestInvalid` without a master key."""
         if self._masters is None:
-            text = f"the secret fields of a connection are sealed, and {self._no_master}"
+            text = f"the secret fields of a connection are encrypted, but {self._no_master}"
             raise RequestInvalid(text, code="master_key_needed", status=409)
         return self._wrap(tenant, "credentials", name, value)
 

@@ -65,7 +65,7 @@ class MasterKeys:
         key = self._keys.get(id)
         if key is None:
             raise MasterKeyInvalid(
-                f"it is sealed under the master key {id.hex()}, and this node has {', '.join(self.ids())}: "
+                f"it is encrypted with the master key {id.hex()}, but this node has {', '.join(self.ids())}: "
                 "add that key to the node's keys"
             )
         try:

@@ -208,7 +208,7 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
         422, "Invalid data subject", "A subject must be a string, a number, or a list of up to 16 of them."
     ),
     "master_key_needed": ProblemKind(
-        409, "What is sealed needs a master key", "Start every node with `--master-key-file`."
+        409, "Encrypted data needs a master key", "Start every node with `--master-key-file`."
     ),
     "marks_needed": ProblemKind(
         409, "The workflow's data classification has just changed", "Send the request again."

@@ -163,7 +163,7 @@ def test_a_query_may_start_with_a_comment_and_retains_its_description(analytics,
     assert analytics("sql", sql)[:2] == (0, "1\n")
     analytics("query", "put", "one", "select 2", "--about", "the first")
     kept = json.loads(analytics("query", "put", "one", sql, "--json").out)
-    analytics("query", "delete", "one")
+    assert json.loads(analytics("queries", "delete", "one", "--json").out) == {"deleted": "one"}
     assert (kept["sql"], kept["about"]) == (sql, "the first")
 
 
@@ -212,7 +212,7 @@ def test_a_narrow_terminal_shows_whole_cells_without_escape_sequences(served):
         (["goal", "put", "order", "--share", "99"], 2, transcribed("99%", "0.99")),
         (["goal", "put", "order", "--share", "100%"], 2, transcribed()),
         (["goal", "put", "order", "--share", "99%", "--over", "28"], 2, transcribed("1h", "366d")),
-        (["goal", "--node", "127.0.0.1:1", "delete", "order"], 2, transcribed("delete")),
+        (["goal", "--all-tenants", "delete", "order"], 2, transcribed("--all-tenants")),
     ],
 )
 def test_errors_have_a_message_and_an_exit_status(analytics, arguments, expected, text):

@@ -84,7 +84,7 @@ def test_the_commands_manage_budgets_and_raising_one_releases_executions(served)
     assert ann.do("GET", f"/v1/executions/{held}?wait_s=20")["status"] == "completed"
     served.request("PUT", f"{BUDGETS}/shop:day", {"amount": "9"})
     assert "--period" in cost(served, "budget shop --remove", 2)
-    assert cost(served, "budget shop --remove --period day") == transcribed("shop:day")
+    assert cost(served, "budgets delete shop --period day") == transcribed("shop:day")
     assert [each["id"] for each in ann.do("GET", BUDGETS)["items"]] == ["shop:month"]
 
 
