@@ -307,7 +307,7 @@ function Login({ onLogin, wrong, failed, isAbove, isFresh }: LoginProps) {
         </button>
         <small>
           On the machine of the node, <code>thaiyyal-node console</code> prints a link that logs you in.
-          Elsewhere, an admin makes you a token: <code>thaiyyal-node access create NAME</code>.
+          Elsewhere, an admin makes you a token: <code>thaiyyal-node access tokens create NAME</code>.
         </small>
       </form>
     </main>

@@ -38,7 +38,7 @@ export function MissingDependencies({ template, lacks, onFixed, toWorkflow }: Mi
             <li>
               The cluster lacks {packages.join(", ")}. {isAdmin ? "Add" : "An admin of the cluster adds"}{" "}
               {packages.length > 1 ? "them" : "it"} by this line, and the form goes on:
-              <CommandLine text={`thaiyyal-node templates add-packages ${fullName(template)}`} />
+              <CommandLine text={`thaiyyal-node templates add-integrations ${fullName(template)}`} />
             </li>
           )}
           {python.length > 0 && (

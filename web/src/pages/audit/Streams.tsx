@@ -43,7 +43,7 @@ export function Streams({ data, error, reload }: Query<{ streams: AuditStream[] 
       {data?.streams.length === 0 && (
         <Empty title="No streams">
           A stream brings each record to your own systems, by syslog, HTTPS or OTLP:{" "}
-          <code>thaiyyal-node audit stream put siem --to syslog+tls://HOST:6514</code>
+          <code>thaiyyal-node audit streams set siem --to syslog+tls://HOST:6514</code>
         </Empty>
       )}
       <div className="cards">

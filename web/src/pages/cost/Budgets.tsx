@@ -66,7 +66,7 @@ export function Budgets() {
       )}
       {data?.cursor && (
         <p className="note">
-          These are the first {SHOWN_MAX}; <code>thaiyyal-node cost budgets</code> lists all.
+          These are the first {SHOWN_MAX}; <code>thaiyyal-node cost budgets list</code> lists all.
         </p>
       )}
       {data &&

@@ -46,7 +46,7 @@ export function ExportDialog({
         0,
         "page",
         "The export broke off, and nothing was saved.",
-        "Try it again, or use `thaiyyal-node data export`, which says why and takes more than a browser holds.",
+        "Try it again, or use `thaiyyal-node privacy export`, which says why and takes more than a browser holds.",
       )
     // The file name omits the subject, because browsers retain the names of downloads.
     const name = `export-${new Date().toISOString().slice(0, 10)}.zip`

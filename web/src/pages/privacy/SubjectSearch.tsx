@@ -338,7 +338,7 @@ function UnclassifiedSearch({ subject }: { subject: string }) {
         <>
           <p className="note wait">
             These places have no class, so they are neither masked nor erased. Mark them in the workflow;{" "}
-            <code>thaiyyal-node data reseal</code> then seals what is there.
+            <code>thaiyyal-node privacy reclassify</code> then seals what is there.
           </p>
           <ScrollableTable label="Unmarked places" head={["Workflow", "Place", "Times", "Such as"]}>
             {[...places].map(([key, one]) => (

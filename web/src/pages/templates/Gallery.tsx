@@ -95,7 +95,7 @@ export function Gallery() {
       {found?.total === 0 ? (
         <Empty title="No template fits">
           <a href={href(["templates"])}>See all</a>, or add a catalogue by{" "}
-          <code>thaiyyal-node catalogues add</code>.
+          <code>thaiyyal-node templates catalogues create</code>.
         </Empty>
       ) : (
         shown && (

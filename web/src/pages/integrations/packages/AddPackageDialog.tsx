@@ -70,7 +70,7 @@ export function AddPackageDialog({ onClose }: { onClose: () => void }) {
           />
           <small id={`${id}-hint`}>
             {renderInlineCode(
-              "Its own, and those of all libraries that it needs. `thaiyyal-node packages add NAME` finds them in an index.",
+              "Its own, and those of all libraries that it needs. `thaiyyal-node integrations add NAME` finds them in an index.",
             )}
           </small>
           <small className="wait" role="status">

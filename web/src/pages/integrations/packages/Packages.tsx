@@ -54,7 +54,7 @@ function Packages() {
               <p>A package brings the steps and triggers for a database, a queue, files or mail.</p>
               <p>
                 {renderInlineCode(
-                  "An admin of the cluster adds one; `thaiyyal-node packages new acme` begins your own.",
+                  "An admin of the cluster adds one; `thaiyyal-node integrations create acme` begins your own.",
                 )}
               </p>
             </>

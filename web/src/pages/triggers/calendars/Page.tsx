@@ -115,7 +115,7 @@ function Calendars({ id, shown, error, reload }: CalendarsProps) {
       {shown && !shown.length && (
         <Empty title={id ? `There is no calendar ${id}` : "There is no calendar yet"}>
           A calendar says on which days schedules do not start anything.{" "}
-          <code>thaiyyal-node calendars put</code> knows the holidays of most countries.
+          <code>thaiyyal-node schedules calendars set</code> knows the holidays of most countries.
         </Empty>
       )}
       <div className="cards">

@@ -234,7 +234,7 @@ function WebhookFields({ when, onWhen, problemAt }: WebhookFieldsProps) {
           }}
           problem={problemAt("when.secret")}
           hint={renderInlineCode(
-            "of those that `thaiyyal-node secret set` keeps; `hook_` and the name of this schedule, if nothing is given",
+            "of those that `thaiyyal-node secrets set` keeps; `hook_` and the name of this schedule, if nothing is given",
           )}
         />
       )}

@@ -111,7 +111,9 @@ export function SuggestionCard({
           </div>
         </Collapsible>
         <Collapsible title="As a patch, for a definition in Git">
-          <CommandLine text={`thaiyyal-node optimize show ${shellQuote(id)} ${number} --patch`} />
+          <CommandLine
+            text={`thaiyyal-node workflows optimizations show ${shellQuote(id)} ${number} --patch`}
+          />
         </Collapsible>
       </section>
     </article>

@@ -9,7 +9,11 @@ import waiting from "./waiting.json"
 
 export const EXAMPLES = { order, report, loop, refund, waiting }
 
+/** Return an example with an ID, under which its executions are listed. */
 export const exampleNamed = (name: string) =>
   Object.hasOwn(EXAMPLES, name)
-    ? (EXAMPLES[name as keyof typeof EXAMPLES] as unknown as Definition)
+    ? ({
+        workflow_id: `example-${name}`,
+        ...EXAMPLES[name as keyof typeof EXAMPLES],
+      } as unknown as Definition)
     : undefined
