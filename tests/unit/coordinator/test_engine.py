@@ -268,7 +268,7 @@ async def test_cancel_reaches_the_worker_and_is_final_when_that_reports(tmp_path
         rig.workers.finish(rig.workers.seen[0], failed(code="cancelled"))
         final = await rig.engine.executions.get(view.id, wait_s=5)
         assert final.status == "cancelled"
-        with pytest.raises(Conflict, match="cancelled already"):
+        with pytest.raises(Conflict, match="already cancelled"):
             await rig.engine.operations.cancel(view.id)
         with pytest.raises(NotFound):
             await rig.engine.operations.cancel("nope")
