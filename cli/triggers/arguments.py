@@ -47,17 +47,17 @@ name_argument: Final = _name_argument(_schedules)
 calendar_argument: Final = _name_argument(_calendars)
 
 _ADVICE: Final = (
-    (r".* say positions=keep.*", "Put it again with --positions keep or --positions forget."),
+    (r".*\bpositions=keep.*", "Run the command again with --positions keep or --positions forget."),
     (
         r"(?:\w+: )?no workflow '(.+)' is registered",
         "Register it first: thaiyyal-node workflows register FILE --id {0}",
     ),
     (
         r"calendar: there is no calendar '(.+)'",
-        "Make it first: thaiyyal-node schedules calendars set {0} --open MON-FRI",
+        "Create it first: thaiyyal-node schedules calendars set {0} --open MON-FRI",
     ),
-    (r"(?:after: )?there is no schedule '.+'", "Those that there are: thaiyyal-node schedules list"),
-    (r"there is no calendar '.+'", "Those that there are: thaiyyal-node schedules calendars list"),
+    (r"(?:after: )?there is no schedule '.+'", "List the schedules: thaiyyal-node schedules list"),
+    (r"there is no calendar '.+'", "List the calendars: thaiyyal-node schedules calendars list"),
 )
 
 

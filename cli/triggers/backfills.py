@@ -28,9 +28,18 @@ _times_max: Final = 10
 @name_argument
 @period_option("--since", "start", to_absolute, required=True)
 @period_option("--before", "end", to_absolute, required=True)
-@click.option("--max", "most", type=click.IntRange(1, 1000), default=1, show_default=True, help="At once.")
-@click.option("--again", is_flag=True, help="Also those that have a completed run.")
-@click.option("--dry-run", is_flag=True, help="Say which would start, and do nothing.")
+@click.option(
+    "--max",
+    "most",
+    type=click.IntRange(1, 1000),
+    default=1,
+    show_default=True,
+    help="The number of runs at a time.",
+)
+@click.option(
+    "--include-completed", "again", is_flag=True, help="Also rerun times that already have a completed run."
+)
+@click.option("--dry-run", is_flag=True, help="Only list the times that would run.")
 @yes_option
 @change_request_options
 @node_option
@@ -50,6 +59,11 @@ def backfill_command(
 
     The command lists the times and asks for confirmation. The runs have a lower priority than all other work, and
     continue after the command exits.
+
+    \b
+    Example:
+      thaiyyal-node schedules backfills create nightly \\
+        --since 2026-12-01 --before 2027-01-01
     """
     if not isinstance(end, OldValue):
         end = last_moment_before(
@@ -80,7 +94,7 @@ def backfill_command(
         print_json(started.raw)
         return
     click.echo(started.id)
-    note(f"how far it is: thaiyyal-node schedules backfills list {name}")
+    note(f"see its progress: thaiyyal-node schedules backfills list {name}")
 
 
 def _print_plan(plan: Backfill) -> None:
@@ -89,14 +103,14 @@ def _print_plan(plan: Backfill) -> None:
         last = rows[-1:] if plan.planned == len(rows) else []  # The response truncates a long plan.
         rows = [*rows[:_times_max], ("…",), *last]
     if rows:
-        print_table(("DUE",), rows)
+        print_table(("SCHEDULED",), rows)
     if plan.planned:
         what = f"{_runs(plan.planned)}, {_concurrency_text(plan.max)}"
     else:
-        what = "nothing else was due" if plan.left_out else "nothing was due"
+        what = "no other runs were scheduled" if plan.left_out else "no runs were scheduled"
     if plan.left_out:
-        also = "" if plan.again else ", and those that have a completed run (--again: these too)"
-        what += f"; left out: {plan.left_out:,} on closed days{also}"
+        also = "" if plan.again else " or already completed (--include-completed reruns those)"
+        what += f"; skipped {plan.left_out:,} on closed days{also}"
     note(what)
 
 
@@ -105,11 +119,11 @@ def _runs(count: int) -> str:
 
 
 def _concurrency_text(most: int) -> str:
-    return "one after the other" if most == 1 else f"{most} at once"
+    return "one at a time" if most == 1 else f"{most} at a time"
 
 
 backfills: Final = CommandGroup(
-    "backfills", help="Backfills of a schedule: see how far they are, pause, cancel."
+    "backfills", help="Run a schedule for past times, and manage those backfills."
 )
 
 
@@ -118,7 +132,12 @@ backfills: Final = CommandGroup(
 @node_option
 @json_option
 def list_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """List the backfills of a schedule, newest first."""
+    """List the backfills of a schedule, newest first.
+
+    \b
+    Example:
+      thaiyyal-node schedules backfills list nightly
+    """
     found = call_with_advice(addresses, lambda client: client.schedules.backfills(name))
     if as_json:
         print_json([dict(each.raw) for each in found])
@@ -129,7 +148,7 @@ def list_command(name: str, addresses: list[str], as_json: bool) -> None:
         )
         return
     print_table(
-        ("ID", "STATUS", "ENDED", "FAILED", "FROM", "TO", "BEGUN", "BY"),
+        ("ID", "STATUS", "ENDED", "FAILED", "FROM", "TO", "STARTED", "BY"),
         [
             (
                 each.id,
@@ -143,7 +162,7 @@ def list_command(name: str, addresses: list[str], as_json: bool) -> None:
             )
             for each in found
         ],
-        drops=("BY", "BEGUN"),
+        drops=("BY", "STARTED"),
     )
 
 
@@ -161,7 +180,10 @@ def _add_control_command(
 ) -> None:
     """Register a command that applies `change` to one backfill. Without an id, it picks the one in `statuses`."""
 
-    @backfills.command(verb, help=f"{about} ID may be left out where only one can be meant.")
+    details = "You can omit ID if only one backfill applies."
+    example = f"\b\nExample:\n  thaiyyal-node schedules backfills {verb} nightly"
+
+    @backfills.command(verb, help=f"{about}\n\n{details}\n\n{example}")
     @name_argument
     @click.argument("backfill_id", metavar="[ID]", default="")
     @change_request_options
@@ -179,11 +201,11 @@ def _add_control_command(
             if len(chosen) == 1:
                 return await change(client, name, chosen[0])
             missing = (
-                f"none of {name} begins or ends with {backfill_id}"
+                f"no backfill of {name} has an id that starts or ends with {backfill_id}"
                 if backfill_id
-                else f"none is {' or '.join(statuses)}"
+                else f"no backfill is {' or '.join(statuses)}"
             )
-            several = f"there are {len(chosen)}: say which"
+            several = f"{len(chosen)} backfills match; give one of their ids"
             raise exits.Stop(
                 f"{several if chosen else missing}: thaiyyal-node schedules backfills list {name}",
                 exits.USAGE,
@@ -195,19 +217,19 @@ def _add_control_command(
 
 _add_control_command(
     "pause",
-    "Start nothing more of a backfill for now.",
+    "Pause a backfill, so that it starts no more runs.",
     ("running",),
     lambda client, name, id: client.schedules.pause_backfill(name, id),
 )
 _add_control_command(
     "resume",
-    "Let a paused backfill go on.",
+    "Resume a paused backfill.",
     ("paused",),
     lambda client, name, id: client.schedules.resume_backfill(name, id),
 )
 _add_control_command(
     "cancel",
-    "End a backfill; what runs of it goes on.",
+    "Cancel a backfill. Running executions continue.",
     ("running", "paused"),
     lambda client, name, id: client.schedules.cancel_backfill(name, id),
 )

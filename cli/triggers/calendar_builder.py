@@ -72,7 +72,7 @@ def make_calendar(
     is_given = bool(open_days or countries or files or closed)
     if not is_given and (known is None or until is None):
         options = "--open MON-FRI, --country DE, --ics FILE or --closed 2027-12-24"
-        raise click.UsageError(f"what is closed? Give {options}")
+        raise click.UsageError(f"no closed days were given: use {options}")
     body: dict[str, Any] = {} if open_days is None else {"open": read_weekdays(open_days)}
     since, last = date(today.year - 1, 1, 1), _last_day(until, today)  # Backfills need the previous year.
     time_zone = None if zone is None else _parse_zone(zone)
@@ -86,15 +86,15 @@ def make_calendar(
     closures = [*given, *(closure for source in sources for closure in source.closures)]
     notes = [note for source in sources for note in source.notes]
     if is_given and not closures and open_days is None:
-        raise exits.Stop("\n".join(["nothing would be closed", *notes]), exits.NOT_OK)
+        raise exits.Stop("\n".join(["the calendar would have no closed days", *notes]), exits.NOT_OK)
     body["closed"] = _entries(closures)
     if until is not None:
         body["until"] = last.isoformat()
     elif known is not None and "until" in known:
         if any(f"{each.start:%F}" > known["until"] for each in closures):
             notes.append(
-                f"closed days are known until {known['until']}, as before, and some of these come later: "
-                "--last-day DATE says until when they are all there"
+                f"closed days are still known only until {known['until']}, but some of the new ones are later: "
+                "use --last-day DATE to extend the calendar"
             )
     elif closures:
         ends = [source.coverage for source in sources if source.coverage is not None]
@@ -106,7 +106,7 @@ def make_calendar(
             ]
         end, why = min([*ends, _Coverage(last, "the end of the year after next")])
         body["until"] = end.isoformat()
-        notes.append(f"closed days are known until {end}, {why}; --last-day DATE says another day")
+        notes.append(f"closed days are known until {end}, {why}; use --last-day DATE to change that")
     return CalendarDraft(body, notes)
 
 
@@ -118,16 +118,14 @@ def read_weekdays(text: str) -> list[str]:
         start, end = _weekday(first), _weekday(last or first)
         found.update((start + each) % 7 for each in range((end - start) % 7 + 1))
     if not found:
-        raise click.BadParameter("it names no day; write MON-FRI or MON,WED", param_hint="--open")
+        raise click.BadParameter("no weekday was given; write MON-FRI or MON,WED", param_hint="--open")
     return [_WEEKDAYS[each][:3] for each in sorted(found)]
 
 
 def _weekday(name: str) -> int:
     found = [number for number, day in enumerate(_WEEKDAYS) if len(name) > 1 and day.startswith(name.upper())]
     if not found:
-        raise click.BadParameter(
-            f"{name!r} is no day of the week; write MON-FRI or MON,WED", param_hint="--open"
-        )
+        raise click.BadParameter(f"{name!r} is not a weekday; write MON-FRI or MON,WED", param_hint="--open")
     return found[0]
 
 
@@ -143,24 +141,24 @@ def read_closed(text: str) -> ClosedPeriod:
     if to is None:
         last, end_clock = day, None
         if clock is not None:
-            raise _invalid_closed_option(text, "until when? Write 2027-12-20T18:00/2027-12-27T06:00")
+            raise _invalid_closed_option(text, "the end is missing; write 2027-12-20T18:00/2027-12-27T06:00")
     else:
         last, end_clock, rest = _parse_leading_time(rest[to.end() :], text, day)
     if (clock is None) != (end_clock is None):
-        raise _invalid_closed_option(text, "give both with a time, or none")
+        raise _invalid_closed_option(text, "give a time for both the start and the end, or for neither")
     why = " ".join(rest.strip(" \t\r\n-:,;").split())
     if rest[:1] == "/" or re.match(r"\d{1,4}[-.:/]\d|\d+$", why):
         raise _invalid_closed_option(
-            text, f"what is {rest.strip()[:40]!r}? Write 2027-12-24/2027-12-31 and then the reason"
+            text, f"cannot parse {rest.strip()[:40]!r}; write 2027-12-24/2027-12-31 and then the reason"
         )
     start, end = (
         _midnight(day) + (clock or timedelta()),
         _midnight(last) + (_DAY if end_clock is None else end_clock),
     )
     if end <= start:
-        raise _invalid_closed_option(text, "it ends before it begins")
+        raise _invalid_closed_option(text, "the period ends before it starts")
     if end - start > CLOSED_MAX * _DAY:
-        raise _invalid_closed_option(text, f"it has more than {CLOSED_MAX:,} days")
+        raise _invalid_closed_option(text, f"the period is longer than {CLOSED_MAX:,} days")
     return to_minutes(start, end, why)
 
 
@@ -176,11 +174,11 @@ def _parse_leading_time(rest: str, text: str, day: date | None) -> tuple[date, t
         return day, None, rest
     if clock[3]:
         raise _invalid_closed_option(
-            text, f"leave out {clock[3]!r}: times count on the clocks of each schedule's zone"
+            text, f"remove {clock[3]!r}: times are read in the time zone of each schedule"
         )
     since_midnight = timedelta(hours=int(clock[1]), minutes=int(clock[2]))
     if since_midnight > _DAY or int(clock[2]) > 59:
-        raise _invalid_closed_option(text, f"there is no {clock[0]}")
+        raise _invalid_closed_option(text, f"{clock[0]} is not a valid time")
     return day, since_midnight, rest[clock.end() :]
 
 
@@ -196,9 +194,11 @@ def _date(text: str, option: str) -> date:
     try:
         day = date.fromisoformat(text)
     except ValueError:
-        raise click.BadParameter(f"{text!r} is no date; write it as 2027-12-31", param_hint=option) from None
+        raise click.BadParameter(
+            f"{text!r} is not a date; write it as 2027-12-31", param_hint=option
+        ) from None
     if not 1900 <= day.year < 3000:
-        raise click.BadParameter(f"{text} is too far away", param_hint=option)
+        raise click.BadParameter(f"{text} is out of range", param_hint=option)
     return day
 
 
@@ -214,7 +214,7 @@ def _last_day(until: str | None, today: date) -> date:
         return date(today.year + 2, 12, 31)
     last = _date(until.strip(), "--last-day")
     if last < today:
-        raise click.BadParameter(f"{until} is over", param_hint="--last-day")
+        raise click.BadParameter(f"{until} is in the past", param_hint="--last-day")
     return last
 
 
@@ -230,10 +230,10 @@ def _read_ics_source(
     found = read_closures(path, since=since, last=last, zone=time_zone)
     if found.last is None:
         return _Source(found.closures, None, found.notes)
-    known = _Coverage(_end_of_year(found.last), f"as far as {path} goes")
+    known = _Coverage(_end_of_year(found.last), f"the end of the last year in {path}")
     if today is not None and known.until < today:
         if not found.is_endless:
-            text = f"{path}: its last event was on {found.last}: get a newer one, or leave it out"
+            text = f"{path}: its last event was on {found.last}: use a newer file, or omit this one"
             raise exits.Stop(text, exits.NOT_OK)
         return _Source(found.closures, None, found.notes)
     return _Source(found.closures, known, found.notes)
@@ -244,7 +244,10 @@ def _holidays(text: str, since: date, last: date) -> _Source:
     try:
         import holidays
     except ImportError:
-        missing = "--country needs the package holidays: thaiyyal-node self python -m pip install 'thaiyyal-node[calendars]'"
+        missing = (
+            "--country needs the holidays package: "
+            "thaiyyal-node self python -m pip install 'thaiyyal-node[calendars]'"
+        )
         raise exits.Stop(missing, exits.USAGE) from None
     code, part = _country(text)
     country = holidays.country_holidays(code)
@@ -260,15 +263,16 @@ def _holidays(text: str, since: date, last: date) -> _Source:
         each for each in country.subdivisions if part is None and of(each, [end.year]).keys() - found.keys()
     ]
     if others:
-        more = f"--country {code}-{others[0]} also has those of one of its parts ({', '.join(others)})"
-        notes.append(f"{code}: closed are the days that all of it has; {more}")
+        more = f"--country {code}-{others[0]} adds the holidays of one region ({', '.join(others)})"
+        notes.append(f"{code}: only nationwide holidays are included; {more}")
     guessed = [f"{name} {day}" for day, name in sorted(found.items()) if "(estimated" in name]
     if guessed:
         notes.append(
-            f"{code}: estimated, so put the calendar again when they are announced: {abbreviate_list(guessed)}"
+            f"{code}: these dates are estimates, so set the calendar again when they are announced: "
+            f"{abbreviate_list(guessed)}"
         )
     closures = [ClosedPeriod(_midnight(day), _midnight(day) + _DAY, name) for day, name in found.items()]
-    known = _Coverage(end, f"as far as the holidays of {code} are known") if end < last else None
+    known = _Coverage(end, f"the end of the known holidays of {code}") if end < last else None
     return _Source(closures, known, notes)
 
 
@@ -290,10 +294,10 @@ def _country(text: str) -> tuple[str, str | None]:
         return codes[_normalize(text)], None
     if code is None:
         near = [codes[each] for each in get_close_matches(_normalize(text), codes, n=1)]
-        hint = f"did you mean {near[0]}?" if near else "write its two letters, such as DE"
-        raise click.BadParameter(f"no country {text!r} is known; {hint}", param_hint="--country")
-    there_are = f"there are {', '.join(country.subdivisions)}" if parts else "no parts of it are known"
-    raise click.BadParameter(f"{code} has no part {rest[0]!r}; {there_are}", param_hint="--country")
+        hint = f"did you mean {near[0]}?" if near else "use its two-letter code, such as DE"
+        raise click.BadParameter(f"unknown country {text!r}; {hint}", param_hint="--country")
+    there_are = f"its regions are {', '.join(country.subdivisions)}" if parts else "it has no known regions"
+    raise click.BadParameter(f"{code} has no region {rest[0]!r}; {there_are}", param_hint="--country")
 
 
 def _normalize(name: str) -> str:
@@ -315,8 +319,8 @@ def _entries(closures: Iterable[ClosedPeriod]) -> list[dict[str, str]]:
             parts[closure.start, closure.end][closure.why] = None
     if len(whole) + len(parts) > CLOSED_MAX:
         raise exits.Stop(
-            f"{len(whole) + len(parts):,} closed days and times are too many: a calendar has at most {CLOSED_MAX:,}. "
-            "Give a nearer --last-day, or files with nothing but closing days",
+            f"{len(whole) + len(parts):,} closed periods are too many: a calendar can have at most {CLOSED_MAX:,}. "
+            "Use an earlier --last-day, or files that contain only closed days",
             exits.NOT_OK,
         )
     entries = [{"on": day.isoformat(), "why": _join_reasons(reasons)} for day, reasons in whole.items()]

@@ -37,8 +37,8 @@ _USER: Final = re.compile(r"([a-z_][a-z0-9_.-]*)\s+(?=\S)")
 _HARMLESS_PREFIX: Final = re.compile(r"(?:cd|\.|source)\s+[^\s;&|]+\s*(?:&&|;)\s*")
 _HARMLESS_WRAPPERS: Final = frozenset({"chronic", "env", "exec", "ionice", "nice", "nohup", "time"})
 _WRAPPER_ALTERNATIVES: Final = {
-    "flock": "a schedule has one run at a time anyway",
-    "timeout": "`finish_within` tells when a run takes longer",
+    "flock": "a schedule already runs one at a time",
+    "timeout": "`finish_within` reports a run that takes too long",
 }
 # Commands that could be mistaken for a user name in a crontab that has no user column.
 _COMMANDS: Final = (
@@ -52,7 +52,7 @@ _UNSUPPORTED_OPTIONS: Final = {
         "runs the file {0}",
         "`thaiyyal-node workflows register {0} --id ID`, and write `run --id ID` here",
     ),
-    "files": ("sends a file of this machine, {0}", "let the workflow fetch it"),
+    "files": ("uploads the local file {0}", "let the workflow fetch it"),
 }
 """Options of `run` that schedules do not support, each with the reason and a fix."""
 
@@ -105,7 +105,7 @@ def read_crontab(path: str, *, zone: str) -> Crontab:
     """
     entries, skipped = _entries(path, _read_text(path))
     if not entries and not skipped:
-        raise exits.Stop(f"{path}: has no line that cron runs", exits.NOT_OK)
+        raise exits.Stop(f"{path}: contains no cron jobs", exits.NOT_OK)
     found: dict[str, CrontabSchedule] = {}
     notes: list[str] = []
     for entry in entries:
@@ -119,7 +119,7 @@ def read_crontab(path: str, *, zone: str) -> Crontab:
         name = _name(body, found)
         if name in found:
             found[name].duplicate_lines.append(entry.line)
-            notes.append(f"line {entry.line} says the same as line {found[name].line}")
+            notes.append(f"line {entry.line} duplicates line {found[name].line}")
         else:
             found[name] = CrontabSchedule(name, body, entry.line, [])
     if found:
@@ -145,8 +145,8 @@ def _read_text(path: str) -> str:
     if timer is not None:
         times = " and ".join(re.findall(r"^OnCalendar=.*", text, re.MULTILINE))
         raise exits.Stop(
-            f"{path}: is a unit of systemd, which is not read. Write its time{f' ({times})' if times else ''} as cron "
-            "fields, `0 2 * * *` for each day at two, into a file for `thaiyyal-node schedules set`",
+            f"{path}: systemd units are not supported. Write its schedule{f' ({times})' if times else ''} as cron "
+            "fields, `0 2 * * *` for 02:00 every day, in a file for `thaiyyal-node schedules set`",
             exits.NOT_OK,
         )
     return text
@@ -199,20 +199,20 @@ def _name(body: Mapping[str, Any], found: Mapping[str, CrontabSchedule]) -> str:
 def _differences(entries: Iterable[_Entry]) -> list[str]:
     """Return notes on how the schedules will behave differently from cron."""
     notes = [
-        "a run that is due while the last one goes on is skipped; `concurrency` in a schedule says otherwise",
+        "a run is skipped if the previous one is still running; set `concurrency` in the schedule to change that",
     ]
     names = {name for entry in entries for name, value in entry.variables.items() if value}
     if "MAILTO" in names:
         notes.append(
-            "cron's mails (MAILTO) end; `tell` in a schedule names a workflow to start when a run fails"
+            "MAILTO is not imported; set `tell` in the schedule to name a workflow to start when a run fails"
         )
     if "CRON_TZ" in names:
         notes.append(
-            "CRON_TZ counts here; some crons pass over it, so see whether these are the times that you know"
+            "CRON_TZ is applied; some versions of cron ignore it, so check that these are the times you expect"
         )
     if names & {"THAIYYAL_TENANT", "THAIYYAL_API_TOKEN"}:
         notes.append(
-            "the schedules are of the tenant that imports them, whatever tenant or token the file names"
+            "the schedules belong to the importing tenant; any tenant or token in the file is ignored"
         )
     return notes
 
@@ -227,12 +227,12 @@ def _body(entry: _Entry, zone: str) -> dict[str, Any]:
     if not _runs_workflow(entry.command):
         raise _SkipLine("starts no workflow", "it stays in cron")
     if re.search(r"(?<!\\)%", entry.command) is not None:
-        raise _SkipLine("has a % without \\ before it, where cron ends the command", "write \\%")
+        raise _SkipLine("has an unescaped %, where cron ends the command", "write \\%")
     try:
         fields = parse_cron(entry.when).text.split()
         due_zone = zone_name(entry.variables.get("CRON_TZ") or zone)
     except WhenInvalid as error:
-        raise _SkipLine(f"has a time that cannot be taken: {error}", "correct it") from None
+        raise _SkipLine(f"has an invalid schedule: {error}", "correct it") from None
     try:
         return _RunCommand(entry, fields, zone, due_zone).body()
     except UnsupportedShellSyntax as error:
@@ -282,7 +282,7 @@ class _RunCommand:
             if number := self._plain(options.get(name, "")):
                 is_label = name == "version" and re.fullmatch(LABEL_PATTERN, number)
                 if not (is_label or number.isdecimal()):
-                    raise _SkipLine(f"has a --{name} that is no number: {number}", "correct it")
+                    raise _SkipLine(f"has a --{name} that is not a number: {number}", "correct it")
                 body[name] = number if is_label else int(number)
         if "pairs" in options:
             body["inputs"] = self._inputs(options["pairs"])
@@ -303,8 +303,8 @@ class _RunCommand:
         minute, hour, day, month, weekday = self._fields
         if not parts:
             raise _SkipLine(
-                "has the same key each time, so that it has started once only",
-                "leave out --key",
+                "uses the same key every time, so only its first run ever started",
+                "remove --key",
             )
         if not minute.isdecimal():
             needed = "M"
@@ -316,7 +316,7 @@ class _RunCommand:
             needed = "djVUW" if day == "*" and weekday.isalnum() else "djuw"
         if not parts & set(needed):
             raise _SkipLine(
-                "has one key for several times, of which only the first starts a run",
+                "uses one key for several times, so only the first of them starts a run",
                 "write only that time",
             )
 
@@ -333,7 +333,7 @@ class _RunCommand:
                 )
             if not equals or not name or name in pairs:
                 raise _SkipLine(
-                    f"has an input that `run` refuses: {text}", "write NAME=VALUE, once for each name"
+                    f"has an input that `run` rejects: {text}", "write NAME=VALUE, once for each name"
                 )
             pairs[name], as_text = self._value(value)
             if pairs[name] != as_text:
@@ -353,7 +353,7 @@ class _RunCommand:
             and isinstance(value, str)
             and not isinstance(json_or_text(as_digits), str)
         ):
-            raise UnsupportedShellSyntax("makes numbers or JSON out of dates")
+            raise UnsupportedShellSyntax("builds numbers or JSON from dates")
         return self._with_date_templates(value), self._with_date_templates(text)
 
     def _with_date_templates(self, value: Any) -> Any:
@@ -380,7 +380,7 @@ class _RunCommand:
 
     def _plain(self, text: str) -> str:
         if self._substitutions.keys() & set(text):
-            raise UnsupportedShellSyntax("has a date where a schedule takes plain text")
+            raise UnsupportedShellSyntax("uses a date where a schedule accepts only plain text")
         return text
 
 
@@ -391,7 +391,7 @@ def _options(words: list[str]) -> dict[str, Any]:
     try:
         options, rest, _ = command.make_parser(click.Context(command, info_name="run")).parse_args(words)
     except click.UsageError as error:
-        raise _SkipLine(f"is a command that `run` refuses: {error.format_message()}", "correct it") from None
+        raise _SkipLine(f"is a command that `run` rejects: {error.format_message()}", "correct it") from None
     if rest:
-        raise _SkipLine(f"is a command that `run` refuses: it goes on with {rest[0]!r}", "correct it")
+        raise _SkipLine(f"is a command that `run` rejects: unexpected argument {rest[0]!r}", "correct it")
     return {name: value for name, value in options.items() if isinstance(value, str | list | bool)}

@@ -37,9 +37,9 @@ class _Outcome(NamedTuple):
 
 @click.command()
 @click.argument("file", metavar="FILE", shell_complete=complete_file_path)
-@click.option("--zone", metavar="NAME", help="On whose clocks cron runs.  [default: those of this machine]")
-@click.option("--dry-run", is_flag=True, help="Say what would become of each line, and do nothing.")
-@click.option("--force", is_flag=True, help="Replace schedules of the same name that say something else.")
+@click.option("--zone", metavar="NAME", help="The time zone of the crontab.  [default: this machine's]")
+@click.option("--dry-run", is_flag=True, help="Only show what would happen to each line.")
+@click.option("--force", is_flag=True, help="Replace existing schedules that have the same name but differ.")
 @change_request_options
 @node_option
 @json_option
@@ -53,7 +53,7 @@ def import_command(
     """
     zone = zone or machine_zone()
     if zone is None:
-        raise exits.Stop("this machine does not say on whose clocks cron runs: add --zone NAME", exits.USAGE)
+        raise exits.Stop("cannot determine this machine's time zone: add --zone NAME", exits.USAGE)
     crontab = read_crontab(file, zone=zone)
 
     async def request(client: Client) -> list[_Outcome]:
@@ -67,7 +67,7 @@ def import_command(
     if as_json:
         print_json([each._asdict() for each in lines])
     else:
-        print_table(("LINE", "SCHEDULE", "BECAME", "DETAIL"), [each[:4] for each in lines])
+        print_table(("LINE", "SCHEDULE", "OUTCOME", "DETAIL"), [each[:4] for each in lines])
         advice: defaultdict[str, list[int]] = defaultdict(list)
         for each in lines:
             advice[each.what_to_do].append(each.line)
@@ -81,21 +81,22 @@ def import_command(
             for line in (found.line, *found.duplicate_lines)
         )
         if dry_run:
-            note(f"nothing was done yet{'; leave out --dry-run, and then:' if imported else ''}")
+            note(f"nothing was changed{'; run again without --dry-run, and then:' if imported else ''}")
         if imported:
             note(
-                f"delete {_lines(imported)} from cron on every machine, or it goes on starting the workflows, too"
+                f"delete {_lines(imported)} from cron on every machine, or cron will also start the workflows"
             )
         for text in crontab.notes:
             note(text)
     unclear = sum(each.is_run for each in crontab.skipped)
     missing = unclear + sum(each.became in (_KEPT, _REFUSED) for each in outcomes)
     if missing:
-        text = f"{missing} of {len(outcomes) + unclear} lines that run workflows are no schedules"
+        text = f"{missing} of {len(outcomes) + unclear} lines that run workflows were not imported"
         raise exits.Stop(text, exits.NOT_OK)
     if waiting := sum(each.became == _WAITS for each in outcomes):
         raise exits.Stop(
-            f"{waiting} of {len(outcomes)} wait for others: thaiyyal-node approvals list", exits.WAITS
+            f"{waiting} of {len(outcomes)} are waiting for approval: thaiyyal-node approvals list",
+            exits.WAITS,
         )
 
 
@@ -119,7 +120,7 @@ async def _import_schedule(client: Client, found: CrontabSchedule, *, dry_run: b
         if existing is not None and {**_DEFAULTS, **existing.definition} == {**_DEFAULTS, **definition}:
             return became("as it is", next_text(existing.next))
         if existing is not None and not force:
-            return became(_KEPT, "there is one that says something else", "--force replaces it")
+            return became(_KEPT, "a different schedule has this name", "--force replaces it")
         if dry_run:
             scheduled_times = await client.schedules.preview(definition["when"], count=1)
         else:
@@ -129,7 +130,9 @@ async def _import_schedule(client: Client, found: CrontabSchedule, *, dry_run: b
         add_advice(refusal)
         return became(_REFUSED, refusal.detail or refusal.title, refusal.what_to_do)
     except ApprovalRequired as pending:
-        return became(_WAITS, pending_approval_text(pending), "leave it in cron until they have agreed")
+        return became(
+            _WAITS, pending_approval_text(pending), "leave it in cron until the request is approved"
+        )
     except ChangeRequestNotExecuted as ended:
         return became(_REFUSED, str(ended))
     return became("new" if existing is None else "replaced", next_text(scheduled_times))

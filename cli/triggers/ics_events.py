@@ -103,7 +103,7 @@ def read_event(raw: Any, home: tzinfo | None) -> IcsEvent:
     """Convert an `icalendar` event. `home` is its calendar's zone, if known. Raises `InvalidIcsEvent`."""
     start = _date_property(raw, "DTSTART")
     if start is None:
-        raise InvalidIcsEvent("has no beginning (DTSTART)")
+        raise InvalidIcsEvent("has no start (DTSTART)")
     zone = start_zone = start.tzinfo if isinstance(start, datetime) else None
     if zone is None or str(zone) == "UTC":
         zone = home or zone  # Programs export local times as UTC.
@@ -112,12 +112,12 @@ def read_event(raw: Any, home: tzinfo | None) -> IcsEvent:
         zone = None  # Whole days written as UTC times. The event's other dates use the same form.
     if _values(raw, "EXRULE"):
         raise InvalidIcsEvent(
-            "leaves days out by a rule (EXRULE), which is not supported: delete them one by one"
+            "excludes days with a rule (EXRULE), which is not supported: delete them one by one"
         )
     replaces = _date_property(raw, "RECURRENCE-ID")
     if replaces is not None and _values(raw, "RECURRENCE-ID")[0].params.get("RANGE"):
         raise InvalidIcsEvent(
-            "changes all later ones (RANGE), which is not supported: make it an event of its own"
+            "changes all later occurrences (RANGE), which is not supported: make it a separate event"
         )
     return IcsEvent(
         uid=_line(raw, "UID"),
@@ -167,7 +167,7 @@ def _end(raw: Any, start: date, zone: tzinfo | None) -> date:
         is_day = not isinstance(start, datetime)
         return start + (length.dt if length is not None else _DAY if is_day else timedelta())
     if wall_time(end, zone) < wall_time(start, zone):
-        raise InvalidIcsEvent("ends before it begins")
+        raise InvalidIcsEvent("ends before it starts")
     if end == start and not isinstance(start, datetime):
         return start + _DAY  # Some programs write an inclusive end.
     return end
@@ -210,7 +210,7 @@ def _repeat(rule: Any, first: ClosedPeriod, zone: tzinfo | None) -> IcsRecurrenc
     every: Any = next(iter(rule.get("FREQ", [])), "")
     if every not in ("YEARLY", "MONTHLY", "WEEKLY", "DAILY"):
         raise InvalidIcsEvent(
-            f"repeats {every or 'by a rule that cannot be read'}: write a rule of days or longer"
+            f"repeats {every or 'by a rule that cannot be read'}: use a daily or less frequent rule"
         )
     times = {"BYHOUR": first.start.hour, "BYMINUTE": first.start.minute, "BYSECOND": 0}
     if any(rule.get(name, [value]) != [value] for name, value in times.items()) or "RSCALE" in rule:
@@ -235,7 +235,7 @@ def _repeat(rule: Any, first: ClosedPeriod, zone: tzinfo | None) -> IcsRecurrenc
         week_start=_WEEKDAYS.index(str(rule.get("WKST", ["MO"])[0])),
     )
     if never_occurs(read, first.start.date()):
-        raise InvalidIcsEvent(f"repeats on days that never come ({rule.to_ical().decode()})")
+        raise InvalidIcsEvent(f"repeats on days that never occur ({rule.to_ical().decode()})")
     return IcsRecurrence(read, next(iter(rule.get("COUNT", [])), None), _last_start_day(rule, first, zone))
 
 
@@ -267,7 +267,7 @@ def _date_property(raw: Any, name: str) -> date | None:
         return None
     moment = values[0].dt
     if not isinstance(moment, date):
-        raise InvalidIcsEvent(f"{name} is no date")
+        raise InvalidIcsEvent(f"{name} is not a date")
     return moment
 
 

@@ -29,7 +29,7 @@ _PROPERTY_LINE: Final = re.compile(r'([^:;]*)(?:;(?:"[^"]*"|[^":])*)?:(.*)')
 """Matches a property's name and value. Its parameters may contain quoted colons."""
 _URL: Final = re.compile(r"(?:https?|webcal)://(.+)", re.IGNORECASE)
 _OTHER_FILE_TYPES: Final = (
-    (b"<", "is a web page, perhaps one to log in: download the calendar again"),
+    (b"<", "is a web page, perhaps a login page: download the calendar again"),
     (b"PK\3\4", "is a ZIP archive: unpack it, and give the .ics files in it"),
     (b"\x1f\x8b", "is compressed: unpack it with gunzip"),
 )
@@ -61,12 +61,12 @@ def read_closures(path: str, *, since: date, last: date, zone: tzinfo | None = N
     common_zone = _common_zone(path, events)
     if common_zone is not None:
         more = (
-            "; --zone Europe/Berlin turns them into those of Berlin"
+            "; --zone Europe/Berlin converts them to Berlin time"
             if zone is None and str(common_zone) == "UTC"
             else ""
         )
         notes.append(
-            f"{path}: times are those of {common_zone}, and count on the clocks of each schedule's zone{more}"
+            f"{path}: times are in {common_zone}, but each schedule reads them in its own time zone{more}"
         )
     replaced: dict[str, list[date]] = defaultdict(list)
     for event in events:
@@ -87,7 +87,7 @@ def read_closures(path: str, *, since: date, last: date, zone: tzinfo | None = N
             if not event.is_endless:
                 dated.append(converted.start.date())
         if len(found) > closures_max:
-            _refuse(path, f"has more than {closures_max:,} closed times")
+            _refuse(path, f"has more than {closures_max:,} closed periods")
     notes += (
         _unknown_zone_notes(path, closing, zone)
         + _ignored_event_notes(path, events)
@@ -101,7 +101,7 @@ def _events(path: str, calendars: Iterable[_Calendar], target_zone: tzinfo | Non
         import icalendar
     except ImportError:
         text = (
-            f"{path}: .ics files need the package icalendar: "
+            f"{path}: .ics files need the icalendar package: "
             "thaiyyal-node self python -m pip install 'thaiyyal-node[calendars]'"
         )
         raise exits.Stop(text, exits.USAGE) from None
@@ -118,7 +118,7 @@ def _events(path: str, calendars: Iterable[_Calendar], target_zone: tzinfo | Non
                 wrong.append(f"{_describe_event(lines)}: {error}")
     if wrong:
         more = f"; {len(wrong) - 3} more cannot be read" if len(wrong) > 3 else ""
-        _refuse(path, f"{'; '.join(wrong[:3])}{more}. Correct or delete what cannot be read")
+        _refuse(path, f"{'; '.join(wrong[:3])}{more}. Fix or delete these events")
     return events
 
 
@@ -148,8 +148,8 @@ def _common_zone(path: str, events: Iterable[IcsEvent]) -> tzinfo | None:
         if str(event.calendar_zone) != "UTC" and own != common:
             _refuse(
                 path,
-                f"has times of {common_zone} and of {event.calendar_zone}; "
-                f"say on whose clocks they are to be: --zone {common_zone}",
+                f"has times in both {common_zone} and {event.calendar_zone}; "
+                f"choose the time zone to convert them to: --zone {common_zone}",
             )
     return common_zone
 
@@ -166,10 +166,10 @@ def _unknown_zone_notes(path: str, events: Iterable[IcsEvent], target_zone: tzin
     names = [event.first.why for event in events if event.has_unknown_zone]
     if not names:
         return []
-    what = f"times of a zone that only this file knows: {abbreviate_list(names)}"
+    what = f"times in a zone that only this file defines: {abbreviate_list(names)}"
     if target_zone is not None:
-        _refuse(path, f"--zone cannot turn {what}; leave out --zone")
-    return [f"{path}: they stay as they are written, {what}"]
+        _refuse(path, f"--zone cannot convert {what}; omit --zone")
+    return [f"{path}: did not convert {what}"]
 
 
 def _ignored_event_notes(path: str, events: Iterable[IcsEvent]) -> list[str]:
@@ -178,7 +178,10 @@ def _ignored_event_notes(path: str, events: Iterable[IcsEvent]) -> list[str]:
     for event in events:
         if event.ignored_reason and event.ignored_reason != "cancelled":
             names[event.ignored_reason].append(event.first.why)
-    return [f"{path}: not closed, since they {why}: {abbreviate_list(each)}" for why, each in names.items()]
+    return [
+        f"{path}: these events are ignored because they {why}: {abbreviate_list(each)}"
+        for why, each in names.items()
+    ]
 
 
 def _regional_holiday_notes(path: str, events: Iterable[IcsEvent]) -> list[str]:
@@ -190,8 +193,8 @@ def _regional_holiday_notes(path: str, events: Iterable[IcsEvent]) -> list[str]:
     if not parts:
         return []
     return [
-        f"{path}: holidays of a part of the country close, too: "
-        f"{abbreviate_list(parts)}; --country has those of one part"
+        f"{path}: regional holidays are also included: "
+        f"{abbreviate_list(parts)}; use --country for the holidays of one region"
     ]
 
 
@@ -199,9 +202,7 @@ def _read_text(path: str) -> tuple[str, list[str]]:
     """Return the file's text with folded lines joined and LF line endings, and any notes about its encoding."""
     url = _URL.fullmatch(path)
     if url is not None:
-        text = (
-            f"{path} is an address: save what it has first, with curl -fLo closing-days.ics https://{url[1]}"
-        )
+        text = f"{path} is a URL: download it first with curl -fLo closing-days.ics https://{url[1]}"
         raise exits.Stop(text, exits.USAGE)
     content = bytes(file_value(path))
     if len(content) > file_bytes_max:
@@ -218,7 +219,9 @@ def _read_text(path: str) -> tuple[str, list[str]]:
         text = content.decode(encoding)
     except UnicodeDecodeError:
         text = content.decode("cp1252", "replace")
-        notes.append(f"{path}: it is not UTF-8, so it was read as Windows-1252: have a look at its accents")
+        notes.append(
+            f"{path}: the file is not UTF-8, so it was read as Windows-1252: check its accented characters"
+        )
     text = re.sub(r"\r{0,2}\n|\r", "\n", text)
     return (text if encoding == "utf-8" else re.sub(r"\n[ \t]", "", text)), notes
 
@@ -240,20 +243,20 @@ def _calendars(path: str, text: str) -> list[_Calendar]:
                 calendars[-1].events.append([])
         elif not inside:
             if name:
-                _refuse(path, f"is no calendar: it has {line[:40]!r} where BEGIN:VCALENDAR is expected")
+                _refuse(path, f"is not a calendar: it has {line[:40]!r} where BEGIN:VCALENDAR is expected")
         elif name == "END":
             opened = inside.pop()
             if opened != kind:
-                _refuse(path, f"END:{kind} is where a {opened} has not ended: download the calendar again")
+                _refuse(path, f"has END:{kind} inside an unfinished {opened}: download the calendar again")
         elif inside[-1] == "VEVENT":
             if name.partition(";")[0] in PROPERTIES:
                 calendars[-1].events[-1].append(line.rstrip())
         elif inside[-1] == "VCALENDAR":
             calendars[-1].properties[name.partition(";")[0]] = value.strip()
     if inside:
-        _refuse(path, f"breaks off: END:{inside[-1]} is missing. Download the calendar again")
+        _refuse(path, f"is truncated: END:{inside[-1]} is missing. Download the calendar again")
     if not any(calendar.events for calendar in calendars):
-        _refuse(path, "has no events, and closes nothing" if calendars else "is empty")
+        _refuse(path, "has no events" if calendars else "is empty")
     return calendars
 
 

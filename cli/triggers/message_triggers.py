@@ -27,9 +27,11 @@ _PARTITIONS_SHOWN: Final = 32
 @name_argument
 @click.argument("at", metavar="[WHERE]", required=False)
 @click.option(
-    "--position", metavar="TEXT", help="Instead of WHERE: behind this position, as `show` prints it."
+    "--position",
+    metavar="TEXT",
+    help="Instead of WHERE, continue after this position, as printed by `schedules show`.",
 )
-@click.option("--partition", metavar="NAME", help="Only this one.")
+@click.option("--partition", metavar="NAME", help="Move only this partition.")
 @click.option("--dry-run", is_flag=True, help="Only show what the first ten messages from WHERE would start.")
 @change_request_options
 @node_option
@@ -46,12 +48,16 @@ def begin_command(
     """Move a trigger's read position, to replay or skip messages.
 
     WHERE is `earliest`, `latest`, or another value that the trigger's package supports, such as a time.
+
+    \b
+    Example:
+      thaiyyal-node schedules seek orders earliest
     """
     if (at is None) == (position is None):
-        raise click.UsageError("give WHERE (earliest, latest, …) or --position, one of the two")
+        raise click.UsageError("give either WHERE (earliest, latest, …) or --position")
     if dry_run:
         if position is not None or partition is not None:
-            raise click.UsageError("--dry-run goes with WHERE alone")
+            raise click.UsageError("--dry-run cannot be combined with --position or --partition")
         print_dry_run(
             call_with_advice(addresses, lambda client: client.schedules.dry_run(name, at=at)), as_json=as_json
         )
@@ -59,8 +65,8 @@ def begin_command(
     schedule = call_with_advice(
         addresses, lambda client: client.schedules.seek(name, at, position=position, partition=partition)
     )
-    text = f"{name} goes on " + (f"from {at}" if at else f"behind {position}")
-    report_result(text + (", once it is resumed" if schedule.paused else ""), schedule.raw, as_json=as_json)
+    text = f"{name} continues " + (f"from {at}" if at else f"after {position}")
+    report_result(text + (" once it is resumed" if schedule.paused else ""), schedule.raw, as_json=as_json)
 
 
 def print_dry_run(found: Sequence[DryRunStart], *, as_json: bool) -> None:
@@ -69,7 +75,7 @@ def print_dry_run(found: Sequence[DryRunStart], *, as_json: bool) -> None:
         print_json({"items": list(map(asdict, found))})
         return
     if not found:
-        note("no message waits; where the server keeps earlier ones, begin at `earliest`")
+        note("no messages are waiting; if the server retains earlier ones, start at `earliest`")
         return
     rows: list[tuple[str, str, str]] = []
     for each in found:
@@ -78,7 +84,7 @@ def print_dry_run(found: Sequence[DryRunStart], *, as_json: bool) -> None:
         location = " at ".join(filter(None, (each.partition, each.position))) or str(len(rows) + 1)
         rows.append((location, "fail" if each.refused else "start", "; ".join(filter(None, texts))))
     print_table(("MESSAGE", "WOULD", "DETAIL"), rows)
-    note("nothing was started or changed; --json has the whole messages")
+    note("nothing was started or changed; --json shows the full messages")
 
 
 async def wait_for_trigger(client: Client, schedule: Schedule) -> Schedule:
@@ -106,8 +112,10 @@ def throughput_text(found: MessageTriggerStatus | Partition) -> str:
 def trigger_lines(trigger: MessageTriggerStatus) -> list[str]:
     """Describe a trigger's state, counters, partitions and recent errors."""
     lines = [] if trigger.state == "paused" else [f"{state_text(trigger)}: {throughput_text(trigger)}"]
-    again = f", {trigger.repeated:,} came again" if trigger.repeated else ""
-    lines.append(f"{trigger.messages:,} taken, {trigger.refused:,} refused{again}; by {trigger.package}")
+    again = f", {trigger.repeated:,} redelivered" if trigger.repeated else ""
+    lines.append(
+        f"{trigger.messages:,} received, {trigger.refused:,} rejected{again}; package {trigger.package}"
+    )
     lines += [f"warning: {each}" for each in trigger.warnings]
     for each in trigger.partitions[:_PARTITIONS_SHOWN]:
         texts = [f"on {each.node}" if each.node else "", f"position {each.position}" if each.position else ""]
@@ -116,9 +124,9 @@ def trigger_lines(trigger: MessageTriggerStatus) -> list[str]:
         if text := ", ".join(filter(None, texts)):
             lines.append(f"partition {each.name}: {text}" if each.name else text)
     if len(trigger.partitions) > _PARTITIONS_SHOWN:
-        lines.append(f"--json has all {len(trigger.partitions)} partitions")
+        lines.append(f"--json shows all {len(trigger.partitions)} partitions")
     if (error := trigger.last_error) is not None and error["message"] != trigger.why:
         lines.append(f"last error, on {error['node']} {age_text(error['at'])}: {error['message']}")
     for refused in trigger.last_refused[:3]:
-        lines.append(f"refused {age_text(refused['at'])}, {refused['execution_id']}: {refused['reason']}")
+        lines.append(f"rejected {age_text(refused['at'])}, {refused['execution_id']}: {refused['reason']}")
     return lines

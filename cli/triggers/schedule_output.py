@@ -51,7 +51,7 @@ def _clock_change(before: str, after: str) -> str:
     if not minutes:
         return ""
     size = f"{abs(minutes) // 60} h" if minutes % 60 == 0 else f"{abs(minutes)} min"
-    return f"the clocks have gone {'forward' if minutes > 0 else 'back'} {size}"
+    return f"clocks moved {'forward' if minutes > 0 else 'back'} {size}"
 
 
 def decision_rows(decisions: Iterable[ScheduleLogEntry]) -> list[tuple[str, Text, str]]:
@@ -61,9 +61,9 @@ def decision_rows(decisions: Iterable[ScheduleLogEntry]) -> list[tuple[str, Text
         what, texts = line.what, [line.reason]
         if line.count > 1:
             what += f" ×{line.count}"
-            texts = [f"from {clock_text(line.time)} on: {line.reason}"]
+            texts = [f"since {clock_text(line.time)}: {line.reason}"]
         if line.execution_id is not None:
-            texts = [f"{line.status or 'under way'} {line.execution_id}", line.reason]
+            texts = [f"{line.status or 'running'} {line.execution_id}", line.reason]
             texts += [f"by {line.by}"] if line.by and line.backfill is None else []
             texts += ["a backfill"] if line.backfill is not None else []
         elif line.delivery is not None:
@@ -80,23 +80,26 @@ def recovery_hints(schedule: Schedule, decisions: Sequence[ScheduleLogEntry]) ->
     newest = decisions[0]
     started = next((each for each in decisions if each.what == "started"), None)
     if schedule.waiting and started is not None and started.status is None:
-        return [f"what it waits for: thaiyyal-node why {started.execution_id}"]
+        return [f"see what the current run is waiting for: thaiyyal-node why {started.execution_id}"]
     refused = next((each.execution_id for each in decisions if each.what == "refused"), None)
     if refused is not None and all(each.delivery != refused for each in decisions):
         return [
-            f"the refused message: thaiyyal-node executions show {refused}",
-            f"again, once schedule or workflow are mended: thaiyyal-node schedules run {schedule.name} "
+            f"see the rejected message: thaiyyal-node executions show {refused}",
+            f"after you fix the schedule or workflow, replay it: thaiyyal-node schedules run {schedule.name} "
             f"--delivery {refused}",
         ]
     if newest.status == "failed":
         run = newest.execution_id
-        return [f"why: thaiyyal-node executions show {run}", f"again: thaiyyal-node executions retry {run}"]
+        return [
+            f"see why it failed: thaiyyal-node executions show {run}",
+            f"retry it: thaiyyal-node executions retry {run}",
+        ]
     again = f"thaiyyal-node schedules run {schedule.name}"
     if newest.delivery is not None and newest.execution_id is None:
-        return [f"take it after all: {again} --delivery {newest.delivery}"]
+        return [f"run this delivery now: {again} --delivery {newest.delivery}"]
     if newest.what == "missed":
         time = (newest.until or newest.time)[:19].removesuffix(":00")
-        return [f"start it after all: {again} --time {time}"]
+        return [f"start the missed run now: {again} --time {time}"]
     return []
 
 
@@ -153,5 +156,5 @@ def schedule_status_lines(schedule: Schedule) -> list[str]:
     if schedule.backlog:
         lines.append(backlog_text(schedule))
     if waiting := schedule.waiting - schedule.backlog:
-        lines.append(f"{waiting} {'run waits' if waiting == 1 else 'runs wait'}")
+        lines.append(f"{waiting} {'run is' if waiting == 1 else 'runs are'} waiting")
     return lines

@@ -43,7 +43,7 @@ def read_date(
     while words and words[0].startswith("TZ="):
         command_zone = words.pop(0).removeprefix("TZ=")
     if not words or PurePath(words[0]).name != "date":
-        raise UnsupportedShellSyntax(f"runs `{command[:60]}` in it")
+        raise UnsupportedShellSyntax(f"runs `{command[:60]}` in a substitution")
     pattern, amount, unit = "", 0, "day"
     rest = iter(words[1:])
     for word in rest:
@@ -59,15 +59,15 @@ def read_date(
         elif word.startswith("-v") and (found := _BSD_OFFSET.fullmatch(word[2:] or next(rest, ""))):
             amount, unit = int(found[1]), _UNITS[found[2]]
         else:
-            raise UnsupportedShellSyntax(f"has `{command[:60]}` in it, whose {word!r} is not understood")
+            raise UnsupportedShellSyntax(f"uses `{command[:60]}`, in which {word!r} is not supported")
     if not pattern:
         raise UnsupportedShellSyntax(
-            "has the date in it as the machine writes it: name a form, such as `date +%F`"
+            "uses the machine's default date format: give a format, such as `date +%F`"
         )
     try:
         return _date(pattern, amount, unit, zone_name(command_zone), zone)
     except WhenInvalid as error:
-        raise UnsupportedShellSyntax(f"has the date of other clocks in it: {error}") from None
+        raise UnsupportedShellSyntax(f"uses a date in an unsupported time zone: {error}") from None
 
 
 def zone_name(name: str) -> str:
@@ -81,12 +81,12 @@ def _parse_offset(text: str, day_max: int) -> tuple[int, str]:
         return _NAMED_DAYS[text.lower()], "day"
     found = _GNU_OFFSET.fullmatch(text.strip())
     if found is None:
-        raise UnsupportedShellSyntax(f"has the date of {text!r} in it, which is not understood")
+        raise UnsupportedShellSyntax(f"uses the date {text!r}, which is not supported")
     amount = {"last": -1, "next": 1}.get(found[1].lower()) or int(found[1].replace(" ", ""))
     unit = found[2].lower()
     if unit in ("month", "year") and day_max > 28:
         raise UnsupportedShellSyntax(
-            f"has the date of {text!r} in it, and `date` makes 3 March of 31 February"
+            f"uses the date {text!r}, for which `date` turns 31 February into 3 March"
         )
     return -amount if found[3] else amount, unit
 
@@ -96,7 +96,7 @@ def _date(pattern: str, amount: int, unit: str, command_zone: str, zone: str) ->
     parts = re.findall(r"%(.?)", expanded)
     unknown = next((part for part in parts if part not in _PORTABLE_DIRECTIVES and part != "%"), None)
     if unknown is not None:
-        raise UnsupportedShellSyntax(f"writes a date with %{unknown}, which would not be exactly the same")
+        raise UnsupportedShellSyntax(f"formats a date with %{unknown}, which has no exact equivalent")
     moment = "schedule.time"
     if amount:
         moment = f"dateAdd(schedule.time, {amount}, {_quoted(unit)}, {_quoted(command_zone)})"

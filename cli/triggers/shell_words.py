@@ -60,7 +60,7 @@ class _Reader:
             elif self._skip(_OUTPUT_REDIRECT):
                 self._word()
             elif self._peek() in _WORD_DELIMITERS:
-                raise UnsupportedShellSyntax(f"goes on with {self._text[self._position :][:40]!r}")
+                raise UnsupportedShellSyntax(f"continues with {self._text[self._position :][:40]!r}")
             else:
                 found.append(self._word())
         return found
@@ -86,7 +86,7 @@ class _Reader:
         if char == "'":
             end = self._text.find("'", self._position + 1)
             if end < 0:
-                raise UnsupportedShellSyntax("has a quote that does not end")
+                raise UnsupportedShellSyntax("has an unclosed quote")
             start, self._position = self._position + 1, end + 1
             return self._text[start:end]
         if char != '"':
@@ -95,7 +95,7 @@ class _Reader:
         piece = ""
         while self._peek() != '"':
             if self._peek() == "":
-                raise UnsupportedShellSyntax("has a quote that does not end")
+                raise UnsupportedShellSyntax("has an unclosed quote")
             piece += self._read_char(in_quotes=True)
         self._position += 1
         return piece
@@ -119,10 +119,10 @@ class _Reader:
             self._position = variable.end()
             name = variable[1] or variable[2]
             if name not in self._variables:
-                raise UnsupportedShellSyntax(f"uses ${name}, which it has from somewhere else")
+                raise UnsupportedShellSyntax(f"uses ${name}, which is not set in the crontab")
             return self._variables[name]
         if found := _SPECIAL_PARAMETER.match(self._text, start):
-            raise UnsupportedShellSyntax(f"uses {found[0]}, which the shell fills in")
+            raise UnsupportedShellSyntax(f"uses {found[0]}, which the shell expands")
         if self._text.startswith(("$((", "${"), start):
             raise UnsupportedShellSyntax(f"computes {self._text[start:][:40]!r}")
         if self._text.startswith("$(", start):
@@ -130,7 +130,7 @@ class _Reader:
         elif self._text[start] == "`":
             end = self._text.find("`", start + 1)
             if end < 0:
-                raise UnsupportedShellSyntax("has a ` that does not end")
+                raise UnsupportedShellSyntax("has an unclosed `")
             inner, self._position = self._text[start + 1 : end], end + 1
         else:
             self._position += 1
@@ -146,7 +146,7 @@ class _Reader:
         while depth:
             char = self._peek()
             if char == "":
-                raise UnsupportedShellSyntax("has a $( that does not end")
+                raise UnsupportedShellSyntax("has an unclosed $(")
             if char in "()":
                 self._position += 1
                 depth += 1 if char == "(" else -1

@@ -1,6 +1,6 @@
 """Manage calendars of days on which schedules do not run.
 
-Create one with `put NAME --open MON-FRI --country DE --ics FILE`. A schedule that names it, as in
+Create one with `set NAME --open MON-FRI --country DE --ics FILE`. A schedule that names it, as in
 `"calendar": "office"`, skips closed days or moves its runs to open ones.
 """
 
@@ -16,7 +16,7 @@ from cli.common.approval_options import change_request_options
 from cli.common.options import complete_file_path, json_option, node_option
 from cli.triggers.arguments import calendar_argument, call_with_advice
 from cli.triggers.calendar_builder import make_calendar
-from cli.ui.output import abbreviate_list, age_text, note, print_json, print_table
+from cli.ui.output import abbreviate_list, age_text, note, print_json, print_table, report_result
 from node.features.triggers.recurrence.calendar import parse_calendar
 from thaiyyal.api.triggers.schedules import Calendar
 
@@ -25,7 +25,7 @@ PARENT = "schedules"
 command = CommandGroup()
 
 _WEEK: Final = ("MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN")
-# The number of closed periods that `put` prints. `show` prints all of them.
+# The number of closed periods that `set` prints. `show` prints all of them.
 _shown_max: Final = 10
 
 
@@ -35,7 +35,11 @@ _shown_max: Final = 10
     "--open", "open_days", metavar="DAYS", help="Open weekdays: MON-FRI, or MON,WED.  [default: all]"
 )
 @click.option(
-    "--country", "countries", metavar="CODE", multiple=True, help="Closed on its public holidays: DE, DE-BY."
+    "--country",
+    "countries",
+    metavar="CODE",
+    multiple=True,
+    help="Close on the public holidays of this country or region, such as DE or DE-BY.",
 )
 @click.option(
     "--ics",
@@ -43,17 +47,22 @@ _shown_max: Final = 10
     metavar="FILE",
     multiple=True,
     shell_complete=complete_file_path,
-    help="Closed during the events of this calendar file, as Outlook and Google export it.",
+    help="Close during the events in this iCalendar file, such as an Outlook or Google export.",
 )
 @click.option(
     "--closed",
     metavar="DAY",
     multiple=True,
-    help="2027-12-24, '2027-12-24 Christmas Eve', 2027-12-24/2027-12-31, 2027-12-20T18:00/2027-12-27T06:00.",
+    help="Close on this day or period: 2027-12-24, '2027-12-24 Christmas Eve', "
+    "2027-12-24/2027-12-31, 2027-12-20T18:00/2027-12-27T06:00.",
 )
 @click.option("--last-day", "until", metavar="DAY", help="The last day for which closed days are known.")
-@click.option("--zone", metavar="NAME", help="On whose clocks times in files count: Europe/Berlin.")
-@click.option("--add", is_flag=True, help="Keep what the calendar has, and close these days as well.")
+@click.option(
+    "--zone",
+    metavar="NAME",
+    help="Convert the times in --ics files to this time zone, such as Europe/Berlin.",
+)
+@click.option("--add", is_flag=True, help="Add these days to the existing calendar instead of replacing it.")
 @change_request_options
 @node_option
 @json_option
@@ -61,6 +70,11 @@ def put_command(name: str, add: bool, addresses: list[str], as_json: bool, **giv
     """Create or replace a calendar.
 
     The change applies immediately to the schedules that use it. Options that close days may be repeated.
+
+    \b
+    Examples:
+      thaiyyal-node schedules calendars set office --open MON-FRI --country DE
+      thaiyyal-node schedules calendars set office --add --closed 2027-12-24
     """
     today = _today()
     found = call_with_advice(addresses, lambda client: client.calendars.get(name)) if add else None
@@ -79,13 +93,13 @@ def put_command(name: str, add: bool, addresses: list[str], as_json: bool, **giv
     rows = _closed_rows(calendar, today)
     note(f"{_sentence(calendar)}; next:" if rows else _sentence(calendar))
     if rows:
-        print_table(("CLOSED", "ABOUT"), rows[:_shown_max])
+        print_table(("CLOSED", "REASON"), rows[:_shown_max])
     if len(rows) > _shown_max:
         note(f"and {len(rows) - _shown_max} more: thaiyyal-node schedules calendars show {name}")
     if calendar.schedules:
-        note(f"schedules that go by it: {abbreviate_list(calendar.schedules)}")
+        note(f"used by these schedules: {abbreviate_list(calendar.schedules)}")
     else:
-        note(f'a schedule goes by it with "calendar": "{name}"')
+        note(f'to use it in a schedule, add "calendar": "{name}"')
 
 
 def _today() -> date:
@@ -137,14 +151,19 @@ def _span_text(start: datetime, end: datetime) -> str:
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool) -> None:
-    """List calendars and the schedules that use them."""
+    """List calendars and the schedules that use them.
+
+    \b
+    Example:
+      thaiyyal-node schedules calendars list
+    """
     found = call_with_advice(addresses, lambda client: client.calendars.list())
     if as_json:
         print_json([each.raw for each in found])
         return
     if not found:
         note(
-            "no calendars yet; make one with: thaiyyal-node schedules calendars set NAME --open MON-FRI --country DE"
+            "no calendars yet; create one with: thaiyyal-node schedules calendars set NAME --open MON-FRI --country DE"
         )
         return
     print_table(
@@ -169,24 +188,35 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def show_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Show a calendar's upcoming closed days, or all of them with --json."""
+    """Show a calendar's upcoming closed days, or all of them with --json.
+
+    \b
+    Example:
+      thaiyyal-node schedules calendars show office
+    """
     calendar = call_with_advice(addresses, lambda client: client.calendars.get(name))
     if as_json:
         print_json(calendar.raw)
         return
     note(_sentence(calendar))
     if calendar.schedules:
-        note(f"schedules that go by it: {abbreviate_list(calendar.schedules)}")
+        note(f"used by these schedules: {abbreviate_list(calendar.schedules)}")
     rows = _closed_rows(calendar, _today())
     if rows:
-        print_table(("CLOSED", "ABOUT"), rows)
+        print_table(("CLOSED", "REASON"), rows)
 
 
 @command.command("delete")
 @calendar_argument
 @change_request_options
 @node_option
-def delete_command(name: str, addresses: list[str]) -> None:
-    """Delete a calendar that no schedule uses."""
+@json_option
+def delete_command(name: str, addresses: list[str], as_json: bool) -> None:
+    """Delete a calendar that no schedule uses.
+
+    \b
+    Example:
+      thaiyyal-node schedules calendars delete office
+    """
     call_with_advice(addresses, lambda client: client.calendars.delete(name))
-    note("deleted")
+    report_result("deleted", {"deleted": name}, as_json=as_json)

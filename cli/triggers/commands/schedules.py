@@ -77,13 +77,23 @@ command.add_command(import_command, "import")
 @click.option(
     "--workflow",
     metavar="ID",
-    help="Without a file: the registered workflow that it starts; also ID@VERSION, ID@LABEL.",
+    help="The registered workflow to start, if no FILE is given: ID, ID@VERSION or ID@LABEL.",
 )
-@click.option("--cron", metavar="FIELDS", help='Minute, hour, day, month, weekday: "0 2 * * MON-FRI".')
-@click.option("--every", metavar="TIME", help="15m, 6h, 1d, 2w, 3mo.")
-@click.option("--from", metavar="TIME", help="With --every: counted from 2027-01-04T08:00; else from now.")
-@click.option("--at", metavar="TIME", multiple=True, help="2027-01-04T08:00; may be repeated.")
-@click.option("--zone", metavar="NAME", help="On whose clocks: Europe/Berlin.  [default: UTC]")
+@click.option(
+    "--cron",
+    metavar="FIELDS",
+    help='A cron expression (minute, hour, day, month, weekday), such as "0 2 * * MON-FRI".',
+)
+@click.option("--every", metavar="TIME", help="Run at this interval, such as 15m, 6h, 1d, 2w or 3mo.")
+@click.option(
+    "--from",
+    metavar="TIME",
+    help="The time that --every counts from, such as 2027-01-04T08:00.  [default: now]",
+)
+@click.option(
+    "--at", metavar="TIME", multiple=True, help="Run at this time, such as 2027-01-04T08:00. May be repeated."
+)
+@click.option("--zone", metavar="NAME", help="The time zone, such as Europe/Berlin.  [default: UTC]")
 @click.option(
     "--input",
     "-i",
@@ -91,16 +101,20 @@ command.add_command(import_command, "import")
     metavar="NAME=VALUE",
     multiple=True,
     callback=parse_pairs,
-    help="An input, as for `run`; '{{ schedule.time }}' is the due time.",
+    help="A workflow input, as for `run`. '{{ schedule.time }}' is the scheduled time.",
 )
-@click.option("--if-revision", type=int, help="Only in place of this revision; 0: only a new one.")
+@click.option(
+    "--if-revision",
+    type=int,
+    help="Update only if the schedule is at this revision. With 0, only create a new schedule.",
+)
 @click.option(
     "--positions",
     type=click.Choice(["keep", "forget"]),
-    help="Where fields of a trigger change: it reads the same messages, or begins anew.",
+    help="When a message trigger's fields change, keep its read positions, or forget them and start over.",
 )
 @click.option(
-    "--dry-run", is_flag=True, help="Of a trigger: only show what its next ten messages would start."
+    "--dry-run", is_flag=True, help="For a message trigger, only show what its next ten messages would start."
 )
 @change_request_options
 @node_option
@@ -121,23 +135,24 @@ def put_command(
 
     FILE is JSON or YAML in the format that `show` prints, or `-` for standard input. No runs are started for past
     times.
+
+    \b
+    Examples:
+      thaiyyal-node schedules set nightly --workflow report --cron "0 2 * * *"
+      thaiyyal-node schedules set nightly nightly.json
     """
     if len(files) > 1:  # The shell split unquoted cron fields and expanded their stars.
-        raise click.UsageError(
-            'give one FILE; the fields of --cron are one text, in quotes: --cron "0 2 * * *"'
-        )
+        raise click.UsageError('give only one FILE, and put a cron expression in quotes: --cron "0 2 * * *"')
     file = files[0] if files else None
     given = {field: value for field, value in when.items() if value}
     if file is None:
         if workflow is None or not given.keys() & {"cron", "every", "at"}:
             raise click.UsageError("give a FILE, or --workflow ID with --cron, --every or --at")
         if dry_run:
-            raise click.UsageError("--dry-run tries the messages of a trigger: give the FILE that names it")
+            raise click.UsageError("--dry-run is only for message triggers: give the FILE that defines one")
         source = None
     elif workflow is not None or given or pairs is not None:
-        raise click.UsageError(
-            "give a FILE or options, not both: write into the file what you want to change"
-        )
+        raise click.UsageError("give a FILE or options, not both: make your changes in the file")
     else:
         source = _read(name, file)
 
@@ -165,18 +180,24 @@ def put_command(
     for line in schedule_status_lines(schedule):
         note(line)
     if why_not:
-        note(f"it cannot start: {why_not}")
+        note(f"the workflow cannot start: {why_not}")
     if (trigger := schedule.trigger) is not None and schedule.paused is None:
         note(": ".join(filter(None, (state_text(trigger), trigger.why))))
         if "concurrency" not in schedule.definition:
-            note('one run at a time, in order; for more write "concurrency": {"max": 100}')
+            note(
+                'runs start one at a time, in order; to run several at once, add "concurrency": {"max": 100}'
+            )
     if schedule.next:
         if "zone" not in schedule.definition["when"]:
-            note("these times are UTC; for the clocks of a place give a zone, such as Europe/Berlin")
+            note("these times are in UTC; for local times, set a time zone, such as Europe/Berlin")
         _print_scheduled_times(schedule.next)
     if schedule.address is not None:
         is_signed = "signed" in schedule.definition["when"]
-        note("post there:" if is_signed else "post there; who knows this address can start it:")
+        note(
+            "POST to this URL:"
+            if is_signed
+            else "POST to this URL; anyone who knows it can start the workflow:"
+        )
         click.echo(_webhook_url(schedule.address, addresses))
 
 
@@ -190,11 +211,11 @@ async def _start_problem(client: Client, definition: Mapping[str, Any]) -> str:
     if "inputs" not in definition and any("." in name for name in definition["when"]):
         return ""  # The inputs come from each message.
     missing = missing_inputs(workflow.payload, definition.get("inputs", {}))
-    return f"{id} needs inputs that are not given: {', '.join(missing)}" if missing else ""
+    return f"{id} is missing required inputs: {', '.join(missing)}" if missing else ""
 
 
 def _read(name: str, file: str) -> WorkflowSource:
-    source = read_object(file, "a schedule is a JSON object")
+    source = read_object(file, "a schedule must be a JSON object")
     print_source_warnings(file, source)
     if "nodes" in source.value:
         raise exits.Stop(
@@ -225,9 +246,9 @@ def _workflow_ref(schedule: Schedule) -> str:
 def _print_scheduled_times(scheduled_times: Sequence[ScheduledTime]) -> None:
     rows = scheduled_time_rows(scheduled_times)
     if any(detail for _, detail in rows):
-        print_table(("DUE", "DETAIL"), rows)
+        print_table(("SCHEDULED", "DETAIL"), rows)
     else:
-        print_table(("DUE",), [(time,) for time, _ in rows])
+        print_table(("SCHEDULED",), [(time,) for time, _ in rows])
 
 
 def _webhook_url(url: str, addresses: list[str]) -> str:
@@ -236,12 +257,23 @@ def _webhook_url(url: str, addresses: list[str]) -> str:
 
 
 @command.command("list")
-@click.option("--limit", type=click.IntRange(1, 500), default=100, show_default=True)
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 500),
+    default=100,
+    show_default=True,
+    help="Show at most this many schedules.",
+)
 @cursor_option
 @node_option
 @json_option
 def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: bool) -> None:
-    """List schedules with their next run and latest outcome."""
+    """List schedules with their next run and latest outcome.
+
+    \b
+    Example:
+      thaiyyal-node schedules list
+    """
     found, more = call_with_advice(
         addresses, lambda client: client.schedules.list(limit=limit, cursor=cursor)
     )
@@ -250,7 +282,7 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
         return
     if not found:
         note(
-            'no schedules yet; make one with: thaiyyal-node schedules set NAME --workflow ID --cron "0 2 * * *"'
+            'no schedules yet; create one with: thaiyyal-node schedules set NAME --workflow ID --cron "0 2 * * *"'
         )
         return
     now = datetime.now(UTC)
@@ -279,7 +311,7 @@ def _next(schedule: Schedule, now: datetime) -> str:
 def _flow(schedule: Schedule) -> list[str]:
     if (trigger := schedule.trigger) is None or schedule.paused is not None:
         return []
-    return [throughput_text(trigger) + (f", {trigger.refused:,} refused" if trigger.refused else "")]
+    return [throughput_text(trigger) + (f", {trigger.refused:,} rejected" if trigger.refused else "")]
 
 
 @command.command("show")
@@ -287,7 +319,12 @@ def _flow(schedule: Schedule) -> list[str]:
 @node_option
 @json_option
 def show_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Show a schedule's status, and print its definition for `put`."""
+    """Show a schedule's status, and print its definition for `set`.
+
+    \b
+    Example:
+      thaiyyal-node schedules show nightly > nightly.json
+    """
 
     async def request(client: Client) -> tuple[Schedule, str]:
         found = await client.schedules.get(name)
@@ -299,20 +336,20 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
         return
     note(_sentence(schedule))
     if why_not:
-        note(f"it cannot start: {why_not}")
+        note(f"the workflow cannot start: {why_not}")
     note(f"revision {schedule.revision}, by {schedule.changed_by} {age_text(schedule.changed_at)}")
     for line in schedule_status_lines(schedule):
         note(line)
     for line in trigger_lines(schedule.trigger) if schedule.trigger is not None else ():
         note(line)
     for id in schedule.running:
-        note(f"under way: {id}")
+        note(f"running: {id}")
     if last := last_text(schedule):
         note(f"last: {last}")
     if text := next_text(schedule.next):
         note(text)
     if schedule.address is not None:
-        note(f"address: {_webhook_url(schedule.address, addresses)}")
+        note(f"URL: {_webhook_url(schedule.address, addresses)}")
     print_json(schedule.definition)
 
 
@@ -320,7 +357,7 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
 @name_argument
 @period_option("--since", "start", to_absolute, help="Start at this date or time.  [default: now]")
 @period_option("--before", "until", to_absolute)
-@click.option("--limit", type=click.IntRange(1, 500), help="At most so many.")
+@click.option("--limit", type=click.IntRange(1, 500), help="Show at most this many runs.")
 @node_option
 @json_option
 def next_command(
@@ -330,6 +367,10 @@ def next_command(
 
     The list notes clock changes, closed days and moved runs. For a message trigger, it shows what the next messages
     would start.
+
+    \b
+    Example:
+      thaiyyal-node schedules next nightly --limit 10
     """
 
     async def request(client: Client) -> tuple[Schedule, tuple[ScheduledTime, ...]]:
@@ -352,11 +393,13 @@ def next_command(
         return
     note(_sentence(schedule))
     if schedule.paused is not None:
-        note(f"it is paused, so these are skipped until: thaiyyal-node schedules resume {name}")
+        note(
+            f"the schedule is paused, so these runs are skipped; to resume it: thaiyyal-node schedules resume {name}"
+        )
     if scheduled_times:
         _print_scheduled_times(scheduled_times)
     elif schedule.next:
-        note(f"not in that time; {next_text(schedule.next)}")
+        note(f"no runs in that period; {next_text(schedule.next)}")
     if until is not None and len(scheduled_times) == (limit or 500):
         after = datetime.fromisoformat(scheduled_times[-1].time) + timedelta(seconds=1)
         note(f"there may be more: {repeat_command_with('--since', after.isoformat())}")
@@ -364,7 +407,13 @@ def next_command(
 
 @command.command("log")
 @name_argument
-@click.option("--limit", type=click.IntRange(1, 500), default=50, show_default=True)
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 500),
+    default=50,
+    show_default=True,
+    help="Show at most this many entries.",
+)
 @cursor_option
 @node_option
 @json_option
@@ -372,6 +421,10 @@ def log_command(name: str, limit: int, cursor: str | None, addresses: list[str],
     """Show which runs were started, skipped or missed, and why.
 
     The newest entry is first. Consecutive entries with the same outcome share one line.
+
+    \b
+    Example:
+      thaiyyal-node schedules log nightly
     """
 
     async def request(client: Client) -> tuple[Schedule, tuple[tuple[ScheduleLogEntry, ...], str | None]]:
@@ -383,11 +436,11 @@ def log_command(name: str, limit: int, cursor: str | None, addresses: list[str],
         return
     note(_sentence(schedule))
     if decisions:
-        print_table(("DUE", "BECAME", "DETAIL"), decision_rows(decisions))
+        print_table(("SCHEDULED", "OUTCOME", "DETAIL"), decision_rows(decisions))
         for text in recovery_hints(schedule, decisions):
             note(text)
     elif schedule.next:
-        note(f"it was not due yet; {next_text(schedule.next)}")
+        note(f"no run has been due yet; {next_text(schedule.next)}")
     if more:
         note(f"more: {repeat_command_with('--cursor', more)}")
 
@@ -399,7 +452,9 @@ def _object(item: ScheduledTime | ScheduleLogEntry) -> Mapping[str, Any]:
 
 @command.command("pause")
 @name_argument
-@click.option("--reason", default="", metavar="TEXT", help="Shown with each due time that is skipped.")
+@click.option(
+    "--reason", default="", metavar="TEXT", help="The reason, which the log shows for each skipped run."
+)
 @change_request_options
 @node_option
 @json_option
@@ -407,9 +462,13 @@ def pause_command(name: str, reason: str, addresses: list[str], as_json: bool) -
     """Pause a schedule until `resume`. Running executions continue.
 
     Scheduled times are skipped. Webhook deliveries and events are stored, and messages stay on their server.
+
+    \b
+    Example:
+      thaiyyal-node schedules pause nightly --reason "database upgrade"
     """
     schedule = call_with_advice(addresses, lambda client: client.schedules.pause(name, reason=reason))
-    text = f"{name} is paused; go on with: thaiyyal-node schedules resume {name}"
+    text = f"{name} is paused; resume it with: thaiyyal-node schedules resume {name}"
     report_result(text, schedule.raw, as_json=as_json)
 
 
@@ -419,9 +478,14 @@ def pause_command(name: str, reason: str, addresses: list[str], as_json: bool) -
 @node_option
 @json_option
 def resume_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Resume a schedule from its next scheduled time, and run its backlog in order."""
+    """Resume a schedule from its next scheduled time, and run its backlog in order.
+
+    \b
+    Example:
+      thaiyyal-node schedules resume nightly
+    """
     schedule = call_with_advice(addresses, lambda client: client.schedules.resume(name))
-    text = "; ".join(filter(None, (f"{name} goes on", backlog_text(schedule), next_text(schedule.next))))
+    text = "; ".join(filter(None, (f"{name} is resumed", backlog_text(schedule), next_text(schedule.next))))
     report_result(text, schedule.raw, as_json=as_json)
 
 
@@ -431,7 +495,12 @@ def resume_command(name: str, addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def new_address_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Generate a new URL for a webhook. The old URL stops working."""
+    """Generate a new URL for a webhook. The old URL stops working.
+
+    \b
+    Example:
+      thaiyyal-node schedules rotate-url push
+    """
     schedule = call_with_advice(addresses, lambda client: client.schedules.rotate_url(name))
     if as_json:
         print_json(schedule.raw)
@@ -441,14 +510,18 @@ def new_address_command(name: str, addresses: list[str], as_json: bool) -> None:
 
 @command.command("run")
 @name_argument
-@click.option("--time", metavar="TIME", help="For this due time of the past, as `log` shows it.")
+@click.option("--time", metavar="TIME", help="Run for this past scheduled time, as shown by `schedules log`.")
 @click.option(
     "--delivery",
     metavar="ID",
-    help="With what its hook was sent, or a refused message, by the ID in the log.",
+    help="Run with this webhook delivery or rejected message. `schedules log` shows the ID.",
 )
-@click.option("--key", metavar="TEXT", help="Idempotency key: the same key starts nothing twice.")
-@click.option("--no-wait", is_flag=True, help="Print the execution's id and end at once.")
+@click.option(
+    "--key",
+    metavar="TEXT",
+    help="An idempotency key. Repeating the command with the same key starts no second run.",
+)
+@click.option("--no-wait", is_flag=True, help="Print the execution id and exit without waiting.")
 @run_options
 @node_option
 @json_option
@@ -464,6 +537,11 @@ def run_command(
     """Start a run now, and show its result.
 
     The run covers the period since the last run. With --time, it covers the period of that scheduled time.
+
+    \b
+    Examples:
+      thaiyyal-node schedules run nightly
+      thaiyyal-node schedules run nightly --time 2027-01-02T02:00
     """
     count = StepCount()
 
@@ -484,10 +562,15 @@ def run_command(
 @name_argument
 @change_request_options
 @node_option
-def delete_command(name: str, addresses: list[str]) -> None:
+@json_option
+def delete_command(name: str, addresses: list[str], as_json: bool) -> None:
     """Delete a schedule and its log.
 
     Running executions continue. Queued runs are cancelled, unless they carry a trigger's message.
+
+    \b
+    Example:
+      thaiyyal-node schedules delete nightly
     """
     call_with_advice(addresses, lambda client: client.schedules.delete(name))
-    note("deleted")
+    report_result("deleted", {"deleted": name}, as_json=as_json)

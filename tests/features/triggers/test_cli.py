@@ -97,7 +97,7 @@ async def test_a_file_may_be_yaml_as_editors_save_it(schedules: Command, tmp_pat
         ('{\n "workflow": "report",\n "whenn": {}}', transcribed('s.json:3:11: whenn', '`when`')),
         ('{"workflow": "report", "when": {"cron": "0 0 2 * * *"}}', transcribed('"0 2 * * *"')),
         ({**NIGHTLY, "workflow": "reprot"}, transcribed("workflows register FILE --id reprot")),
-        ({**NIGHTLY, "calendar": "office"}, transcribed("calendars put office --open MON-FRI")),
+        ({**NIGHTLY, "calendar": "office"}, transcribed("schedules calendars set office --open MON-FRI")),
         ({**NIGHTLY, "after": ["import"]}, transcribed("schedules list")),
         ({"nodes": [], "edges": []}, transcribed()),
     ],
@@ -341,7 +341,7 @@ async def test_an_unknown_name_is_rejected_with_a_hint_to_the_list_command(
         assert status == 4
         assert "schedules list" in err
     _, out, err = await schedules("list")
-    assert (out, "schedules put NAME --workflow ID" in err) == ("", True)
+    assert (out, "schedules set NAME --workflow ID" in err) == ("", True)
 
 
 async def test_json_is_what_the_api_says(schedules: Command, tmp_path: Path) -> None:
@@ -482,7 +482,20 @@ async def test_a_calendar_is_made_of_options_and_shows_its_closed_days(
         "MON", "TUE", "WED", "THU", "FRI"]  # fmt: skip
     assert (await calendars("list")).out.startswith("office\tMON-FRI\t4\t")
     assert (await calendars("delete", "office")).err == transcribed()
-    assert "calendars put NAME" in (await calendars("list")).err
+    assert "schedules calendars set NAME" in (await calendars("list")).err
+
+
+@pytest.mark.parametrize(
+    ("group", "options"),
+    [((), ("--workflow", "report", "--every", "1d")), (("calendars",), ("--open", "MON"))],
+)
+async def test_delete_with_json_names_what_was_deleted(
+    schedules: Command, group: tuple[str, ...], options: tuple[str, ...]
+) -> None:
+    assert (await schedules(*group, "set", "old", *options)).status == 0
+    status, out, err = await schedules(*group, "delete", "old", "--json")
+    assert (status, json.loads(out), err) == (0, {"deleted": "old"}, "")
+    assert "not_found" in (await schedules(*group, "show", "old")).err
 
 
 async def test_a_calendar_that_another_program_has_written_is_shown_as_a_node_reads_it(
@@ -514,7 +527,7 @@ async def test_adding_days_after_the_end_of_a_calendar_does_not_extend_it(
         await client.calendars.put("office", {"open": ["MON"], "until": "2020-12-31"})
     status, out, err = await calendars("put", "office", "--add", "--closed", "2099-12-24 Eve")
     assert (status, out) == (0, "Thu 2099-12-24\tEve\n")
-    assert err == transcribed("2020-12-31", "--until DATE")
+    assert err == transcribed("2020-12-31", "--last-day DATE")
     await calendars("put", "office", "--add", "--until", "2099-12-31")
     definition = json.loads((await calendars("show", "office", "--json")).out)["definition"]
     assert definition == {
