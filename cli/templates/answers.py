@@ -32,7 +32,7 @@ def parameter_option(command: Command) -> Command:
         metavar="NAME=VALUE",
         multiple=True,
         callback=_pairs,
-        help="An answer, read as its parameter wants it; may be repeated. @FILE: what the file has; @@: a plain @.",
+        help="Set a template parameter. May be repeated. @FILE reads the value from a file; @@ is a literal @.",
     )(command)
 
 
@@ -120,7 +120,7 @@ def _prompt_for_answer(parameter: TemplateParameter, connections: list[str]) -> 
             if text:
                 value = parse_answer(parameter, numbered.get(text, text))
                 return validate_answers([parameter], {parameter.name: value})[parameter.name]
-            note("  it needs an answer")
+            note("  a value is required")
         except AnswersInvalid as error:
             note(one_line(f"  {next(iter(error.problems.values()))}"))
 

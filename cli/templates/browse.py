@@ -19,11 +19,19 @@ template_argument = click.argument("name", metavar="[CATALOGUE/]TEMPLATE")
 
 @click.command("list")
 @click.argument("words", nargs=-1)
-@click.option("--ready", is_flag=True, help="Only what your connections and packages allow.")
-@click.option("--system", help="Only those for this system: postgres, mail, http, …")
-@click.option("--tag", help="Only those with this tag.")
-@click.option("--catalogue", help="Only those of this catalogue.")
-@click.option("--limit", type=click.IntRange(1, 100), default=50, show_default=True)
+@click.option(
+    "--ready", is_flag=True, help="Only templates for which you have the connections and integrations."
+)
+@click.option("--system", help="Only templates that use this system, such as postgres, mail or http.")
+@click.option("--tag", help="Only templates with this tag.")
+@click.option("--catalogue", help="Only templates in this catalogue.")
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 100),
+    default=50,
+    show_default=True,
+    help="Show at most this many templates.",
+)
 @cursor_option
 @node_option
 @json_option
@@ -41,6 +49,11 @@ def search_command(
     """Search for templates by keyword, or list them all.
 
     The best matches come first.
+
+    \b
+    Examples:
+      thaiyyal-node templates list
+      thaiyyal-node templates list invoice --system mail
     """
     page = call_node(
         addresses,
@@ -59,8 +72,12 @@ def search_command(
         return
     cards = page["templates"]
     if not cards:
-        fewer = "leave out --ready, as `use` makes what lacks" if ready else "try other words, or fewer"
-        note(f"no template fits; {fewer}")
+        fewer = (
+            "omit --ready, since `templates use` sets up missing requirements"
+            if ready
+            else "try different or fewer words"
+        )
+        note(f"no template matches; {fewer}")
         return
     rows = [
         (
@@ -72,7 +89,7 @@ def search_command(
     ]
     print_table(("TEMPLATE", "TITLE", "SYSTEMS"), rows, drops=("SYSTEMS",), whole=("TEMPLATE",))
     if page["partial"]:
-        note("none has all of these words; these have some")
+        note("no template matches all of these words; showing partial matches")
     if page["next_cursor"]:
         note(f"more: {repeat_command_with('--cursor', page['next_cursor'])}")
     note(f"try one: thaiyyal-node templates test {rows[0][0]}")
@@ -81,12 +98,20 @@ def search_command(
 @click.command("show")
 @template_argument
 @click.option(
-    "--file", metavar="NAME", help="Print only this: workflow.json, README.md, samples/NAME.json, NAME.py."
+    "--file",
+    metavar="NAME",
+    help="Print only this file: workflow.json, README.md, samples/NAME.json or NAME.py.",
 )
 @node_option
 @json_option
 def show_command(name: str, file: str | None, addresses: list[str], as_json: bool) -> None:
-    """Show a template's description, parameters and requirements."""
+    """Show a template's description, parameters and requirements.
+
+    \b
+    Examples:
+      thaiyyal-node templates show order
+      thaiyyal-node templates show order --file workflow.json
+    """
     template = fetch_template(addresses, name)
     if file is not None:
         _print_file(template, file)
@@ -98,14 +123,14 @@ def show_command(name: str, file: str | None, addresses: list[str], as_json: boo
         if readme := template["readme"].strip():
             click.echo(f"\n{strip_control_chars(readme)}")
         if not template["withdrawn"]:
-            note(f"\ntake it: thaiyyal-node templates use {short_name(template)}")
+            note(f"\nuse it: thaiyyal-node templates use {short_name(template)}")
 
 
 def fetch_template(addresses: list[str], name: str) -> JsonObject:
     """Fetch a template with its workflow, parameters and samples."""
     if not name or name.endswith("/") or name.count("/") > 1:
         raise click.UsageError(
-            "a template is NAME or CATALOGUE/NAME; `thaiyyal-node templates list` lists them"
+            "name a template as NAME or CATALOGUE/NAME; `thaiyyal-node templates list` lists them"
         )
     return call_node(addresses, lambda client: client.templates.get(name))
 
@@ -126,12 +151,13 @@ def _summary_lines(template: JsonObject) -> Iterator[str]:
         yield f"withdrawn: {template['withdrawn']}"
     needs, signer = template["needs"], template["signer"]
     facts = {
-        "does": [template["description"]],
+        "description": [template["description"]],
         "signed by": [f"{signer['fingerprint']} {signer['comment']}"] if signer else [],
-        "licence": [template["licence"]],
+        "license": [template["licence"]],
         "tags": template["tags"],
         "connections": [
-            f"{each['name']} ({each['type'] or 'of its package'})" for each in needs["connections"]
+            f"{each['name']} ({each['type'] or 'type defined by its integration'})"
+            for each in needs["connections"]
         ]
         + [f"{each} (http)" for each in needs["clients"]],
         "packages": needs["packages"],
@@ -157,7 +183,9 @@ def _print_file(template: JsonObject, file: str) -> None:
         **template["python"],
     }
     if file not in files:
-        raise exits.Stop(one_line(f"it has no file {file}; it has {', '.join(files)}"), exits.USAGE)
+        raise exits.Stop(
+            one_line(f"the template has no file {file}; its files are {', '.join(files)}"), exits.USAGE
+        )
     if isinstance(content := files[file], str):
         click.echo(strip_control_chars(content) if sys.stdout.isatty() else content, nl=False)
     else:

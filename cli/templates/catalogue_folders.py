@@ -19,6 +19,7 @@ from node.features.templates.folder import read_catalogue_files, read_file
 from node.features.templates.format.index import (
     INDEX,
     NAMESPACE,
+    REBUILD_INDEX_HINT,
     SIGNATURE,
     CatalogueIndex,
     CatalogueRefused,
@@ -57,7 +58,7 @@ def write_catalogue_index(
         )
         if not files and before is None:
             raise CatalogueRefused(
-                "it has no template: each is a folder in it, with workflow.json and template.json"
+                "no templates found: a template is a subfolder with workflow.json and template.json"
             )
         index = CatalogueIndex(
             name=before.name
@@ -93,7 +94,7 @@ def files_to_send(folder: Path) -> dict[str, bytes]:
             how = f"thaiyyal-node templates catalogues index {folder}"
             note(
                 one_line(
-                    f"passed over, as {INDEX} does not name them: {abbreviate_list(unindexed)}; to take them: {how}"
+                    f"skipped files that {INDEX} does not list: {abbreviate_list(unindexed)}; to include them: {how}"
                 )
             )
         sent, sizes = {}, CatalogueSizeCounter()
@@ -120,8 +121,10 @@ def _read_existing_index(folder: Path) -> CatalogueIndex | None:
     try:
         return read_index(read_file(folder, INDEX))
     except CatalogueRefused as error:  # Existing subscribers would reject a restart at number 1.
-        why = str(error).rpartition(": whoever")[0] or error
-        raise CatalogueRefused(f"{why}; restore {INDEX}: the next number follows from it") from None
+        why = str(error).removesuffix(f": {REBUILD_INDEX_HINT}")
+        raise CatalogueRefused(
+            f"{why}; restore {INDEX}, because the next sequence number is based on it"
+        ) from None
 
 
 def _sign(content: bytes, private_key: Path) -> bytes:
@@ -138,7 +141,7 @@ def _sign(content: bytes, private_key: Path) -> bytes:
     done = subprocess.run(command, input=content, stdout=subprocess.PIPE, check=False)  # noqa: S603
     if done.returncode or not done.stdout:
         raise exits.Stop(
-            f"ssh-keygen has not signed with {private_key}, so nothing was written", exits.NOT_OK
+            f"ssh-keygen could not sign with {private_key}, so nothing was written", exits.NOT_OK
         )
     return done.stdout
 

@@ -39,16 +39,20 @@ _IGNORED_NAMES: Final = frozenset({".git", ".DS_Store", "__pycache__"})
 @click.command("check")
 @click.argument("folder", type=click.Path(exists=True, file_okay=False, path_type=Path))
 @click.option(
-    "--vault", is_flag=True, help="Have a node look for its secrets in it, too; --node says the same."
+    "--vault", is_flag=True, help="Also search the files for a node's stored secrets. --node implies this."
 )
 @node_option
 @json_option
 def check_command(folder: Path, vault: bool, addresses: list[str], as_json: bool) -> None:
     """Check that a template or a catalogue is ready to publish.
 
-    Reports secrets, internal addresses, personal email addresses, unused parameters, a missing licence, failing
+    Reports secrets, internal addresses, personal email addresses, unused parameters, a missing license, failing
     samples, branches that no sample covers, and an outdated index. Exits with status 1 if it finds any. To suppress a
     false positive, add it to `allowed` in template.json. No node is needed.
+
+    \b
+    Example:
+      thaiyyal-node templates check flows
     """
     require_detect_secrets()
     from node.features.templates.format.index import CatalogueRefused
@@ -77,12 +81,12 @@ def check_command(folder: Path, vault: bool, addresses: list[str], as_json: bool
     else:
         print_findings(root, findings)
         count = f"{len(templates)} template{'s' * (len(templates) != 1)}"
-        note(f"{count}: {len(blocking)} to mend" if blocking else f"{count}: passed")
+        note(f"{count}: {len(blocking)} to fix" if blocking else f"{count}: passed")
         if scanner is not None:
             scanner.report_skipped()
         if any(each.kind in ("secret", "address", "mail", "branch") for each in blocking):
             form = '[{"value": "…", "why": "…"}, {"branch": "STEP:PORT", "why": "…"}]'
-            note(f'a false alarm goes into template.json: "allowed": {form}')
+            note(f'to allow a false positive, add it to template.json: "allowed": {form}')
     if blocking:
         raise SystemExit(exits.NOT_OK)
 
@@ -100,7 +104,7 @@ class NodeVaultScanner:
         for batch in _batches(texts):
             response = self._find_secrets([part for _, part in batch])
             if response["more"]:
-                raise exits.Stop("values of the vault stand in over 1,000 texts: take them out", exits.NOT_OK)
+                raise exits.Stop("stored secrets appear in over 1,000 strings: remove them", exits.NOT_OK)
             self.skipped = response["passed_over"]
             for each in response["found"]:
                 text, part = batch[each["text"]]
@@ -114,8 +118,8 @@ class NodeVaultScanner:
         """Print how many secrets and connections were not searched for."""
         if self.skipped:
             note(
-                f"not looked for: {self.skipped} secrets or connections that are linked, not yours to set, "
-                "or short (under 16 characters; for an admin under 6)"
+                f"not searched for: {self.skipped} secrets or connections that are linked, that you may not set, "
+                "or that are shorter than 16 characters (6 for an admin)"
             )
 
     def _find_secrets(self, texts: list[str]) -> JsonObject:
@@ -124,7 +128,7 @@ class NodeVaultScanner:
         except ApiError as refusal:
             if refusal.status == 403:
                 refusal.what_to_do = (
-                    "Only who may set secrets has the vault asked; `publish --no-vault` goes without."
+                    "This search needs permission to set secrets. `templates publish --no-vault` skips it."
                 )
             raise
 
@@ -133,9 +137,7 @@ def require_detect_secrets() -> None:
     """Exit the command if detect-secrets is not installed, so that no template passes unscanned."""
     if find_spec("detect_secrets") is None:
         how = "thaiyyal-node self python -m pip install 'thaiyyal-node[publish]'"
-        raise exits.Stop(
-            f"secrets are looked for by detect-secrets, which is not installed: {how}", exits.NOT_OK
-        )
+        raise exits.Stop(f"the secret scan needs detect-secrets, which is not installed: {how}", exits.NOT_OK)
 
 
 def is_node_named() -> bool:
@@ -178,9 +180,7 @@ def hidden_files(template: Path) -> dict[str, bytes]:
         inner = (Path(place, each).relative_to(template).as_posix() for each in set(files) - _IGNORED_NAMES)
         paths += [each for each in inner if "/." in f"/{each}"]
         if len(paths) > _HIDDEN_FILES_MAX:
-            raise CatalogueRefused(
-                f"{template.name} has over {_HIDDEN_FILES_MAX} hidden files: take them away"
-            )
+            raise CatalogueRefused(f"{template.name} has over {_HIDDEN_FILES_MAX} hidden files: remove them")
     return {path: read_file(template.parent, f"{template.name}/{path}") for path in paths}
 
 
@@ -205,7 +205,9 @@ def _read_catalogue_folder(folder: Path) -> tuple[dict[str, dict[str, bytes]], l
             name, _, inner = path.partition("/")
             templates.setdefault(name, {})[inner] = content
     if not templates:
-        raise CatalogueRefused("it has no template: each is a folder with workflow.json and template.json")
+        raise CatalogueRefused(
+            "no templates found: a template is a folder with workflow.json and template.json"
+        )
     if not os.path.lexists(folder / INDEX):
         return templates, []
     return templates, [TemplateFinding("index", INDEX, *each) for each in _index_problems(folder, digests)]
@@ -231,8 +233,8 @@ def _index_problems(folder: Path, digests: Mapping[str, str]) -> Iterator[tuple[
     rebuild_command = f"thaiyyal-node templates catalogues index {shlex.quote(str(folder))}"
     for path in sorted(digests.keys() | index.files.keys()):
         if digests.get(path) != index.files.get(path):
-            how = "is gone" if path not in digests else "has changed" if path in index.files else "is new"
-            faults["files", path] = f"the index is out of date, this file {how}: {rebuild_command}"
+            how = "was removed" if path not in digests else "has changed" if path in index.files else "is new"
+            faults["files", path] = f"the index is out of date, because this file {how}: {rebuild_command}"
     lines = {piece.path: piece.line for piece in extract_fragments(INDEX, content)} if faults else {}
     yield from ((lines.get(place, 1), place[-1], text) for place, text in faults.items())
 

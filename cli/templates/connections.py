@@ -21,10 +21,10 @@ def prompt_new_connection(addresses: list[str], name: str, type_name: str) -> No
     types = call_node(addresses, lambda client: client.connections.types())
     type = next((each for each in types if each.name == type_name), None)
     if type is None or not click.confirm(
-        one_line(f"Make the connection {name} ({type_name})?"), True, err=True
+        one_line(f"Create the connection {name} ({type_name})?"), True, err=True
     ):
         return
-    note("  Enter leaves a field as it is; @FILE reads it from a file")
+    note("  Press Enter to leave a field unchanged; @FILE reads a value from a file")
     fields: dict[str, Any] = {}
     while True:
         fields = _prompt_for_fields(type, fields)
@@ -52,10 +52,10 @@ def _check_and_save(addresses: list[str], name: str, type: ConnectionType, field
         is_field_error = not destinations and any(each.field for each in failed)
         if click.confirm("  Correct it?", is_field_error, err=True):
             return False
-        if not click.confirm("  Keep it as it is?", not is_field_error, err=True):
+        if not click.confirm("  Save it anyway?", not is_field_error, err=True):
             return True
     call_node(addresses, lambda client: client.connections.set(name, fields, type=type.name, only_new=True))
-    note(one_line(f"  the connection {name} is kept"))
+    note(one_line(f"  saved the connection {name}"))
     if is_allowed:
         call_node(addresses, lambda client: client.connections.allow(name, *destinations))
         again = call_node(addresses, lambda client: client.connections.test(name))
@@ -66,7 +66,8 @@ def _check_and_save(addresses: list[str], name: str, type: ConnectionType, field
     elif destinations:
         note(
             one_line(
-                f"  an admin lets it out: thaiyyal-node connections allow {name} {' '.join(destinations)}"
+                "  an admin can allow this destination: "
+                f"thaiyyal-node connections allow {name} {' '.join(destinations)}"
             )
         )
     return True
@@ -94,7 +95,11 @@ def _prompt_for_fields(type: ConnectionType, before: Mapping[str, Any]) -> dict[
 def _label(name: str, schema: Mapping[str, Any], fields: Mapping[str, Any]) -> str:
     value = fields.get(name, schema.get("default"))
     offer = (
-        "" if value in (None, "", [], {}) else " [kept]" if is_secret(schema) else f" [{value_text(value)}]"
+        ""
+        if value in (None, "", [], {})
+        else " [unchanged]"
+        if is_secret(schema)
+        else f" [{value_text(value)}]"
     )
     about = " | ".join(map(str, schema.get("enum", ()))) or schema.get("description", "").rstrip(".")
     return one_line(f"  {name}{f' ({about})' * bool(about)}{offer}")

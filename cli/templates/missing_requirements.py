@@ -30,7 +30,9 @@ def install_missing_packages(
         return False
     if not add:
         sources = ", ".join(describe_package_source(template, each) for each in names)
-        note(one_line(f"It needs {sources}: code that runs on every node, and sees connections."))
+        note(
+            one_line(f"The template needs {sources}. This code runs on every node and can read connections.")
+        )
         if not click.confirm(
             f"Add {'it' if len(names) == 1 else 'them'}?", template["catalogue"] == "built-in", err=True
         ):
@@ -55,7 +57,7 @@ def prompt_for_missing(addresses: list[str], missing: Sequence[JsonObject]) -> N
             with _continue_on_api_error():
                 prompt_new_connection(addresses, each["name"], each["type"])
     for name in [each["name"] for each in missing if each["kind"] == "secret"]:
-        label = one_line(f"The secret {name} (not shown; Enter: later)")
+        label = one_line(f"Value of secret {name} (hidden; press Enter to skip)")
         if value := click.prompt(label, "", hide_input=True, show_default=False, err=True):
             with _continue_on_api_error():
                 call_node(addresses, partial(_save_secret, name, value))
@@ -66,7 +68,7 @@ def _continue_on_api_error() -> Iterator[None]:
     try:
         yield
     except ApiError as refusal:
-        note(one_line(f"  it is not kept: {refusal.detail}"))
+        note(one_line(f"  not saved: {refusal.detail}"))
 
 
 def secrets_notice(plan: JsonObject) -> str:
@@ -91,9 +93,9 @@ def missing_requirement_lines(
     lines = [f"- {each['why']}; {_advice(template, each)}" for each in missing if each["kind"] != "package"]
     if packages := ", ".join(each["name"] for each in missing if each["kind"] == "package"):
         advice = (
-            f"an admin of the cluster gives --add-integrations, or runs: {add_packages_hint(addresses, template)}"
+            f"a cluster admin can pass --add-integrations, or run: {add_packages_hint(addresses, template)}"
         )
-        lines.insert(0, f"- packages: {packages}; {advice}")
+        lines.insert(0, f"- integrations: {packages}; {advice}")
     return [*map(one_line, lines)]
 
 
@@ -101,19 +103,21 @@ def _advice(template: JsonObject, requirement: JsonObject) -> str:
     name = shlex.quote(requirement["name"])
     match requirement["kind"]:
         case "secret":
-            return f"keep it with: thaiyyal-node secrets set {name}"
+            return f"set it with: thaiyyal-node secrets set {name}"
         case "workflow":
-            return f"make it with: thaiyyal-node templates use {template['catalogue']}/{name}"
+            return f"create it with: thaiyyal-node templates use {template['catalogue']}/{name}"
         case "python":
             for file in template["python"]:
                 take = f"thaiyyal-node templates show {short_name(template)} --file {file} > {file}"
-                return f"read its code, and start the nodes with --load {file.removesuffix('.py')}: {take}"
-            return "start the nodes with --load and the module that has it"
+                return f"review its code, then start the nodes with --load {file.removesuffix('.py')}: {take}"
+            return "start the nodes with --load and the module that defines it"
     naming = (
         each["name"]
         for each in template["parameters"]
         if each.get("connection") in (requirement["type"], "*")
         and each.get("default", requirement["name"]) == requirement["name"]
     )
-    other = next((f"name another by -p {each}=NAME, or " for each in naming), "")
-    return f"{other}make it with: thaiyyal-node connections set {name} --type {requirement['type'] or 'TYPE'}"
+    other = next((f"choose another with -p {each}=NAME, or " for each in naming), "")
+    return (
+        f"{other}create it with: thaiyyal-node connections set {name} --type {requirement['type'] or 'TYPE'}"
+    )

@@ -60,11 +60,11 @@ class SampleCollector:
             name, _, id = each.rpartition("=")
             if name and not NAME.fullmatch(name):
                 raise exits.Stop(
-                    one_line(f"{name!r} is no name of a sample: take {slug_of(name)!r}"), exits.USAGE
+                    one_line(f"{name!r} is not a valid sample name: try {slug_of(name)!r}"), exits.USAGE
                 )
             self._add_from_execution(draft, self._fetch_sample(id), name)
         if self._missing_values:
-            head = "nothing was written: marked values never get into a sample. Make others up:"
+            head = "nothing was written: samples cannot contain classified data. Provide made-up values:"
             raise exits.Stop("\n".join([head, *map(one_line, self._missing_values)]), exits.NOT_OK)
         if self._unused:
             raise exits.Stop(
@@ -97,7 +97,7 @@ class SampleCollector:
             try:
                 child = self._fetch_sample(id)
             except ApiError as refusal:
-                note(one_line(f"no sample is made of the child {id}: {refusal.detail}"))
+                note(one_line(f"no sample was created from the child execution {id}: {refusal.detail}"))
                 continue
             called = self._drafts.get(child["workflow_id"])
             if called is not None and _path_signature(called, child) not in self._covered_paths:
@@ -147,7 +147,9 @@ class SampleCollector:
             if any(f"{place}.".startswith(f"{each}.") for each in given):
                 continue
             if self._options.asks:
-                text = click.prompt(one_line(f"Sample {name}: {place} is {mask}. A made-up value"), err=True)
+                text = click.prompt(
+                    one_line(f"Sample {name}: {place} is {mask}. Enter a made-up value"), err=True
+                )
                 _put(sample, place, to_plain_json(parse_argument(text).value))
             else:
                 self._missing_values.append(f"  --set {name}:{place}=VALUE   for {mask}")
@@ -161,7 +163,7 @@ def value_lines(draft: TemplateDraft) -> Iterator[str]:
         for path, value in leaves(sample) if sample else ():
             is_file = path[-1:] == ("$bytes",) and isinstance(value, str)
             text = (
-                f"(a file of {len(value.rstrip('=')) * 3 // 4:,} bytes that is no text)"
+                f"(a binary file of {len(value.rstrip('=')) * 3 // 4:,} bytes)"
                 if is_file
                 else json_text(value)
             )
@@ -205,6 +207,8 @@ def _compute_expectation(draft: TemplateDraft, sample: Tree, recorded: Tree) -> 
     if first.status != recorded["status"] or (
         first.steps_total == len(first.steps) and ran != set(recorded["steps"])
     ):
-        why = "the workflow has changed since, or a value that was replaced decides"
-        draft.notes.append(f"the sample of execution {recorded['id']} takes another way than that did: {why}")
+        why = "the workflow has changed since, or a replaced value decides a branch"
+        draft.notes.append(
+            f"the sample of execution {recorded['id']} takes a different path than the execution: {why}"
+        )
     return derive_expectation(first, second)

@@ -30,14 +30,14 @@ async def origin_lines(client: Client, workflow_id: str, payload: Any) -> list[s
 def state_text(status: JsonObject) -> str:
     """Describe a workflow's template and its state, as a phrase that follows "ID is"."""
     origin = status["origin"]
-    text = f"made from {origin['catalogue']}/{origin['name']} {origin['version']}"
+    text = f"based on {origin['catalogue']}/{origin['name']} {origin['version']}"
     match status["state"]:
         case "withdrawn":
             return f"{text}, which is withdrawn: {status['withdrawn']}"
         case "newer":
-            return f"{text}; there is {status['newest']['version']}: thaiyyal-node templates update {status['id']}"
+            return f"{text}; {status['newest']['version']} is available: thaiyyal-node templates update {status['id']}"
         case "gone":
-            return f"{text}, which no catalogue here has"
+            return f"{text}, which is no longer in any catalogue"
     return text
 
 
@@ -48,5 +48,5 @@ def findings(statuses: Sequence[JsonObject]) -> list[HealthFinding]:
         return []
     others = f" (also {abbreviate_list(each['id'] for each in withdrawn[1:])})" if withdrawn[1:] else ""
     text = one_line(f"{withdrawn[0]['id']} is {state_text(withdrawn[0])}{others}")
-    advice = "`thaiyyal-node templates update` lists them. Replace each, or mend it and take `_template` out of it."
+    advice = "`thaiyyal-node templates update` lists them. Replace each, or fix it and remove its `_template` field."
     return [HealthFinding("templates", "warn", text, advice)]

@@ -77,7 +77,7 @@ class TemplatePublisher:
         if indexed is not None:
             self._print_summary(indexed)
         elif options.dry_run and not is_refused:
-            note("it passes; nothing was written")
+            note("all checks passed; nothing was written")
         else:
             raise exits.Stop("\n".join(["nothing was written", *_hints(findings)]), exits.NOT_OK)
 
@@ -101,21 +101,24 @@ class TemplatePublisher:
             or name == PACKAGES
             or any(each.name == name for each in self._drafts.values())
         ):
-            how = f"a name has up to 64 small letters, digits, `-` and `_`, is not {PACKAGES}, and is no other's"
+            how = (
+                f"use up to 64 lowercase letters, digits, `-` and `_`; it must be unique, and not {PACKAGES}"
+            )
             raise exits.Stop(
                 one_line(f"the template of {id} cannot be named {name!r} (--name): {how}"), exits.USAGE
             )
         if len(self._drafts) > called_workflows_max:
             raise exits.Stop(
-                f"it calls more than {called_workflows_max} workflows: publish some first", exits.NOT_OK
+                f"the workflow calls more than {called_workflows_max} workflows: publish some first",
+                exits.NOT_OK,
             )
         before = read_template_files(folder, name) if os.path.lexists(folder / name) else {}
         draft = self._drafts[id] = TemplateDraft(name, tree, before, schedule)
         steps = {str(step.get("id")): step for step in steps_in(draft.workflow)}
         is_named = name == self._options.name and len(self._drafts) == 1
         if draft.old and not is_named and not _kinds_of(draft.old.workflow) & _kinds_of(draft.workflow):
-            text = f"{folder / name} has another workflow than {id}, with none of its steps, and that would be lost"
-            how = f"--name gives another name, and --name {name} replaces it"
+            text = f"{folder / name} contains a workflow that shares no steps with {id}, and would be overwritten"
+            how = f"choose another name with --name, or pass --name {name} to replace it"
             if len(self._drafts) > 1:
                 how = f"rename that folder, or replace it first: templates publish {id} --name {name}"
             raise exits.Stop(one_line(f"{text}: {how}"), exits.NOT_OK)
@@ -129,7 +132,7 @@ class TemplatePublisher:
                 draft.notes.append(f"{step} computes which workflow it calls: publish those yourself")
         if (python := workflow_requirements(draft.workflow).python) and not (draft.old and draft.old.python):
             draft.notes.append(
-                f"put the source of {abbreviate_list(python)} into its folder, as NAME.py, and seal again"
+                f"save the source of {abbreviate_list(python)} as NAME.py in its folder, then rebuild the index"
             )
         return draft
 
@@ -137,7 +140,7 @@ class TemplatePublisher:
         """Make sure that a called workflow has a template, and return the template's name."""
         if id in self._drafts:
             return self._drafts[id].name
-        name, why = slug_of(id), "no node is asked (--node)"
+        name, why = slug_of(id), "no --node was given"
         if self._options.has_node:
             try:
                 return self._create_draft(*self._fetch_workflow(id, pin), name).name
@@ -146,7 +149,7 @@ class TemplatePublisher:
                     raise
                 why = "it is not registered"
         if not (self._options.folder / name / "template.json").is_file():
-            text = f"the workflow {id} is called, which the catalogue lacks, and {why}: publish it first"
+            text = f"the called workflow {id} is not in the catalogue, and {why}: publish it first"
             raise exits.Stop(one_line(text), exits.NOT_OK)
         return name
 
@@ -166,12 +169,14 @@ class TemplatePublisher:
                     continue
                 draft.accept(proposal, name)
                 self._lines.append(
-                    f"{draft.name}: the parameter {name} stands for the {_describe_proposal(proposal)}"
+                    f"{draft.name}: the parameter {name} replaces the {_describe_proposal(proposal)}"
                 )
         if unknown := sorted({*self._options.rename, *self._options.decline} - {*self._proposed}):
-            there = ", ".join(self._proposed) or "none; those of before are changed in template.json"
+            there = ", ".join(self._proposed) or "none; change existing parameters in template.json"
             raise exits.Stop(
-                one_line(f"no parameter {abbreviate_list(unknown)} is proposed; there are {there}"),
+                one_line(
+                    f"no parameter {abbreviate_list(unknown)} is proposed; proposed parameters: {there}"
+                ),
                 exits.USAGE,
             )
 
@@ -192,16 +197,16 @@ class TemplatePublisher:
         name = "-" if proposed in options.decline else options.rename.get(proposed, proposed)
         if options.asks and name == proposed:
             note(one_line(f"{draft.name} has the {_describe_proposal(proposal)}"))
-            name = click.prompt("  Its parameter (- for none)", default=proposed, err=True).strip()
+            name = click.prompt("  Parameter name (- for none)", default=proposed, err=True).strip()
         while name != "-" and not (
             _PARAMETER.fullmatch(name) and name not in taken and draft.is_name_available(proposal, name)
         ):
             why = one_line(
-                f"{name!r} is taken, or no name: one has a small letter, then these, digits, `-` and `_`"
+                f"{name!r} is taken or invalid: use lowercase letters, digits, `-` and `_`, starting with a letter"
             )
             if not options.asks:
                 raise exits.Stop(f"--rename: {why}", exits.USAGE)
-            name = click.prompt(f"  {why}. Another", err=True).strip()
+            name = click.prompt(f"  {why}. Enter another name", err=True).strip()
         return None if name == "-" else name
 
     def _set_metadata(self, main: TemplateDraft) -> None:
@@ -211,7 +216,7 @@ class TemplatePublisher:
         if options.tags:
             main.metadata["tags"] = list(options.tags)
         if options.asks and not main.metadata.get("licence"):
-            main.metadata["licence"] = click.prompt("Its licence, such as MIT", err=True).strip()
+            main.metadata["licence"] = click.prompt("License, such as MIT", err=True).strip()
         for draft in self._drafts.values():
             draft.metadata["licence"] = draft.metadata.get("licence") or main.metadata.get("licence", "")
 
@@ -256,8 +261,8 @@ class TemplatePublisher:
             )
         if vault is None:
             note(
-                "no vault was asked for its secrets"
-                + ("" if options.has_node else "; --vault asks that of a node")
+                "the template was not searched for stored secrets"
+                + ("" if options.has_node else "; add --vault to do that on a node")
             )
         else:
             vault.report_skipped()
@@ -281,16 +286,19 @@ class TemplatePublisher:
         for draft in self._drafts.values():
             for path, content in sorted(draft.existing_files.items()):
                 if path != "template.json" and files[draft.name][path] != content:
-                    yield f"this replaces {folder / draft.name / path}, with whatever was changed there by hand"
+                    yield f"this replaces {folder / draft.name / path}, including any manual edits"
         if self._options.private_key is None and (folder / SIGNATURE).exists():
-            yield "warning: without --sign the catalogue loses its signature, and nodes that have its key refuse it"
+            yield (
+                "warning: without --sign, the catalogue loses its signature, "
+                "and nodes that have its key will reject it"
+            )
 
     def _confirm(self) -> bool:
         options = self._options
         if options.asks:
             return click.confirm(one_line(f"Write this into {options.folder}, for others to read?"), err=True)
         if options.executions and not options.yes:
-            note("these values come from real executions: read them, and give --yes if others may")
+            note("these values come from real executions: review them, and add --yes if others may see them")
             return False
         return True
 
@@ -325,11 +333,11 @@ class TemplatePublisher:
             note(
                 one_line(f"{folder / draft.name} is version {draft.metadata.get('version', '1.0.0')}{readme}")
             )
-        note(one_line(f"{folder} is sealed{' and signed' * is_signed}: number {indexed.catalogue.number}"))
+        note(one_line(f"{folder} is indexed{' and signed' * is_signed}: number {indexed.catalogue.number}"))
         again = f"thaiyyal-node templates catalogues index {shlex.quote(str(folder))} --sign KEY"
-        note(one_line(f"{'after a change by hand' if is_signed else 'to serve it, sign it'}: {again}"))
+        note(one_line(f"{'after a manual edit' if is_signed else 'to serve it, sign it'}: {again}"))
         for reason in indexed.left_out.values():
-            note(f"nodes will leave out: {one_line(reason)}")
+            note(f"nodes will reject: {one_line(reason)}")
 
 
 def _kinds_of(workflow: Tree) -> set[tuple[str, str]]:
@@ -354,15 +362,15 @@ def _hints(findings: Sequence[TemplateFinding]) -> Iterator[str]:
     blocking = [each for each in findings if not each.allowed]
     kinds, of_values = {each.kind for each in blocking}, ("secret", "address", "mail")
     if any(each.kind in of_values and "/samples/" in each.file for each in blocking):
-        yield "  another value in a new sample: --set PLACE=VALUE, or --replace OLD NEW"
+        yield "  to replace a value in a new sample: --set PLACE=VALUE, or --replace OLD NEW"
     if kinds.intersection(of_values):
-        yield "  a false alarm: --allow VALUE WHY, which template.json then says"
+        yield "  to allow a false positive: --allow VALUE WHY, which is saved in template.json"
     if any(each.kind == "sample" and "/samples/" in each.file for each in blocking):
-        yield "  a sample of before that is out of date: --execution NAME=ID replaces it, or change its file"
+        yield "  to fix an outdated sample: replace it with --execution NAME=ID, or edit its file"
     if "branch" in kinds:
-        yield "  a branch: one more --execution or --sample that takes it, or --untaken STEP:PORT WHY"
+        yield "  to cover a branch: add an --execution or --sample that takes it, or --allow-untested STEP:PORT WHY"
     if "licence" in kinds:
-        yield "  a licence: --licence NAME"
+        yield "  to set a license: --license NAME"
 
 
 @contextmanager

@@ -26,7 +26,7 @@ def _parse_argument_pairs(
     context: click.Context, parameter: click.Parameter, values: tuple[Any, ...]
 ) -> dict[str, str]:
     if not all(first for first, _ in values):
-        raise click.BadParameter(f"write {parameter.metavar}, of which the first is not empty")
+        raise click.BadParameter(f"write {parameter.metavar}, with a first value that is not empty")
     return dict(values)
 
 
@@ -39,28 +39,45 @@ def _parse_argument_pairs(
     metavar="FOLDER",
     required=True,
     type=click.Path(file_okay=False, path_type=Path),
-    help="The catalogue; it is made if it is not there.",
+    help="The catalogue folder. It is created if it does not exist.",
 )
-@click.option("--name", help="Of the template.  [default: the workflow's id]")
-@click.option("--title", help="[default: the workflow's name]")
-@click.option("--description", help="A sentence for its card.")
-@click.option("--tag", "tags", multiple=True, help="May be repeated.")
-@click.option("--licence", "--license", "licence", help="Such as MIT; needed the first time.")
-@click.option("--version", help="[default: 1.0.0, then the next]")
-@click.option("--execution", "executions", metavar="[NAME=]ID", multiple=True, help="Make a sample of it.")
-@click.option("--sample", "samples", metavar="FILE", type=_FILE, multiple=True, help="Take this as a sample.")
-@click.option("--schedule", metavar="NAME", help="Suggest what this schedule says, to start it.")
+@click.option("--name", help="The template's name.  [default: the workflow's id]")
+@click.option("--title", help="The template's title.  [default: the workflow's name]")
+@click.option("--description", help="A one-sentence description of the template.")
+@click.option("--tag", "tags", multiple=True, help="A tag for searches. May be repeated.")
+@click.option("--license", "--licence", "licence", help="The license, such as MIT. Required the first time.")
+@click.option("--version", help="The template's version.  [default: 1.0.0, then the next version]")
 @click.option(
-    "--rename", metavar="OLD=NEW", multiple=True, callback=_parse_assignments, help="A proposed parameter."
+    "--execution",
+    "executions",
+    metavar="[NAME=]ID",
+    multiple=True,
+    help="Create a sample from this execution.",
 )
-@click.option("--decline", metavar="NAME", multiple=True, help="A proposed parameter: its value stays.")
+@click.option(
+    "--sample", "samples", metavar="FILE", type=_FILE, multiple=True, help="Add this file as a sample."
+)
+@click.option("--schedule", metavar="NAME", help="Include this schedule as the suggested trigger.")
+@click.option(
+    "--rename",
+    metavar="OLD=NEW",
+    multiple=True,
+    callback=_parse_assignments,
+    help="Rename a proposed parameter.",
+)
+@click.option(
+    "--decline",
+    metavar="NAME",
+    multiple=True,
+    help="Decline a proposed parameter, so its value stays in the workflow.",
+)
 @click.option(
     "--set",
     "values",
     metavar="[SAMPLE:]PLACE=VALUE",
     multiple=True,
     callback=_parse_assignments,
-    help="A made-up value in new samples: JSON, a text or @FILE.",
+    help="Replace a value in the new samples with JSON, text or @FILE.",
 )
 @click.option(
     "--replace",
@@ -68,7 +85,7 @@ def _parse_argument_pairs(
     nargs=2,
     multiple=True,
     callback=_parse_argument_pairs,
-    help="In all texts of new samples.",
+    help="Replace this text in every string of the new samples.",
 )
 @click.option(
     "--allow",
@@ -76,37 +93,47 @@ def _parse_argument_pairs(
     nargs=2,
     multiple=True,
     callback=_parse_argument_pairs,
-    help="A false alarm.",
+    help="Allow a value that the check reports by mistake, and record why.",
 )
 @click.option(
-    "--untaken",
+    "--allow-untested",
+    "untaken",
     metavar="STEP:PORT WHY",
     nargs=2,
     multiple=True,
     callback=_parse_argument_pairs,
-    help="A branch that needs no sample.",
+    help="Allow a branch that no sample covers, and record why.",
 )
 @click.option(
-    "--vault/--no-vault", default=None, help="Have the node look for its secrets.  [default: if one is asked]"
+    "--vault/--no-vault",
+    default=None,
+    help="Search the template for the node's stored secrets.  [default: on if a node is used]",
 )
 @click.option(
-    "--sign", "private_key", metavar="PRIVATE_KEY", type=_FILE, help="As for `templates catalogues index`."
+    "--sign",
+    "private_key",
+    metavar="PRIVATE_KEY",
+    type=_FILE,
+    help="Sign the catalogue's index with this SSH key.",
 )
-@click.option("--dry-run", is_flag=True, help="Show and check, and write nothing.")
-@click.option(
-    "--yes", "-y", is_flag=True, help="Ask nothing, and take the values of new samples as they are shown."
-)
+@click.option("--dry-run", is_flag=True, help="Show and check the template without writing it.")
+@click.option("--yes", "-y", is_flag=True, help="Do not prompt, and accept the values of the new samples.")
 @node_option
 @json_option
 def publish_command(workflow: str, vault: bool | None, **options: Any) -> None:
     """Publish a workflow as a template in a catalogue folder.
 
-    WORKFLOW is a registered workflow or a file. Connections, addresses, file names and queue names become parameters.
+    WORKFLOW is a registered workflow or a file. Connections, URLs, file names and queue names become parameters.
     Workflows that it calls are published too, and the catalogue's index is updated. If `templates check` would fail,
     nothing is written and the exit status is 1.
 
     Publishing again increments the version and preserves the README, parameters and samples. Options that name a single
     item may be repeated.
+
+    \b
+    Example:
+      thaiyyal-node templates publish checkout -o flows --license MIT \\
+        --sample paid.json
     """
     require_detect_secrets()
     from cli.templates.publication import TemplatePublisher

@@ -34,7 +34,7 @@ def write_workflow(path: Path, workflow: Any) -> None:
         except SourceInvalid:
             text, lost = new, []
         if lost:
-            note(one_line(f"warning: {path} has lost {len(lost)} comments or anchors"))
+            note(one_line(f"warning: {path} lost {len(lost)} comments or anchors"))
     else:
         try:
             text = format_json_like(tree, before)
@@ -68,5 +68,9 @@ def print_run_hint(registered: JsonObject, workflow: Any) -> None:
     is_live = registered.get("live_version", version) == version
     note(one_line(f"run it: thaiyyal-node run --id {id}{'' if is_live else f'@{version}'}{''.join(options)}"))
     if not is_live:
-        why = "it was turned back before" if registered.get("turned_back") else "it is not live"
+        why = (
+            "this version was rolled back earlier"
+            if registered.get("turned_back")
+            else "this version is not live"
+        )
         note(f"{why}; release it: thaiyyal-node workflows release {id}@{version}")

@@ -20,9 +20,11 @@ from thaiyyal.client import ApiError
 
 @click.command("test")
 @template_argument
-@click.option("--sample", "samples", metavar="NAME", multiple=True, help="Only this one; may be repeated.")
+@click.option(
+    "--sample", "samples", metavar="NAME", multiple=True, help="Run only this sample. May be repeated."
+)
 @parameter_option
-@click.option("--steps", is_flag=True, help="Show what each step gives.")
+@click.option("--steps", is_flag=True, help="Show the result of each step.")
 @change_request_options
 @node_option
 @json_option
@@ -36,12 +38,16 @@ def try_command(
 ) -> None:
     """Run a template on its samples, without sending anything.
 
-    No connections or packages are needed. Exits with status 1 if a result differs from what a sample expects.
+    No connections or integrations are needed. Exits with status 1 if a result differs from what a sample expects.
+
+    \b
+    Example:
+      thaiyyal-node templates test order --steps
     """
     template = fetch_template(addresses, name)
     answers = read_answers(parameters_in(template), typed)
     if not template["samples"]:
-        raise exits.Stop(f"{short_name(template)} has no samples to be tried on", exits.NOT_OK)
+        raise exits.Stop(f"{short_name(template)} has no samples to test with", exits.NOT_OK)
     outcomes = [
         run_template_sample(addresses, template, each, answers) for each in samples or template["samples"]
     ]
@@ -52,12 +58,12 @@ def try_command(
             for line in outcome_lines(outcome, steps=steps):
                 click.echo(one_line(line))
         if template["withdrawn"]:
-            note(one_line(f"it is withdrawn: {template['withdrawn']}"))
+            note(one_line(f"the template is withdrawn: {template['withdrawn']}"))
         else:
-            note(f"nothing was sent. Take it: thaiyyal-node templates use {short_name(template)}")
+            note(f"nothing was sent. Use it: thaiyyal-node templates use {short_name(template)}")
     if not all(each["passed"] for each in outcomes):
         if answers and not as_json:
-            note("samples expect the template's own values, and your answers may change a result")
+            note("samples expect the template's default values, so your parameters may change a result")
         raise SystemExit(exits.NOT_OK)
 
 
@@ -81,8 +87,8 @@ def run_template_sample(
     except ApiError as refusal:
         if refusal.code == "unsigned":
             refusal.what_to_do = (
-                f"Try it on this machine: take workflow.json and a sample by `thaiyyal-node templates show {name} "
-                "--file NAME`, then `thaiyyal-node run workflow.json --local --samples FILE`."
+                f"Test it locally: save workflow.json and a sample with `thaiyyal-node templates show {name} "
+                "--file NAME`, then run `thaiyyal-node run workflow.json --local --samples FILE`."
             )
         raise
 

@@ -46,31 +46,50 @@ Side = Literal["mine", "template"]
 @click.argument("workflow_id", metavar="[ID]", required=False)
 @parameter_option
 @click.option("--dry-run", is_flag=True, help="Only show what would change.")
-@click.option("--mine", metavar="CONFLICT", multiple=True, help="Keep your side there; `all`: at all others.")
 @click.option(
-    "--template", "theirs", metavar="CONFLICT", multiple=True, help="Take the template's side there."
+    "--mine",
+    metavar="CONFLICT",
+    multiple=True,
+    help="Keep your change in this conflict. `all` means all remaining conflicts.",
 )
 @click.option(
-    "--results", metavar="FILE", help='What steps of your own give in the samples: {"STEP": VALUE}.'
+    "--template",
+    "theirs",
+    metavar="CONFLICT",
+    multiple=True,
+    help="Use the template's change in this conflict.",
+)
+@click.option(
+    "--results",
+    metavar="FILE",
+    help='Mock results for the steps that you added, for use in the samples: {"STEP": VALUE}.',
 )
 @click.option(
     "--output",
+    "-o",
     metavar="FILE",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="Write the result there, for Git or to be signed; the cluster is not changed.",
+    help="Write the workflow to this file, for Git or signing, and do not change the cluster.",
 )
 @click.option(
     "--add-integrations",
     "add_packages",
     is_flag=True,
-    help="Add the packages that lack, without being asked.",
+    help="Add missing integrations without prompting.",
 )
-@click.option("--despite-lacks", is_flag=True, help="Also while connections, secrets or workflows lack.")
-@click.option("--despite-samples", is_flag=True, help="Also if it does not pass the samples.")
 @click.option(
-    "--stage", "hold", is_flag=True, help="Leave live where it is: nothing starts with this version yet."
+    "--allow-missing",
+    "despite_lacks",
+    is_flag=True,
+    help="Continue even if connections, secrets or workflows are missing.",
 )
-@click.option("--force", is_flag=True, help="Also if it breaks workflows or schedules that start it.")
+@click.option(
+    "--allow-failed-samples", "despite_samples", is_flag=True, help="Update even if a sample fails."
+)
+@click.option("--stage", "hold", is_flag=True, help="Register the new version without making it live.")
+@click.option(
+    "--force", is_flag=True, help="Update even if that breaks workflows or schedules that start it."
+)
 @yes_option
 @change_request_options
 @node_option
@@ -96,13 +115,20 @@ def update_command(
 
     If you and the template changed the same field, you choose which side wins. Use -p to change a parameter value.
     Without ID, lists the workflows that were created from templates and shows which can be updated.
+
+    \b
+    Examples:
+      thaiyyal-node templates update
+      thaiyyal-node templates update checkout --dry-run
     """
     if workflow_id is None:
         _list_origins(addresses, as_json=as_json)
         return
     origin = call_node(addresses, lambda client: client.templates.origin(workflow_id))
     if origin["state"] in ("withdrawn", "gone"):
-        raise exits.Stop(one_line(f"{workflow_id} is {state_text(origin)}; it stays as it is"), exits.REFUSED)
+        raise exits.Stop(
+            one_line(f"{workflow_id} is {state_text(origin)}; it was not changed"), exits.REFUSED
+        )
     template = fetch_template(addresses, full_name(origin["origin"]))
     interactive = can_prompt(yes=yes, as_json=as_json) and not dry_run
     options = UseOptions(addresses, interactive, add_packages, despite_lacks, runs_samples=True)
@@ -110,7 +136,9 @@ def update_command(
     request = TemplateUpdateOptions(
         parameters=read_answers(parameters_in(template), own),
         choices=_choices(mine, theirs),
-        results=read_object(results, "results are an object, by step").value if results else {},
+        results=read_object(results, "results must be an object with step ids as keys").value
+        if results
+        else {},
         hash=template["hash"],
     )
     update = _UpdateSession(options, workflow_id, template, request)
@@ -138,9 +166,11 @@ def update_command(
             print_json(update.plan)
         return
     if not yes and not interactive:
-        raise click.UsageError(f"Update {workflow_id}? Nobody is there to be asked: add --yes.")
+        raise click.UsageError(
+            f"Update {workflow_id}? There is no terminal to prompt on; add --yes to confirm."
+        )
     if interactive and not click.confirm(f"Update {workflow_id}?", err=True):
-        raise exits.Stop("nothing was done", exits.NOT_OK)
+        raise exits.Stop("cancelled; nothing was changed", exits.NOT_OK)
     update.set_up_requirements({name: text for name, text in typed.items() if name not in own})
     result = update.register(TemplateUpdateOptions(despite_samples=despite_samples, stage=hold, force=force))
     _print_result(result, as_json=as_json)
@@ -167,11 +197,11 @@ class _UpdateSession:
                 each["path"][8:] for each in refusal.problems if each["path"].startswith("answers.")
             ]:
                 refusal.what_to_do = (
-                    f"The new version does not take the answer of then: give -p {names[0]}=VALUE."
+                    f"The new version does not accept the previous value: pass -p {names[0]}=VALUE."
                 )
             elif refusal.code == "unsigned":
                 refusal.what_to_do = (
-                    "Write it with --output FILE, sign that, and register it with --signature."
+                    "Write it with --output FILE, sign the file, and register it with --signature."
                 )
             raise
 
@@ -188,7 +218,7 @@ class _UpdateSession:
             self.plan = self._call(TemplateUpdateOptions(dry_run=True))
         while conflict := next((each for each in self.plan["conflicts"] if not each["chosen"]), None):
             print_lines(_conflict_lines(conflict), err=True)
-            typed = click.prompt("  Which stays", type=click.Choice(["mine", "template"]), err=True)
+            typed = click.prompt("  Keep which version", type=click.Choice(["mine", "template"]), err=True)
             side: Side = "mine" if typed == "mine" else "template"
             self._request["choices"] = {**self._request["choices"], conflict["key"]: side}
             self.plan = self._call(TemplateUpdateOptions(dry_run=True))
@@ -197,7 +227,7 @@ class _UpdateSession:
         """Exit the command if answers or choices are missing, or if a sample fails."""
         plan, parameters = self.plan, parameters_in(self._template)
         lines = [
-            f"- an answer: {required_option_hint(each)}"
+            f"- a parameter: {required_option_hint(each)}"
             for each in parameters
             if each.name in plan["unanswered"]
         ]
@@ -207,11 +237,13 @@ class _UpdateSession:
             if not each["chosen"]
         ]
         if not despite_samples and not all(each["passed"] for each in plan["samples"]):
-            advice = "--results FILE says what your own steps give; if it is meant to differ, give --despite-samples"
+            advice = (
+                "mock your own steps with --results FILE, or add --allow-failed-samples if this is intended"
+            )
             lines.append(f"- to pass the samples: {advice}")
         if lines:
             raise exits.Stop(
-                "\n".join([f"{self._id} stays as it is. The update needs:", *lines]), exits.NOT_OK
+                "\n".join([f"{self._id} was not changed. The update needs:", *lines]), exits.NOT_OK
             )
 
     def set_up_requirements(self, typed: dict[str, str]) -> None:
@@ -233,7 +265,7 @@ class _UpdateSession:
         missing = self._call(TemplateUpdateOptions(dry_run=True))["lacks"]
         if missing and not options.despite_lacks:
             lines = [
-                f"{self._id} stays as it is. The new version lacks:",
+                f"{self._id} was not changed. The new version needs:",
                 *missing_requirement_lines(options.addresses, template, missing),
             ]
             raise exits.Stop("\n".join(lines), exits.NOT_OK)
@@ -251,13 +283,13 @@ def _warn_about_staged_version(addresses: list[str], id: str, live: int) -> None
         newest > live
         and not call_node(addresses, lambda client: client.get_workflow(f"{id}@{newest}")).turned_back
     ):
-        text = f"version {newest} is not live, and what it changes does not come along"
-        note(f"warning: {text}; to keep that, first: thaiyyal-node workflows release {id}@{newest}")
+        text = f"version {newest} is not live, so this update omits its changes"
+        note(f"warning: {text}; to include them, first run: thaiyyal-node workflows release {id}@{newest}")
 
 
 def _choices(mine: Sequence[str], theirs: Sequence[str]) -> dict[str, Side]:
     for key in set(mine) & set(theirs):
-        raise click.UsageError(f"{key} is given to --mine and to --template")
+        raise click.UsageError(f"{key} cannot be given to both --mine and --template")
     sides: dict[Side, Sequence[str]] = {"mine": mine, "template": theirs}
     return {"*" if key == "all" else key: side for side, keys in sides.items() for key in keys}
 
@@ -271,7 +303,7 @@ def _change_lines(plan: JsonObject, template: JsonObject) -> Iterator[str]:
     for each in plan["added"]:
         yield f"new parameter {each['name']}: {each['title']}{' (required)' * each['required']}"
     for name in plan["vanished"]:
-        yield f"the parameter {name} has gone; an answer to it counts as a change of yours"
+        yield f"the parameter {name} was removed; a value that you set for it counts as your own edit"
 
 
 def _change(change: JsonObject) -> DefinitionChange:
@@ -287,7 +319,11 @@ def _change(change: JsonObject) -> DefinitionChange:
 
 def _verdict_lines(plan: JsonObject) -> Iterator[str]:
     for each in plan["conflicts"]:
-        yield from [f"at {each['key']} stays: {each['chosen']}"] if each["chosen"] else _conflict_lines(each)
+        yield from (
+            [f"conflict {each['key']} resolved with: {each['chosen']}"]
+            if each["chosen"]
+            else _conflict_lines(each)
+        )
     for each in plan["samples"]:
         verdict = "passed" if each["passed"] else "fails"
         yield f"{'! ' * (not each['passed'])}sample {each['name']}: {verdict}{', ' * bool(each['why'])}{each['why']}"
@@ -309,12 +345,10 @@ def _write(path: Path, plan: JsonObject) -> None:
             del before["packages"]
             workflow = {key: value for key, value in workflow.items() if key != "packages"}
         if diff_definitions(before, written):
-            text = (
-                f"{path} is not what is registered as {plan['id']}: register it first, or name another file"
-            )
+            text = f"{path} differs from the registered workflow {plan['id']}: register it first, or name another file"
             raise exits.Stop(text, exits.NOT_OK)
     write_workflow(path, workflow)
-    note(one_line(f"{path} is written; register it: {register_line(path, plan['id'])}"))
+    note(one_line(f"wrote {path}; register it: {register_line(path, plan['id'])}"))
 
 
 def _print_result(result: JsonObject, *, as_json: bool) -> None:
@@ -324,14 +358,15 @@ def _print_result(result: JsonObject, *, as_json: bool) -> None:
     elif registered is not None:
         click.echo(f"{id} version {registered['version']}")
     if registered is None:
-        note(f"{id} is up to date: somebody has updated it meanwhile")
+        note(f"{id} is up to date: someone else has just updated it")
         return
     print_run_hint(registered, result["workflow"])
     if registered.get("live_version") == registered["version"]:
         note(f"undo it: thaiyyal-node workflows rollback {id} --from {registered['version']}")
     if result["schedule"]:
         note(
-            f"the template suggests another schedule; yours is not changed: {schedule_line(id, result['schedule'])}"
+            "the template suggests a different schedule; yours was not changed: "
+            f"{schedule_line(id, result['schedule'])}"
         )
 
 
@@ -340,7 +375,7 @@ def _list_origins(addresses: list[str], *, as_json: bool) -> None:
     if as_json:
         print_json({"workflows": found})
     elif not found:
-        note("no workflow is made from a template; find one: thaiyyal-node templates list")
+        note("no workflow was created from a template; find one: thaiyyal-node templates list")
     else:
         rows = [
             (
@@ -352,4 +387,4 @@ def _list_origins(addresses: list[str], *, as_json: bool) -> None:
             )
             for each in found
         ]
-        print_table(("WORKFLOW", "TEMPLATE", "VERSION", "STATE", "NOW"), rows, whole=("WORKFLOW",))
+        print_table(("WORKFLOW", "TEMPLATE", "VERSION", "STATE", "LATEST"), rows, whole=("WORKFLOW",))

@@ -50,25 +50,37 @@ class UseOptions:
 
 @click.command("use")
 @template_argument
-@click.option("--id", "workflow_id", help="Of the workflow.  [default: the template's name]")
+@click.option("--id", "workflow_id", help="The new workflow's id.  [default: the template's name]")
 @parameter_option
 @click.option(
     "--output",
+    "-o",
     metavar="FILE",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="Write the workflow there, for Git or to be signed; the cluster is not changed.",
+    help="Write the workflow to this file, for Git or signing, and do not change the cluster.",
 )
 @click.option(
     "--add-integrations",
     "add_packages",
     is_flag=True,
-    help="Add the packages that lack, without being asked.",
+    help="Add missing integrations without prompting.",
 )
-@click.option("--schedule/--no-schedule", default=None, help="Set up what the template suggests to start it.")
-@click.option("--replace", is_flag=True, help="Also if a workflow has this id, or the file is there.")
-@click.option("--despite-lacks", is_flag=True, help="Also while connections, secrets or workflows lack.")
-@click.option("--no-try", is_flag=True, help="Without a trial on its samples.")
-@click.option("--yes", "-y", is_flag=True, help="Ask nothing: as without a terminal.")
+@click.option(
+    "--schedule/--no-schedule",
+    default=None,
+    help="Create the schedule or trigger that the template suggests.",
+)
+@click.option(
+    "--replace", is_flag=True, help="Replace an existing workflow with this id, or an existing file."
+)
+@click.option(
+    "--allow-missing",
+    "despite_lacks",
+    is_flag=True,
+    help="Continue even if connections, secrets or workflows are missing.",
+)
+@click.option("--skip-tests", "no_try", is_flag=True, help="Do not run the template's samples.")
+@click.option("--yes", "-y", is_flag=True, help="Do not prompt, as if there were no terminal.")
 @change_request_options
 @node_option
 @json_option
@@ -91,9 +103,14 @@ def use_command(
     At a terminal, it prompts for parameters not given with -p and sets up missing requirements. Otherwise it lists what
     is missing and exits with status 1. Workflows that the template calls are created too; set their parameters with -p
     OTHER.NAME=VALUE.
+
+    \b
+    Examples:
+      thaiyyal-node templates use order --id checkout
+      thaiyyal-node templates use order -o workflows/order.json
     """
     if output is not None and output.exists() and not replace:
-        raise exits.Stop(f"{output} is there: give --replace, or another file", exits.USAGE)
+        raise exits.Stop(f"{output} already exists: add --replace, or choose another file", exits.USAGE)
     options = UseOptions(
         addresses, can_prompt(yes=yes, as_json=as_json), add_packages, despite_lacks, not no_try
     )
@@ -128,7 +145,7 @@ class TemplateWizard:
     ) -> None:
         if template["withdrawn"]:
             text = f"{short_name(template)} is withdrawn: {template['withdrawn']}"
-            raise exits.Stop(one_line(f"{text}. Take another: thaiyyal-node templates list"), exits.REFUSED)
+            raise exits.Stop(one_line(f"{text}. Choose another: thaiyyal-node templates list"), exits.REFUSED)
         self.id = id
         self._options, self._template, self._callers = options, template, callers
         self._parameters = parameters_in(template)
@@ -147,9 +164,9 @@ class TemplateWizard:
         self._check_complete(plan, [])
         self._run_samples()
         write_workflow(path, plan["workflow"])
-        note(one_line(f"{path} is written"))
+        note(one_line(f"wrote {path}"))
         if lines := missing_requirement_lines(self._options.addresses, self._template, plan["lacks"]):
-            note("\n".join(["in this cluster it lacks:", *lines]))
+            note("\n".join(["this cluster is missing:", *lines]))
         return plan
 
     def register(self, *, replace: bool = False) -> JsonObject:
@@ -202,18 +219,19 @@ class TemplateWizard:
         except ApiError as refusal:
             if refusal.code == "unsigned":
                 refusal.what_to_do = (
-                    "Write it with --output FILE, sign that, and register it with --signature."
+                    "Write it with --output FILE, sign the file, and register it with --signature."
                 )
             raise
 
     def _choose_id(self) -> None:
         if not self._options.interactive:
             raise exits.Stop(
-                f"a workflow {self.id} is registered. Give another --id, or --replace; to bring it up to its template: "
+                f"workflow {self.id} already exists. Choose another --id, or add --replace. "
+                "To update it from its template: "
                 f"thaiyyal-node templates update {self.id}",
                 exits.REFUSED,
             )
-        self.id = click.prompt(f"A workflow {self.id} is registered. Another id", err=True).strip()
+        self.id = click.prompt(f"Workflow {self.id} already exists. Enter another id", err=True).strip()
 
     def _prompt_for_parameters(self) -> None:
         if self._options.interactive:
@@ -227,7 +245,7 @@ class TemplateWizard:
         if not missing or self._options.despite_lacks:
             return True
         if self._options.interactive and not click.confirm(
-            "Register it all the same? It fails until then.", err=True
+            "Register it anyway? It will fail until these are set up.", err=True
         ):
             raise exits.Stop("nothing was registered", exits.NOT_OK)
         return self._options.interactive
@@ -239,11 +257,11 @@ class TemplateWizard:
     def _stop(self, missing: Sequence[JsonObject], unanswered: Sequence[str]) -> None:
         prefix = f"{self._template['name']}." * bool(self._callers)
         hints = [required_option_hint(each) for each in self._parameters if each.name in unanswered]
-        lines = [f"- an answer: {each.replace('-p ', f'-p {prefix}', 1)}" for each in hints]
+        lines = [f"- a parameter: {each.replace('-p ', f'-p {prefix}', 1)}" for each in hints]
         coming = ("workflow", "package") if self._options.add_packages and unanswered else ("workflow",)
         reported = [each for each in missing if each["kind"] not in coming] or missing
         lines += missing_requirement_lines(self._options.addresses, self._template, reported)
-        raise exits.Stop("\n".join([f"{self.id} is not made yet, as it lacks:", *lines]), exits.NOT_OK)
+        raise exits.Stop("\n".join([f"{self.id} was not created, because it needs:", *lines]), exits.NOT_OK)
 
     def _run_samples(self) -> None:
         """Run the template's samples.
@@ -259,19 +277,23 @@ class TemplateWizard:
             except ApiError as refusal:
                 if refusal.status not in (403, 409):  # no permission, or the cluster feature level is too low
                     raise
-                why = "only what is signed runs here" if refusal.code == "unsigned" else refusal.detail
-                note(one_line(f"it is not tried: {why}"))
+                why = (
+                    "this cluster runs only signed workflows"
+                    if refusal.code == "unsigned"
+                    else refusal.detail
+                )
+                note(one_line(f"the samples were not run: {why}"))
                 return
             code = (outcome["error"] or {}).get("code")
             is_by_answers = bool(self._answers) and code in (None, "sample_missing")
             for line in outcome_lines(outcome) if not outcome["passed"] else [f"sample {sample}: passed"]:
                 note(one_line(line))
             if not outcome["passed"] and is_by_answers:
-                note("  the sample is for the template's own values, not for your answers")
+                note("  the sample expects the template's default values, not yours")
             elif not outcome["passed"] and not (
-                self._options.interactive and click.confirm("Go on?", err=True)
+                self._options.interactive and click.confirm("Continue?", err=True)
             ):
-                raise exits.Stop("its trial has failed: correct the answers, or give --no-try", exits.NOT_OK)
+                raise exits.Stop("a sample failed: correct the parameters, or add --skip-tests", exits.NOT_OK)
 
 
 def called_templates(
@@ -321,13 +343,13 @@ def _offer_schedule(options: UseOptions, id: str, schedule: JsonObject, is_wante
     if is_wanted or should_prompt:  # show it in full, because `tell` starts another workflow
         note(one_line(f"the template suggests the schedule {json_text(schedule)}"))
     if should_prompt:
-        is_wanted = click.confirm("Have it started by that?", err=True)
+        is_wanted = click.confirm("Create this schedule?", err=True)
     if not is_wanted:
-        note(f"have it started: {schedule_line(id, schedule)}")
+        note(f"create its schedule: {schedule_line(id, schedule)}")
         return
     try:
         call_node(options.addresses, lambda client: client.schedules.put(id, schedule, if_revision=0))
     except ApiError:
-        note(f"{id} is registered, and its schedule is not made: {schedule_line(id, schedule)}")
+        note(f"{id} is registered, but its schedule was not created: {schedule_line(id, schedule)}")
         raise
-    note(f"its schedule is made: thaiyyal-node schedules show {id}")
+    note(f"created its schedule: thaiyyal-node schedules show {id}")

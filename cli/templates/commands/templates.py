@@ -1,4 +1,4 @@
-"""Search, try, use, update and publish workflow templates."""
+"""List, test, use, update and publish workflow templates."""
 
 from __future__ import annotations
 

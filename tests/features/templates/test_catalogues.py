@@ -62,6 +62,22 @@ def gallery(at: EmbeddedNode, catalogue: str) -> Any:
     return [at.request("GET", f"/v1/templates/{catalogue}/{each['name']}") for each in cards]
 
 
+def test_index_and_delete_print_json(served: EmbeddedNode, keeper: CatalogueFolder):
+    catalogues, folder = ("templates", "catalogues"), str(keeper.folder)
+    indexed = json.loads(run_cli(*catalogues, "index", folder, "--json").stdout)
+    assert indexed == {
+        "folder": folder,
+        "number": 2,
+        "templates": 2,
+        "expires_at": json.loads(keeper.files()["catalogue.json"])["expires"],
+        "signed": False,
+        "left_out": {},
+    }
+    assert run_cli(*catalogues, "create", "brief", folder, "--node", served.address).returncode == 0
+    deleted = run_cli(*catalogues, "delete", "brief", "--json", "--node", served.address)
+    assert json.loads(deleted.stdout) == {"deleted": "brief"}
+
+
 def test_ssh_keygen_verifies_a_catalogue_that_the_command_signed(keeper: CatalogueFolder, tmp_path: Path):
     done = run_cli(
         "catalogues", "seal", str(keeper.folder), "--sign", str(keeper.key.path), "--expires", "30d"
