@@ -48,7 +48,7 @@ def encrypt_bundle(content: bytes, recipients: Sequence[Any]) -> bytes:
     try:
         return bytes(pyrage.encrypt(content, list(recipients)))
     except pyrage.EncryptError as error:
-        raise exits.Stop(f"--for: it cannot be sealed for these keys: {error}", exits.USAGE) from None
+        raise exits.Stop(f"--for: cannot encrypt for these keys: {error}", exits.USAGE) from None
 
 
 def decrypt_bundle(content: bytes, identities: Sequence[str]) -> bytes:
@@ -61,25 +61,25 @@ def decrypt_bundle(content: bytes, identities: Sequence[str]) -> bytes:
     head = _head_of_armored(content) if is_armored else content[:_HEAD_BYTES_MAX]
     if b"\n-> scrypt " in head[:100]:
         raise BundleDecryptionError(
-            "it is sealed by a passphrase: open it with `age -d -o OPEN.tnx FILE` first"
+            "the bundle is encrypted with a passphrase: decrypt it with `age -d -o OPEN.tnx FILE` first"
         )
     if not identities:
-        raise BundleDecryptionError("it is sealed: give the file of your secret key, by --identity FILE")
+        raise BundleDecryptionError("the bundle is encrypted: give your private key with --identity FILE")
     if b"\n--- " not in head or head.partition(b"\n--- ")[0].count(b"\n-> ") > recipients_max + 1:
         raise BundleDecryptionError(
-            f"its seal is damaged, or is for more than {recipients_max} keys (recipients_max)"
+            f"the encryption header is damaged, or lists more than {recipients_max} keys (recipients_max)"
         )
-    pyrage = _pyrage("a sealed bundle")
+    pyrage = _pyrage("an encrypted bundle")
     keys = [key for path in identities for key in _secret_keys(path)]
     try:
         return bytes(pyrage.decrypt(content.rstrip() + b"\n" if is_armored else content, keys))
     except (pyrage.DecryptError, OSError) as error:
         if "No matching keys" in str(error):
             raise BundleDecryptionError(
-                "it is sealed for somebody else: no key of --identity opens it"
+                "the bundle is encrypted for someone else: no --identity key decrypts it"
             ) from None
         raise BundleDecryptionError(
-            "it is cut short or was changed since it was sealed: have it sent again"
+            "the bundle was truncated or modified after encryption: ask for a new copy"
         ) from None
 
 
@@ -110,33 +110,35 @@ def _public_keys(text: str) -> Iterator[tuple[str, str]]:
 def _recipient(key: str, where: str) -> Any:
     pyrage = _pyrage("--for")
     if _AGE_IDENTITY_PREFIX in key.upper() or "PRIVATE KEY" in key:
-        problem = "this is a secret key; give its public one, which `age-keygen -y` or `ssh-keygen -y` prints"
+        problem = (
+            "this is a private key; give its public key, which `age-keygen -y` or `ssh-keygen -y` prints"
+        )
         raise exits.Stop(f"{where}: {problem}", exits.USAGE)
     try:
         return (pyrage.ssh if key.startswith("ssh-") else pyrage.x25519).Recipient.from_str(key)
     except pyrage.RecipientError:
         if key.startswith(("age1", "ssh-ed25519 ", "ssh-rsa ")):
-            problem = f"{ascii(key[:24])[1:-1]}… is cut short or mistyped, or of a kind that needs a plugin"
+            problem = f"{ascii(key[:24])[1:-1]}… is truncated, mistyped, or of a type that needs a plugin"
         else:
-            problem = "this is no public key, and no file of such"
+            problem = "this is neither a public key nor a file of public keys"
         raise exits.Stop(f"{where}: {problem}; {_PUBLIC_KEY_HINT}", exits.USAGE) from None
 
 
 def _secret_keys(path: str) -> list[Any]:
     pyrage = _pyrage("--identity")
     if _AGE_IDENTITY_PREFIX in path.upper() or "PRIVATE KEY" in path:
-        raise exits.Stop("--identity takes the name of a file, and not the secret key itself", exits.USAGE)
+        raise exits.Stop("--identity takes a file name, not the private key itself", exits.USAGE)
     lines = list(_lines_of(path))
-    by_age = "open the bundle with `age -d -i KEY -o OPEN.tnx FILE` first"
+    by_age = "decrypt the bundle with `age -d -i KEY -o OPEN.tnx FILE` first"
     try:
         if lines and "PRIVATE KEY" in lines[0][1]:
             return [pyrage.ssh.Identity.from_buffer("".join(f"{line}\n" for _, line in lines).encode())]
         if keys := [line for _, line in lines if line.startswith(_AGE_IDENTITY_PREFIX)]:
             return [*map(pyrage.x25519.Identity.from_str, keys)]
     except pyrage.IdentityError:
-        problem = f"its key is damaged, has a passphrase or is of another kind; for these {by_age}"
+        problem = f"its key is damaged, has a passphrase or is of an unsupported type; {by_age}"
         raise exits.Stop(f"--identity {path}: {problem}", exits.USAGE) from None
-    problem = f"this file has no secret key, which is `{_AGE_IDENTITY_PREFIX}1…` or a private key of SSH"
+    problem = f"this file has no private key: expected `{_AGE_IDENTITY_PREFIX}1…` or an SSH private key"
     if any(line.startswith("AGE-PLUGIN-") for _, line in lines):
         problem = f"its key needs a plugin: {by_age}"
     raise exits.Stop(f"--identity {path}: {problem}", exits.USAGE)
@@ -145,7 +147,7 @@ def _secret_keys(path: str) -> list[Any]:
 def _lines_of(path: str) -> Iterator[tuple[int, str]]:
     content = read_bytes(path, _KEYS_BYTES_MAX)
     if is_age_encrypted(content):
-        raise exits.Stop(f"{path} is sealed itself: give what `age -d {path}` prints", exits.USAGE)
+        raise exits.Stop(f"{path} is itself encrypted: use the output of `age -d {path}`", exits.USAGE)
     for number, line in enumerate(text_of(path, content).splitlines(), 1):
         if (line := line.strip()) and not line.startswith("#"):
             yield number, line
@@ -156,5 +158,5 @@ def _pyrage(what: str) -> Any:
         import pyrage
     except ImportError:
         how = "thaiyyal-node self python -m pip install 'thaiyyal-node[debug]'"
-        raise exits.Stop(f"{what} needs the package pyrage: {how}", exits.USAGE) from None
+        raise exits.Stop(f"{what} needs the pyrage package: {how}", exits.USAGE) from None
     return pyrage

@@ -30,7 +30,7 @@ identity_option: Final = click.option(
     "identities",
     metavar="FILE",
     multiple=True,
-    help="The secret key, of age or SSH, that opens a sealed bundle.",
+    help="The age or SSH private key that decrypts a debug bundle.",
 )
 
 
@@ -67,7 +67,7 @@ def bundle_bytes(path: str, identities: Sequence[str] = ()) -> bytes:
 
     Raises `BundleOpenError`, or `Stop` for an invalid key file.
     """
-    too_big = BundleOpenError(path, f"a bundle has at most {file_bytes_max} bytes (file_bytes_max)")
+    too_big = BundleOpenError(path, f"a bundle can have at most {file_bytes_max} bytes (file_bytes_max)")
     read = io.BytesIO()
     try:
         with open(path, "rb") as file:
@@ -79,7 +79,7 @@ def bundle_bytes(path: str, identities: Sequence[str] = ()) -> bytes:
                     raise too_big
     except IsADirectoryError:
         raise BundleOpenError(
-            path, "this is a folder: give a .tnx file, or zip an unzipped one again", exits.USAGE
+            path, "this is a folder: give a .tnx file, or zip the folder again", exits.USAGE
         ) from None
     except (OSError, ValueError) as error:
         raise BundleOpenError(path, getattr(error, "strerror", None) or str(error), exits.USAGE) from None
@@ -99,12 +99,12 @@ def create_private_file(path: str, *, replaces: bool) -> Iterator[BinaryIO]:
     """
     target = Path(path)
     exists_error = exits.Stop(
-        f"{path} is there already: name another file, or replace it by --force", exits.USAGE
+        f"{path} already exists: choose another file, or add --force to replace it", exits.USAGE
     )
     if path.endswith("/") or target.is_dir():
         raise exits.Stop(f"{path} is a folder: name a file, such as {target / 'incident.tnx'}", exits.USAGE)
     if os.path.exists(path) and not target.is_file():
-        raise exits.Stop(f"{path} is no ordinary file: `--export -` writes to standard output", exits.USAGE)
+        raise exits.Stop(f"{path} is not a regular file: `--export -` writes to standard output", exits.USAGE)
     if os.path.lexists(path) and not replaces:
         raise exists_error
     try:

@@ -5,6 +5,12 @@ You can inspect the values at any event and see where they came from. On a termi
 one event and exits.
 
 --export saves the execution as a debug bundle. Give that FILE instead of an id to debug without a node.
+
+\b
+Examples:
+  thaiyyal-node debug inspect "$ID"
+  thaiyyal-node debug inspect "$ID" --at last --step charge
+  thaiyyal-node debug inspect "$ID" --export incident.tnx
 """
 
 from __future__ import annotations
@@ -38,32 +44,37 @@ def _event(context: click.Context, parameter: click.Parameter, text: str | None)
     if text is None or text == "last":
         return text
     if not (text.isascii() and text.isdigit() and len(text) < 10 and int(text) > 0):
-        raise click.BadParameter(f"{text!r} is no event: give its number in the history, from 1, or `last`")
+        raise click.BadParameter(
+            f"{text!r} is not an event: give its number in the history, starting at 1, or `last`"
+        )
     return int(text)
 
 
 @click.command("inspect", help=__doc__)
 @click.argument("execution_id", metavar="ID|FILE")
-@click.option("--at", metavar="EVENT|last", callback=_event, help="Show the state after this event, and end.")
-@iteration_option("Look into this round of loops, not into that of the event.")
-@click.option("--step", metavar="STEP", help="Show what this step got and gave, too.")
 @click.option(
-    "--export", metavar="FILE", help="Write the execution into a bundle, such as incident.tnx, and end."
+    "--at", metavar="EVENT|last", callback=_event, help="Show the state after this event, and exit."
+)
+@iteration_option("Inspect this loop iteration instead of the event's own.")
+@click.option("--step", metavar="STEP", help="Also show this step's input and result.")
+@click.option(
+    "--export", metavar="FILE", help="Save the execution as a debug bundle, such as incident.tnx, and exit."
 )
 @click.option(
     "--values",
     metavar="NAME",
     multiple=True,
-    help="Export this value as it is: node.price, inputs.total, or '*' for all. Others are stand-ins.",
+    help="Export this value unredacted: node.price, inputs.total, or '*' for all. "
+    "Other values are replaced with placeholders.",
 )
 @click.option(
     "--for",
     "keys",
     metavar="KEY",
     multiple=True,
-    help="Seal the export for this public key of age or SSH, or for those in a file.",
+    help="Encrypt the export for this age or SSH public key, or for the keys in this file.",
 )
-@click.option("--force", is_flag=True, help="Export over a file that is there.")
+@click.option("--force", is_flag=True, help="Overwrite an existing export file.")
 @identity_option
 @why_option
 @change_request_options
@@ -84,13 +95,13 @@ def inspect_command(
 ) -> None:
     is_file, has_position = is_bundle_path(execution_id), (at, path, step) != (None, None, None)
     if export is None and (values or keys or force):
-        raise click.UsageError("--values, --for and --force go with --export FILE")
+        raise click.UsageError("--values, --for and --force require --export FILE")
     if identities and not is_file:
-        raise click.UsageError("--identity opens a sealed file: name that in the place of the id")
+        raise click.UsageError("--identity decrypts a debug bundle: give a file instead of an id")
     if export is not None:
         if is_file or has_position or not export:
             raise click.UsageError(
-                "--export FILE takes a whole execution out of a cluster: give its id, without --at, --path or --step"
+                "--export FILE exports a whole execution from a cluster: give its id, without --at, --path or --step"
             )
         from cli.debugging.time_travel.bundle_export import export_to
 

@@ -27,10 +27,10 @@ def steps_at_breakpoints(execution: Execution) -> list[Step]:
 
 
 def breakpoint_pause_text(reason: Mapping[str, Any]) -> str:
-    """Format a `why` reason, such as `charge is held at a breakpoint, since 14:02, until 15:02`."""
+    """Format a `why` reason, such as `charge is paused at a breakpoint, since 14:02, until 15:02`."""
     step: str = reason["step"] + "".join(f"[{index}]" for index in reason["path"])
     times = [f", {word} {clock_text(reason[word])}" for word in ("since", "until") if reason[word]]
-    return f"{step} is held at a breakpoint{''.join(times)}"
+    return f"{step} is paused at a breakpoint{''.join(times)}"
 
 
 def clock_text(moment: str, now: datetime | None = None) -> str:

@@ -37,13 +37,23 @@ _id_argument = click.argument("breakpoint_id", metavar="ID")
 @command.command("create")
 @click.argument("workflow_id", metavar="WORKFLOW")
 @click.argument("step")
-@click.option("--when", metavar="EXPR", help="Only where this holds, as the step would see it.")
-@click.option("--for", "for_s", type=DurationParam(days_max=1), help="It ends after so long.  [default: 1h]")
 @click.option(
-    "--most",
+    "--when",
+    metavar="EXPR",
+    help="Pause only if this expression is true. It sees the same values as the step.",
+)
+@click.option(
+    "--for",
+    "for_s",
+    type=DurationParam(days_max=1),
+    help="How long until the breakpoint expires.  [default: 1h]",
+)
+@click.option(
+    "--max-paused",
+    "most",
     metavar="N",
     type=click.IntRange(1),
-    help="It holds so many at once; others pass.  [default: 10]",
+    help="Pause at most N executions at once. Others run past the breakpoint.  [default: 10]",
 )
 @why_option
 @change_request_options
@@ -58,11 +68,18 @@ def add_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Pause executions of a workflow before one of its steps."""
+    """Pause executions of a workflow before one of its steps.
+
+    \b
+    Examples:
+      thaiyyal-node debug breakpoints create order charge
+      thaiyyal-node debug breakpoints create order charge \\
+        --when 'input.total > 1000' --for 2h
+    """
     if "@" in workflow_id:
-        raise click.UsageError("a breakpoint is for all versions of a workflow: name it without @")
+        raise click.UsageError("a breakpoint applies to all versions of a workflow: give the id without @")
     if when is not None and not when.strip():
-        raise click.UsageError("--when is empty: leave it out to hold every execution")
+        raise click.UsageError("--when is empty: omit it to pause every execution")
     try:
         point = call_node(
             addresses,
@@ -76,16 +93,21 @@ def add_command(
         raise exits.Stop("\n".join(lines), exits.REFUSED) from None
     _print_breakpoint(point, as_json=as_json)
     if not as_json:
-        note(f"what it holds: thaiyyal-node debug breakpoints show {point.id}")
+        note(f"see the paused executions: thaiyyal-node debug breakpoints show {point.id}")
 
 
 @command.command("list")
-@click.option("--workflow", "workflow_id", metavar="ID", help="Only those of this workflow.")
+@click.option("--workflow", "workflow_id", metavar="ID", help="Only breakpoints of this workflow.")
 @why_option
 @node_option
 @json_option
 def list_command(workflow_id: str | None, addresses: list[str], as_json: bool) -> None:
-    """List active breakpoints."""
+    """List active breakpoints.
+
+    \b
+    Example:
+      thaiyyal-node debug breakpoints list --workflow order
+    """
     points = call_node(addresses, lambda client: client.breakpoints.list(workflow_id=workflow_id))
     if as_json:
         print_json({"breakpoints": [dict(point.raw) for point in points]})
@@ -93,7 +115,7 @@ def list_command(workflow_id: str | None, addresses: list[str], as_json: bool) -
         note("no breakpoints; set one: thaiyyal-node debug breakpoints create WORKFLOW STEP")
     else:
         print_table(
-            ("ID", "WORKFLOW", "STEP", "HOLDS", "UNTIL", "BY", "DETAIL"),
+            ("ID", "WORKFLOW", "STEP", "PAUSED", "UNTIL", "BY", "DETAIL"),
             [
                 (
                     point.id,
@@ -116,7 +138,12 @@ def list_command(workflow_id: str | None, addresses: list[str], as_json: bool) -
 @node_option
 @json_option
 def show_command(breakpoint_id: str, addresses: list[str], as_json: bool) -> None:
-    """Show a breakpoint and the executions paused at it."""
+    """Show a breakpoint and the executions paused at it.
+
+    \b
+    Example:
+      thaiyyal-node debug breakpoints show "$BREAKPOINT"
+    """
     point = call_node(addresses, lambda client: client.breakpoints.get(breakpoint_id))
     if as_json:
         print_json(dict(point.raw))
@@ -125,10 +152,14 @@ def show_command(breakpoint_id: str, addresses: list[str], as_json: bool) -> Non
         ("workflow", point.workflow_id),
         ("before", point.step),
         ("when", point.when or "always"),
-        *([("problem", f"{point.problem}; where it fails it holds nothing")] if point.problem else []),
+        *(
+            [("problem", f"{point.problem}; an execution is not paused if the condition fails")]
+            if point.problem
+            else []
+        ),
         ("set", clock_text(point.created_at) + (f" by {point.created_by}" if point.created_by else "")),
         ("until", clock_text(point.expires_at)),
-        ("holds", _occupancy_text(point)),
+        ("paused", _occupancy_text(point)),
     ]
     rows += [
         ("", f"{each.execution_id}  {format_step(each.step, each.path)}  since {clock_text(each.since)}")
@@ -138,21 +169,26 @@ def show_command(breakpoint_id: str, addresses: list[str], as_json: bool) -> Non
     for name, text in rows:
         click.echo(f"{name:<10}{escape_unprintable(text)}")
     if point.held:
-        note(f"look at one: thaiyyal-node debug inspect {point.held[0].execution_id}")
-        note(f"let it go on: thaiyyal-node debug breakpoints continue {point.held[0].execution_id}")
+        note(f"inspect one: thaiyyal-node debug inspect {point.held[0].execution_id}")
+        note(f"continue it: thaiyyal-node debug breakpoints continue {point.held[0].execution_id}")
 
 
 @command.command("extend")
 @_id_argument
 @click.option(
-    "--for", "for_s", type=DurationParam(days_max=1), required=True, help="It ends so long from now."
+    "--for", "for_s", type=DurationParam(days_max=1), required=True, help="The new expiry, counted from now."
 )
 @why_option
 @change_request_options
 @node_option
 @json_option
 def extend_command(breakpoint_id: str, for_s: float, addresses: list[str], as_json: bool) -> None:
-    """Extend a breakpoint, up to one day after it was set."""
+    """Extend a breakpoint, up to one day after it was set.
+
+    \b
+    Example:
+      thaiyyal-node debug breakpoints extend "$BREAKPOINT" --for 2h
+    """
     _print_breakpoint(
         call_node(addresses, lambda client: client.breakpoints.extend(breakpoint_id, for_s=for_s)),
         as_json=as_json,
@@ -165,27 +201,37 @@ def extend_command(breakpoint_id: str, for_s: float, addresses: list[str], as_js
 @node_option
 @json_option
 def remove_command(breakpoint_id: str, addresses: list[str], as_json: bool) -> None:
-    """Remove a breakpoint and resume the executions paused at it."""
+    """Delete a breakpoint and resume the executions paused at it.
+
+    \b
+    Example:
+      thaiyyal-node debug breakpoints delete "$BREAKPOINT"
+    """
     point = call_node(addresses, lambda client: client.breakpoints.remove(breakpoint_id))
     if as_json:
         print_json(dict(point.raw))
         return
     count = _paused_count(point)
     resumed_text = (
-        "it held nothing"
+        "no executions were paused at it"
         if not count
-        else "1 execution goes on"
+        else "1 execution continues"
         if count == 1
-        else f"{count} executions go on"
+        else f"{count} executions continue"
     )
-    note(f"the breakpoint {point.id} is removed; {resumed_text}")
+    note(f"breakpoint {point.id} is deleted; {resumed_text}")
 
 
 @command.command("continue")
 @click.argument("execution_id", metavar="EXECUTION")
 @click.argument("step", required=False)
-@iteration_option("Of a STEP inside loops: only this round.")
-@click.option("--input", "edited", metavar="JSON", help="What the step gets; @FILE, - for standard input.")
+@iteration_option("For a STEP inside loops, continue only this iteration.")
+@click.option(
+    "--input",
+    "edited",
+    metavar="JSON",
+    help="Replace the step's input with JSON, @FILE, or - for standard input.",
+)
 @yes_option
 @reason_option
 @by_option
@@ -206,9 +252,14 @@ def continue_command(
     """Resume one or all of the paused steps of an execution.
 
     With --input, a write gets a new idempotency key, so the command warns first if it may then take effect twice.
+
+    \b
+    Examples:
+      thaiyyal-node debug breakpoints continue "$ID"
+      thaiyyal-node debug breakpoints continue "$ID" charge --input @input.json
     """
     if path is not None and step is None:
-        raise click.UsageError("--path is that of a step: say which")
+        raise click.UsageError("--path needs a STEP")
     options: dict[str, Any] = {} if edited is None else {"input": json_value(edited, "--input")}
     if edited is not None:
         warn_first(addresses, partial(breakpoint_warning, execution_id, step, path), yes=yes)
@@ -228,7 +279,7 @@ def _print_breakpoint(point: Breakpoint, *, as_json: bool) -> None:
     when = f" when {point.when}" if point.when else ""
     click.echo(
         escape_unprintable(
-            f"{point.id} holds {point.workflow_id} before {point.step}{when}: "
+            f"{point.id} pauses {point.workflow_id} before {point.step}{when}: "
             f"at most {point.most} at once, until {clock_text(point.expires_at)}"
         )
     )
@@ -244,4 +295,4 @@ def _occupancy_text(point: Breakpoint) -> str:
 
 def _condition(point: Breakpoint) -> str:
     when = f"when {point.when}" if point.when else ""
-    return escape_unprintable(f"{when}; it has failed: {point.problem}" if point.problem else when)
+    return escape_unprintable(f"{when}; the condition failed: {point.problem}" if point.problem else when)

@@ -3,6 +3,10 @@
 The editor starts this command and communicates with it over standard input and output. `launch` replays an execution or
 a debug bundle, forwards and backwards. `attach` pauses running executions at breakpoints for the length of the session.
 See docs/guides/ide-debugging.md.
+
+\b
+Example:
+  thaiyyal-node debug dap --node http://127.0.0.1:7410
 """
 
 from __future__ import annotations
@@ -27,7 +31,8 @@ def command(addresses: list[str]) -> None:
 
     if sys.stdin.isatty():
         raise exits.Stop(
-            "an editor starts this (docs/guides/ide-debugging.md); on a terminal use `thaiyyal-node debug`",
+            "this command is for editors (docs/guides/ide-debugging.md); in a terminal, "
+            "use `thaiyyal-node debug inspect`",
             exits.USAGE,
         )
     # Reserve the original streams for the protocol, so that no other code can read from or write to them.

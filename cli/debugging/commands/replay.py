@@ -1,13 +1,15 @@
 """Test a change against recorded executions, without side effects.
 
 Steps that only compute run locally, with the current definition and code and no network. Steps that read, write or wait
-get their recorded results, as long as their requests are unchanged. A bundle from `debug inspect --export` needs no node.
-
-\b
-  thaiyyal-node debug replay --workflow order --last 1000 --with order.json
-  thaiyyal-node debug replay tests/*.tnx --with order.json --load mysteps
+get their recorded results, as long as their requests are unchanged. A bundle from `debug inspect --export` needs no
+node.
 
 The exit status is 1 if anything differs, a replay fails, or there is no execution to test the change on.
+
+\b
+Examples:
+  thaiyyal-node debug replay --workflow order --last 1000 --with order.json
+  thaiyyal-node debug replay tests/*.tnx --with order.json --load mysteps
 """
 
 from __future__ import annotations
@@ -36,28 +38,30 @@ PARENT = "debug"
     "definition",
     metavar="WORKFLOW.json",
     shell_complete=complete_file_path,
-    help="The changed workflow, JSON or YAML; without it, each runs as it was defined.",
+    help="The changed workflow, as JSON or YAML.  [default: each execution's own definition]",
 )
 @click.option(
     "--child",
     "children",
     metavar="[ID=]WORKFLOW.json",
     multiple=True,
-    help="A changed workflow that they start as a child.",
+    help="A changed child workflow. May be repeated.",
 )
-@click.option("--load", "modules", metavar="MODULE", multiple=True, help="Step types of your own.")
 @click.option(
-    "--answer",
+    "--load", "modules", metavar="MODULE", multiple=True, help="A Python module that defines your step types."
+)
+@click.option(
+    "--mock",
     "answers",
     metavar="STEP=VALUE|STEP=@FILE",
     multiple=True,
     callback=parse_pairs,
-    help="The result of a step that is new or asks otherwise; in one round 'risk[2]=VALUE'.",
+    help="The result of a step whose request is new or changed. For one iteration: 'risk[2]=VALUE'.",
 )
 @click.option(
     "--workflow",
     metavar="ID",
-    help="Executions of this workflow: order, order@4. By default that of --with.",
+    help="Replay executions of this workflow, such as order or order@4.  [default: the one in --with]",
 )
 @click.option(
     "--last",
@@ -66,15 +70,21 @@ PARENT = "debug"
     help=f"Replay the newest N finished executions.  [default: {DEFAULT_LAST}]",
 )
 @click.option(
-    "--status", metavar="STATUS", type=click.Choice(get_args(Status)), help="Only with this status."
+    "--status",
+    metavar="STATUS",
+    type=click.Choice(get_args(Status)),
+    help="Only executions with this status.",
 )
-@click.option("--tag", metavar="NAME=VALUE", help="Only with this tag.")
+@click.option("--tag", metavar="NAME=VALUE", help="Only executions with this tag.")
 @since_option
 @before_option
 @click.option("--unfinished", is_flag=True, help="Include unfinished executions, up to their current state.")
-@click.option("--test-runs", "trials", is_flag=True, help="Also trials.")
+@click.option("--test-runs", "trials", is_flag=True, help="Include test runs.")
 @click.option(
-    "--jobs", metavar="N", type=click.IntRange(1, 1024), help="Processes at most.  [default: one a core]"
+    "--jobs",
+    metavar="N",
+    type=click.IntRange(1, 1024),
+    help="Use at most N processes.  [default: one per core]",
 )
 @click.option(
     "--timeout",
@@ -82,7 +92,7 @@ PARENT = "debug"
     type=DurationParam(days_max=1),
     default=f"{replay_s_max:g}s",
     show_default=True,
-    help="For the replay of one execution.",
+    help="The time limit for replaying one execution.",
 )
 @click.option("--logs", is_flag=True, help="Show what Python steps print and log.")
 @identity_option

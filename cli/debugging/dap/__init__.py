@@ -1,4 +1,4 @@
-"""`thaiyyal-node debug dap`: a Debug Adapter Protocol server for stepping through executions (docs/guides/ide-debugging.md).
+"""`thaiyyal-node debug dap`: a Debug Adapter Protocol server for executions (docs/guides/ide-debugging.md).
 
 Start with `session.py`, which talks to the editor through `framing.py` and `editor.py`. The `launch` or `attach`
 request selects one of three modes:

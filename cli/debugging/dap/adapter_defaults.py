@@ -31,10 +31,12 @@ class AdapterDefaults:
         for name in sorted(request.raw_arguments.keys() - set(names)):
             if name == "token":
                 raise DapRequestError(
-                    "a configuration has no `token`: use `thaiyyal-node access login`, or THAIYYAL_API_TOKEN"
+                    "a configuration cannot contain `token`: use `thaiyyal-node access login`, or THAIYYAL_API_TOKEN"
                 )
             if near := get_close_matches(name[:100], names, n=1, cutoff=0.8):
-                raise DapRequestError(f"{request.command}: there is no `{name}`; did you mean `{near[0]}`?")
+                raise DapRequestError(
+                    f"{request.command}: unknown setting `{name}`; did you mean `{near[0]}`?"
+                )
         if config.cwd:
             os.chdir(path_of(config.cwd, self.folder))
         return config

@@ -70,13 +70,13 @@ class AttachMode:
         """Connect to the cluster and start polling its breakpoints."""
         config = self._defaults.configuration(request, a.AttachArguments)
         if not config.workflow:
-            raise DapRequestError("attach: give `workflow`, the file in which you set breakpoints")
+            raise DapRequestError("attach: set `workflow` to the file in which you set breakpoints")
         self._path = path_of(config.workflow)
         self._document = documents.from_file(self._editor, self._path)
         self._workflow_id = config.workflow_id or self._document.workflow_id
         if not self._workflow_id:
             raise DapRequestError(
-                f"{self._path.name} has no `workflow_id`: give `workflowId`, under which it is registered"
+                f"{self._path.name} has no `workflow_id`: set `workflowId` to its registered id"
             )
         client = self._client = self._defaults.client(config, _RETRY)
         self._leases = BreakpointLeases(client.breakpoints, self._workflow_id, config.most, time.monotonic)
@@ -86,14 +86,14 @@ class AttachMode:
             if error.code != "not_found":
                 raise
             raise DapRequestError(
-                f"{error.detail}: give `workflowId`, as `thaiyyal-node workflows list` has it"
+                f"{error.detail}: set `workflowId` to an id from `thaiyyal-node workflows list`"
             ) from None
         await client.breakpoints.list(workflow_id=self._workflow_id)
         self._watch_task = asyncio.create_task(self._watch(), name="dap-breakpoints")
         self._editor.event("capabilities", capabilities=_UNSUPPORTED)
         request.succeed()
         self._editor.write_console(
-            f"breakpoints in {self._path.name} hold live executions of {self._workflow_id} in the cluster"
+            f"breakpoints in {self._path.name} pause live executions of {self._workflow_id} in the cluster"
         )
         self._editor.event("initialized")
 
@@ -124,7 +124,7 @@ class AttachMode:
         if self._client is not None:
             if await self._leases.close():
                 self._editor.write_console(
-                    f"the cluster does not answer: the breakpoints end within {lease_s_max:.0f} s"
+                    f"the cluster is not responding: the breakpoints expire within {lease_s_max:.0f} s"
                 )
             await self._client.close()
 
@@ -133,7 +133,7 @@ class AttachMode:
     async def _set_breakpoints(self, request: DapRequest) -> None:
         arguments = request.arguments(a.SetBreakpointsArguments)
         if not arguments.source.path or not is_same_file(path_of(arguments.source.path), self._path):
-            other = {"verified": False, "message": f"this session holds steps of {self._path.name} only"}
+            other = {"verified": False, "message": f"this session pauses only steps of {self._path.name}"}
             request.succeed(breakpoints=[other] * len(arguments.requested))
             return
         try:
@@ -170,7 +170,7 @@ class AttachMode:
         )
 
     async def _set_filters(self, request: DapRequest) -> None:
-        none = {"verified": False, "message": "only a replay stops there"}
+        none = {"verified": False, "message": "this breakpoint works only in a replay"}
         request.succeed(breakpoints=[none] * len(request.arguments(a.SetFiltersArguments).filters))
 
     async def _configured(self, request: DapRequest) -> None:
@@ -189,11 +189,11 @@ class AttachMode:
                     if not failure:
                         failure = describe_error(error)
                         self._editor.write_console(
-                            f"the cluster is asked again and again: {failure}", "important"
+                            f"retrying the request to the cluster: {failure}", "important"
                         )
                 else:
                     if failure:
-                        self._editor.write_console("the cluster answers again")
+                        self._editor.write_console("the cluster is responding again")
                     failure = ""
                     if self._is_configured:
                         self._sync_threads(held)
@@ -207,7 +207,9 @@ class AttachMode:
         problems = {spec: lease.problem for spec, lease in self._leases.leases.items() if lease.problem}
         for (step, _), problem in problems.items() - self._problems.items():
             where = self._document.location(self._editor, step)
-            self._editor.write_console(f"the condition at {step} holds nothing: {problem}", **where)
+            self._editor.write_console(
+                f"the condition at {step} failed, so it does not pause: {problem}", **where
+            )
         self._problems = problems
 
     # ---- threads
@@ -219,7 +221,7 @@ class AttachMode:
                 lost = "" if paused.edited is None else ", without the input that was changed here"
                 if paused.change_request:
                     lost = f"; `thaiyyal-node approvals show {paused.change_request}` shows whether it was approved"
-                self._editor.write_console(f"{_name(paused)} is held no more{lost}")
+                self._editor.write_console(f"{_name(paused)} is no longer paused{lost}")
                 self._end(id)
         for each, by in held.items():
             id, paused = next(self._ids), PausedStepThread(self._client, each, self._workflow_id)
@@ -241,7 +243,7 @@ class AttachMode:
 
     def _paused_step(self, thread: int) -> PausedStepThread:
         if thread not in self._threads:
-            raise DapRequestError("that step is held no more")
+            raise DapRequestError("that step is no longer paused")
         return self._threads[thread]
 
     def _frame(self, id: int) -> tuple[PausedStepThread, LiveFrame]:
@@ -290,7 +292,7 @@ class AttachMode:
         arguments = request.arguments(a.EvaluateArguments)
         if not arguments.frame_id and len(self._threads) != 1:
             raise DapRequestError(
-                "choose a held step in the call stack" if self._threads else "no step is held"
+                "choose a paused step in the call stack" if self._threads else "no step is paused"
             )
         frame = arguments.frame_id or next(
             self._frames.id_for((id, paused.top)) for id, paused in self._threads.items()
@@ -338,7 +340,7 @@ class AttachMode:
                 if not given or error.status not in (409, 413, 422):
                     raise
                 paused.edited = None
-                request.fail(f"{describe_error(error)} It stays held, with the input that it had.")
+                request.fail(f"{describe_error(error)} The step stays paused, with its previous input.")
             else:
                 request.succeed(allThreadsContinued=False)
                 self._end(thread)

@@ -14,14 +14,14 @@ from node.features.debugging.replay.verdicts import FieldDifference, ReplayDiffe
 from node.language.values import from_json
 
 _KINDS: Final = {
-    "effect_in_pure_step": "is declared pure, and is not",
-    "not_repeatable": "gives something else for the same inputs",
-    "asks_otherwise": "would ask otherwise",
-    "asks_anew": "asks what the recording has no answer for",
-    "asks_no_more": "would not ask any more",
+    "effect_in_pure_step": "is declared pure but has a side effect",
+    "not_repeatable": "returns a different result for the same inputs",
+    "asks_otherwise": "would send a different request",
+    "asks_anew": "sends a request that has no recorded response",
+    "asks_no_more": "would no longer send its request",
     "signal_unread": "would leave a signal unread",
-    "other_result": "has another result",
-    "stand_ins_decide": "is decided by stand-ins",
+    "other_result": "has a different result",
+    "stand_ins_decide": "is inconclusive, because real values are missing",
 }
 _REQUEST_KINDS: Final = ("asks_otherwise", "asks_anew")
 
@@ -34,24 +34,24 @@ def report_start(editor: EditorConnection, launcher: ReplayLauncher, replay: Deb
         editor.write_console(f"edited since it was exported: {', '.join(bundle.edited)}", "important")
     if replay.verdict is None:
         editor.write_console(
-            f"{what}: its values are stand-ins, so it is stepped along its recording; nothing is replayed"
+            f"{what}: its values are placeholders, so the debugger follows the recording; nothing is replayed"
         )
         if launcher.file is not None or launcher.config.answers:
-            editor.write_console("`workflow` and `answers` change nothing in it", "important")
+            editor.write_console("`workflow` and `answers` have no effect on this bundle", "important")
         return
     against = "" if launcher.file is None else f" against {launcher.file[0].name}"
     how = "a network namespace" if launcher.isolation == "namespace" else "an audit hook"
     editor.write_console(
-        f"{what} is replayed{against}; nothing is sent (functions are kept from the network by {how})"
+        f"{what} is replayed{against}; nothing is sent ({how} blocks network access from functions)"
     )
     if replay.verdict.is_partial:
-        editor.write_console("it had not ended: it is replayed as far as it had come")
+        editor.write_console("the execution was unfinished, so it is replayed to the end of the recording")
     if replay.verdict.not_run:
         editor.write_console(
-            f"answered from the recording, as `load` has no code for them: {', '.join(replay.verdict.not_run)}"
+            f"using recorded results, because `load` has no code for these: {', '.join(replay.verdict.not_run)}"
         )
     if bundle.masked:
-        editor.write_console(f"masks stand for what you may not see: {', '.join(bundle.masked)}")
+        editor.write_console(f"masks replace values that you may not see: {', '.join(bundle.masked)}")
 
 
 def report_verdict(
@@ -62,9 +62,9 @@ def report_verdict(
     if verdict is None:
         return
     if not verdict.differences:
-        editor.write_console("the replay keeps to the record")
+        editor.write_console("the replay matches the recording")
     for number, each in enumerate(verdict.differences):
-        beginning = "the replay leaves the record at " if number == 0 else "then "
+        beginning = "the replay differs from the recording at " if number == 0 else "then "
         editor.write_console(f"{beginning}{difference_text(each, replay)}", **where(each))
     if verdict.differences_more:
         editor.write_console(f"and {verdict.differences_more} more differences")
@@ -80,7 +80,7 @@ def difference_text(difference: ReplayDifference, replay: DebuggedReplay) -> str
     text += f": {', '.join(details)}" if details else ""
     ends = (difference.execution, difference.step, difference.path) in replay.navigator.ended_branches
     return text + (
-        "; its branch ends there (`answers` gives it a result)"
+        "; its branch ends there (use `answers` to mock its result)"
         if ends and difference.kind in _REQUEST_KINDS
         else ""
     )

@@ -84,7 +84,7 @@ def run(argument: bytes, step_types: Mapping[str, StepType]) -> bytes:
         outcome = DebuggeeResult(problem=f"has failed: {error.text}")
     except _NoEditor:
         outcome = DebuggeeResult(
-            problem=f"has not run: the editor has begun no session for it in {connect_s_max:.0f} s"
+            problem=f"did not run: the editor did not start a session for it within {connect_s_max:.0f} s"
         )
     return msgspec.msgpack.encode(outcome)
 
@@ -103,20 +103,20 @@ def _entry(name: str) -> FunctionEntryPoint:
     declared = registered().get(name)
     if declared is None:
         return FunctionEntryPoint(
-            problem=f"no module has its type {name}: name one by `load` in the configuration"
+            problem=f"no module defines its type {name}: add one to `load` in the configuration"
         )
     if declared.effect != "pure":
         return FunctionEntryPoint(
             problem=f"it is declared `{declared.effect}`, and a replay calls only pure functions"
         )
     if find_spec("debugpy") is None:
-        return FunctionEntryPoint(problem="that takes debugpy: pip install 'thaiyyal-node[debug]'")
+        return FunctionEntryPoint(problem="this needs debugpy: pip install 'thaiyyal-node[debug]'")
     function: Any = inspect.unwrap(declared.function)
     while isinstance(function, functools.partial):
         function = inspect.unwrap(function.func)
     code = getattr(function, "__code__", None) or getattr(type(function).__call__, "__code__", None)
     if code is None or not os.path.isfile(code.co_filename):
-        return FunctionEntryPoint(problem="its function is in no file of Python")
+        return FunctionEntryPoint(problem="its function is not defined in a Python file")
     instructions = iter(dis.get_instructions(code))
     # earlier instructions belong to the `def` line
     next(each for each in instructions if each.opname == "RESUME")

@@ -39,7 +39,7 @@ class WorkflowDocument:
         """Return the step at a breakpoint's position. Raises `DapRequestError`."""
         step = self.lines.step_at(*editor.to_one_based(requested.line, requested.column))
         if step is None:
-            raise DapRequestError("there is no step in this line: click beside one of `nodes`")
+            raise DapRequestError("this line has no step: set the breakpoint on an entry of `nodes`")
         return step
 
     def position(self, editor: EditorConnection, step: str) -> dict[str, int]:
@@ -61,9 +61,7 @@ def from_file(editor: EditorConnection, path: Path) -> WorkflowDocument:
 def require_regular_file(path: Path) -> None:
     """Raise `DapRequestError` unless the path is a regular file. Reading a pipe or device might never end."""
     if not os.path.isfile(path):
-        raise DapRequestError(
-            f"{path}: {'that is no file' if os.path.exists(path) else 'there is no such file'}"
-        )
+        raise DapRequestError(f"{path}: {'not a file' if os.path.exists(path) else 'there is no such file'}")
 
 
 def from_payload(payload: bytes, name: str, reference: int) -> WorkflowDocument | None:

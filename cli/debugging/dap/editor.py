@@ -111,7 +111,7 @@ def path_of(text: str, folder: str = "") -> Path:
     except UnicodeEncodeError:
         is_path = False
     if not is_path:
-        raise DapRequestError(f"{text[:200]!r} is no name of a file")
+        raise DapRequestError(f"{text[:200]!r} is not a valid file name")
     return Path(os.path.abspath(os.path.join(folder, os.path.expanduser(text))))
 
 

@@ -26,9 +26,9 @@ def describe_error(error: Exception) -> str:
         case ApprovalRequired():
             return f"{error}; see `thaiyyal-node approvals list`"
         case Untrusted():
-            return f"{error}; name its CA by THAIYYAL_CA=FILE where the editor is started"
+            return f"{error}; set THAIYYAL_CA=FILE to its CA certificate in the editor's environment"
         case Unreachable():
-            return f"{error}; name a node by `node` in the configuration"
+            return f"{error}; set `node` in the configuration"
         case ClientError():
             return str(error)
         case OSError():
@@ -36,6 +36,6 @@ def describe_error(error: Exception) -> str:
         case RecursionError():
             return "a value is nested too deeply"
         case MemoryError():
-            return "there is not enough memory for it"
+            return "out of memory"
     traceback.print_exception(error)
-    return f"a fault of the adapter ({type(error).__name__}); its standard error has the place"
+    return f"internal error in the debug adapter ({type(error).__name__}); see its standard error for details"

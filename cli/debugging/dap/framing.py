@@ -46,9 +46,9 @@ def read_message(stream: IO[bytes]) -> Message | None:
     try:
         message = json.loads(content.decode())
     except (ValueError, RecursionError):
-        raise DapMessageInvalid("a message is no JSON in UTF-8") from None
+        raise DapMessageInvalid("a message is not valid UTF-8 JSON") from None
     if not isinstance(message, dict):
-        raise DapMessageInvalid("a message is no JSON object")
+        raise DapMessageInvalid("a message is not a JSON object")
     return message
 
 
@@ -98,26 +98,24 @@ def _read_header(stream: IO[bytes]) -> int | None:
         if byte != b"\n":
             line += byte
             if not _FIELD.startswith(line[: len(_FIELD)].lower().removesuffix(b"\r")):
-                raise DapStreamCorrupt(
-                    "a message of the Debug Adapter Protocol begins with `Content-Length: N`"
-                )
+                raise DapStreamCorrupt("a Debug Adapter Protocol message must start with `Content-Length: N`")
             continue
         name, _colon, value = line.partition(b":")
         if not line.strip() and length is not None:
             return length
         if line.strip() and not _colon:
-            raise DapStreamCorrupt("a line of a header is `Name: value`")
+            raise DapStreamCorrupt("a header line must be `Name: value`")
         if name.lower() == b"content-length":
             length = _number(value.strip())
         line = b""
     raise DapStreamCorrupt(
-        f"a header has at most {header_bytes_max} bytes (header_bytes_max), and a Content-Length"
+        f"a header must have at most {header_bytes_max} bytes (header_bytes_max), and a Content-Length"
     )
 
 
 def _number(digits: bytes) -> int:
     if not digits.isdigit():
-        raise DapStreamCorrupt("Content-Length is no number")
+        raise DapStreamCorrupt("Content-Length is not a number")
     if int(digits) > message_bytes_max:
-        raise DapStreamCorrupt(f"a message has at most {message_bytes_max} bytes (message_bytes_max)")
+        raise DapStreamCorrupt(f"a message can have at most {message_bytes_max} bytes (message_bytes_max)")
     return int(digits)

@@ -66,14 +66,14 @@ class ReplayInspection:
         """Return the next stop of a thread. Raises `DapRequestError`."""
         found = self.replay.navigator.threads(self.current).get(self._lanes.lookup(thread))
         if found is None:
-            raise DapRequestError(f"thread {thread} is not there at this place")
+            raise DapRequestError(f"thread {thread} does not exist at this point")
         return found
 
     def frame(self, id: int) -> tuple[DebugStop, DebugStop]:
         """Return a frame's stop and the innermost stop of its thread. Raises `DapRequestError`."""
         stop, top = map(self.replay.navigator.find, self._frames.lookup(id))
         if stop is None or top is None:
-            raise DapRequestError("the replay does not come to this step any more")
+            raise DapRequestError("the replay no longer reaches this step")
         return stop, top
 
     def inspector(self, frame: int) -> StopInspector:
@@ -163,7 +163,7 @@ class ReplayInspection:
     def _name(self, stop: DebugStop, inner: DebugStop | None) -> str:
         if stop.kind == "end":
             return "the end"
-        name = format_step(stop.step, stop.position.path) + (f" (try {stop.nth})" if stop.nth > 1 else "")
+        name = format_step(stop.step, stop.position.path) + (f" (attempt {stop.nth})" if stop.nth > 1 else "")
         if inner is None:
             return name
         if inner.execution == stop.execution:
@@ -175,7 +175,7 @@ def failure_text(stop: DebugStop) -> str:
     """Return a summary of a failure, without its error message."""
     if stop.ends_replay:
         return f"the branch ends at {format_step(stop.step, stop.position.path)}"
-    return f"{format_step(stop.step, stop.position.path)} has failed{'' if stop.is_final else ', and is tried again'}"
+    return f"{format_step(stop.step, stop.position.path)} has failed{'' if stop.is_final else ', and is retried'}"
 
 
 def _scopes(inspector: StopInspector) -> dict[str, Mapping[str, Value]]:

@@ -155,10 +155,12 @@ class LaunchMode:
             inspection.frame(parent.frame),
         )
         if variable.scope == RESULT_SCOPE:
-            raise DapRequestError("the value of an expression cannot be changed: change what it reads")
+            raise DapRequestError(
+                "the value of an expression cannot be changed: change the variables that it reads"
+            )
         if stop is not top:
             raise DapRequestError(
-                f"{stop.step} has begun: change it in the innermost frame, or step back to {stop.step}"
+                f"{stop.step} has already started: change it in the innermost frame, or step back to {stop.step}"
             )
         inspector = inspection.replay.inspector(stop)
         [value] = parse_literal(arguments.value) or [
@@ -175,7 +177,9 @@ class LaunchMode:
             found = replay.navigator.first_attempt(
                 *inspection.current.key[:3]
             ) or replay.navigator.first_attempt(*stop.key[:3])
-            self._stop(found or replay.navigator.stops[-1], "step", "the replay goes otherwise from here")
+            self._stop(
+                found or replay.navigator.stops[-1], "step", "the replay takes a different path from here"
+            )
             return
         inspection.move_to(same)
         if self._editor.capabilities.supports_invalidated_event:
@@ -186,7 +190,7 @@ class LaunchMode:
         replay = self._inspection.replay
         if replay.verdict is None:
             raise DapRequestError(
-                "a bundle with stand-ins is not replayed, so nothing can be changed: export it with values"
+                "a bundle with placeholders is not replayed, so nothing can be changed: export it with values"
             )
         # Drop any result that the function returned under the debugger, because it is based on the old values.
         others = [
@@ -196,7 +200,9 @@ class LaunchMode:
             or (each.what != "result" and (each.what, each.name) != (override.what, override.name))
         ]
         if len(others) >= overrides_max:
-            raise DapRequestError(f"at most {overrides_max} variables are changed (overrides_max): restart")
+            raise DapRequestError(
+                f"at most {overrides_max} variables can be changed (overrides_max): restart"
+            )
         return await self._launcher.replay([*others, override])
 
     # ---- where to stop
@@ -220,7 +226,9 @@ class LaunchMode:
             self._stop(stop, "breakpoint", hitBreakpointIds=hit)
             return True
         elif "differences" in self._filters and stop in self._differences:
-            self._stop(stop, "difference", f"the replay leaves the record at {self._differences[stop]}")
+            self._stop(
+                stop, "difference", f"the replay differs from the recording at {self._differences[stop]}"
+            )
             return True
         return False
 
@@ -230,14 +238,15 @@ class LaunchMode:
             return True
         try:
             value = self._inspection.replay.inspector(stop).value(entry.condition)
-            problem = "" if type(value) is bool else f"it gives {preview(value)}, not true or false"
+            problem = "" if type(value) is bool else f"it returns {preview(value)}, not true or false"
         except Exception as error:  # a bad expression or an inconsistent recording
             value, problem = False, describe_error(error)
         if problem and not entry.has_reported_error:
             entry.has_reported_error = True
             where = self._breakpoints.location(stop.definition.payload, stop.step)
             self._editor.write_console(
-                f"the condition at {format_step(stop.step, stop.position.path)} holds nothing: {problem}",
+                f"the condition at {format_step(stop.step, stop.position.path)} failed, "
+                f"so it does not pause: {problem}",
                 **where,
             )
         return value is True
@@ -363,18 +372,20 @@ class LaunchMode:
         Return the corresponding stop in the replay that is now current.
         """
         replay, step = self._inspection.replay, format_step(stop.step, stop.position.path)
-        self._editor.write_console(f"{step} gives {preview(codec.decode(value))}")
+        self._editor.write_console(f"{step} returns {preview(codec.decode(value))}")
         outputs = {} if stop.position.run is None else stop.position.run.result.outputs
         known = outputs.get(stop.order[1])
         if known is not None and codec.decode(known) == codec.decode(value):
             return stop
         if replay.verdict is None:
-            self._editor.write_console("the recording has another result, and is what is stepped along")
+            self._editor.write_console(
+                "the recording has a different result, and the debugger follows the recording"
+            )
             return stop
         changed = await self._replay_with(
             ValueOverride(stop.execution, stop.step, stop.position.path, "result", "", value)
         )
-        self._editor.write_console("that is not what it gave in the replay: it holds from here on")
+        self._editor.write_console("this differs from the replayed result, and is used from here on")
         self._show_replay(changed)
         same = (
             changed.navigator.find(stop.key)

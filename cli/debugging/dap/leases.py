@@ -90,11 +90,11 @@ class BreakpointLeases:
             elif lease.id and now < min(lease.extended_at + lease_s_max, lease.added_at + _DAY_S) - 1:
                 lease.id, lease.refusal, lease.is_given_up = (
                     "",
-                    "somebody has removed it in the cluster",
+                    "someone deleted this breakpoint in the cluster",
                     True,
                 )
             elif not lease.is_given_up:
-                lease.id, lease.refusal = "", "not yet: it has ended, and is added again"
+                lease.id, lease.refusal = "", "the breakpoint expired, and is being created again"
                 await self._add(spec, lease)
         return paused
 
@@ -131,7 +131,7 @@ class BreakpointLeases:
                 self._dropped.add(lease.id)
                 lease.id, lease.refusal, lease.is_given_up = (
                     "",
-                    f"it is not extended: {describe_error(error)}",
+                    f"the breakpoint could not be extended: {describe_error(error)}",
                     True,
                 )
         else:

@@ -121,12 +121,12 @@ class PausedStepThread:
         Raises `DapRequestError` or client errors.
         """
         if frame != self.top or variable.scope != STEP_SCOPE or variable.parts[0] != "input":
-            raise DapRequestError("of a live execution only the `input` of the held step can be changed")
+            raise DapRequestError("in a live execution, only the `input` of the paused step can be changed")
         given = parse_literal(text)
         uses_old_values = given is None or (variable.parts[1:] and self.edited is None)
         if uses_old_values and (await self._state_at(frame)).raw.get("masked"):
             raise DapRequestError(
-                "masks stand for a part of what you see, and would be sent: set `input` as a whole, in JSON"
+                "part of this value is masked, and the masks would be sent: set `input` as a whole, in JSON"
             )
         [value] = given or [await self.evaluate(frame, text)]
         self.edited = (with_part((await self.scopes(frame))[STEP_SCOPE]["input"], variable.parts[1:], value),)

@@ -51,7 +51,9 @@ class DebugpyRelay:
             self._socket.connect(function.socket)
             self._socket.settimeout(None)
         except (OSError, ValueError):
-            raise DapRequestError("the function waits no more: step into it again, from its replay") from None
+            raise DapRequestError(
+                "the function is no longer waiting: step into it again, from its replay"
+            ) from None
         listen(self._socket.makefile("rb"), self._on_message)
         options = {
             "adapterID": "debugpy",
@@ -89,7 +91,10 @@ class DebugpyRelay:
         arguments = request.arguments(SetBreakpointsArguments)
         path = arguments.source.path or ""
         if not path or path.lower().endswith(_WORKFLOW_SUFFIXES):
-            other = {"verified": False, "message": "it holds in the replay, not in a Python function"}
+            other = {
+                "verified": False,
+                "message": "this breakpoint applies in the replay, not in a Python function",
+            }
             request.succeed(breakpoints=[other] * len(arguments.requested))
             return
         if is_same_file(path_of(path), path_of(self._function.file)):
@@ -127,7 +132,9 @@ class DebugpyRelay:
             async with asyncio.timeout(answer_s_max):
                 response = await answer
         except TimeoutError:
-            raise DapRequestError(f"debugpy has not answered `{command}` in {answer_s_max:.0f} s") from None
+            raise DapRequestError(
+                f"debugpy did not respond to `{command}` within {answer_s_max:.0f} s"
+            ) from None
         if not response.get("success"):
             raise DapRequestError(f"debugpy: {response.get('message')}")
         return response.get("body") or {}

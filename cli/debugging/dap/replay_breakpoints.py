@@ -98,7 +98,7 @@ class ReplayBreakpoints:
                 path = path_of(arguments.source.path or "")
                 source_key = os.path.realpath(path)
                 if path.suffix in documents.PYTHON_SUFFIXES:
-                    raise DapRequestError("it holds when you step into the function")
+                    raise DapRequestError("this breakpoint applies when you step into the function")
                 if entries:
                     self._documents[source_key] = documents.from_file(self._editor, path)
             for entry in entries:
@@ -127,7 +127,7 @@ class ReplayBreakpoints:
     def served(self, reference: int) -> WorkflowDocument:
         """Return a served document. Raises `DapRequestError`."""
         if reference not in self._documents:
-            raise DapRequestError("this session has no such text")
+            raise DapRequestError("this session has no such source")
         return self._documents[reference]
 
     def _resolve(self, entry: ReplayBreakpoint, document: WorkflowDocument) -> None:
@@ -165,7 +165,7 @@ class ReplayBreakpoints:
             problem = "this workflow is not in the replay"
         if not problem and not any(entry.step in self._definitions[each].steps for each in payloads):
             problem = (
-                f"what is replayed has no step {entry.step!r}: name this file as `workflow`, and restart"
+                f"the replayed workflow has no step {entry.step!r}: set `workflow` to this file, and restart"
             )
         if problem:
             return {"id": entry.id, "verified": False, "message": problem, "line": entry.requested.line}

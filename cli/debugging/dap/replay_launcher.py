@@ -121,9 +121,7 @@ class ReplayLauncher:
 async def load_bundle(config: LaunchArguments, connect: Callable[[], Client]) -> tuple[bytes, DebugBundle]:
     """Return the configured bundle, both packed and parsed. Raises `DapRequestError`, or client and file errors."""
     if bool(config.execution) == bool(config.bundle):
-        raise DapRequestError(
-            "launch: give either `execution`, the id of one in a cluster, or `bundle`, a file"
-        )
+        raise DapRequestError("launch: set either `execution` (an id in a cluster) or `bundle` (a file)")
     if config.bundle:
         paths = [path_of(each) for each in (config.bundle, *as_list(config.identity))]
         for path in paths:
@@ -149,7 +147,7 @@ def output_forwarder(editor: EditorConnection) -> Callable[[str], None]:
             left -= len(text)
             if left <= 0:
                 editor.write_console(
-                    f"\nmore than {printed_chars_max} characters are printed: the rest is left out"
+                    f"\nmore than {printed_chars_max} characters were printed: the rest is omitted"
                 )
 
     return show

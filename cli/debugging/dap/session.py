@@ -24,15 +24,19 @@ FILTERS: Final = [
     {
         "filter": "failed",
         "label": "Failed steps",
-        "description": "For good; also where a branch ends.",
+        "description": "Stop when a step fails permanently, or a branch cannot continue.",
         "default": True,
     },
-    {"filter": "tries", "label": "Failed tries", "description": "Also when the step is tried again."},
-    {"filter": "differences", "label": "Differences", "description": "Before a step that leaves the record."},
+    {"filter": "tries", "label": "Failed attempts", "description": "Stop even if the step is retried."},
+    {
+        "filter": "differences",
+        "label": "Differences",
+        "description": "Stop before a step that differs from the recording.",
+    },
     {
         "filter": "end",
-        "label": "The end",
-        "description": "To look at the results, and to go back from there.",
+        "label": "End of execution",
+        "description": "Stop at the end, to inspect the results or step back.",
     },
 ]
 CAPABILITIES: Final = {
@@ -99,16 +103,14 @@ class DapSession:
         elif type(arrival.get("seq")) is int and isinstance(arrival.get("command"), str):
             self._enqueue(DapRequest(self._editor, arrival))
         else:
-            self._editor.write_console(
-                "a request has a number as its `seq`, and a text as its `command`", "stderr"
-            )
+            self._editor.write_console("a request needs a numeric `seq` and a string `command`", "stderr")
 
     def _enqueue(self, request: DapRequest) -> None:
         if request.command == "disconnect":
             self._disconnect_request = request
             self._closing.set()
         elif self._waiting.qsize() >= requests_max:
-            request.fail(f"{requests_max} requests wait for their turn (requests_max)")
+            request.fail(f"{requests_max} requests are already queued (requests_max)")
         else:
             if request.command == "pause" and self._mode is not None:
                 self._mode.interrupt()
@@ -120,7 +122,7 @@ class DapSession:
             try:
                 await self._handle(request)
             except asyncio.CancelledError:
-                request.fail("the session ends")
+                request.fail("the session is ending")
                 raise
             except Exception as error:
                 request.fail(describe_error(error))
@@ -137,15 +139,15 @@ class DapSession:
             request.succeed()
             self._editor.event("terminated")
         elif self._mode is None:
-            raise DapRequestError(f"`{request.command[:100]}` comes after `launch` or `attach`")
+            raise DapRequestError(f"`{request.command[:100]}` must come after `launch` or `attach`")
         elif (handler := self._mode.handler(request.command)) is None:
-            raise DapRequestError(f"this session does not do `{request.command[:100]}`")
+            raise DapRequestError(f"this session does not support `{request.command[:100]}`")
         else:
             await handler(request)
 
     async def _start_mode(self, request: DapRequest) -> None:
         if self._mode is not None:
-            raise DapRequestError("this session has begun already")
+            raise DapRequestError("this session has already started")
         mode = self._mode_of(request)
         try:
             await mode.start(request)

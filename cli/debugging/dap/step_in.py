@@ -33,7 +33,7 @@ def function_of(replay: DebuggedReplay, stop: DebugStop) -> str | None:
     if plan is None or step is None or stop.kind != "before":
         return None
     if plan.definition.package_of(step.step):
-        raise DapRequestError("it is of a package, and those run only on a node")
+        raise DapRequestError("it belongs to an integration, which runs only on a node")
     return python_name(step.step, plan.level) or None
 
 
@@ -50,7 +50,7 @@ async def step_into(
     if not editor.capabilities.supports_start_debugging_request:
         raise DapRequestError("this editor cannot start a session for the function (`startDebugging`)")
     if stop.position.run is None:
-        raise DapRequestError("the replay does not come to run it")
+        raise DapRequestError("the replay does not reach it")
     with _listening() as (listener, path):
         try:
             runner = await ReplayRunner.start(
@@ -74,7 +74,7 @@ async def step_into(
             }
             return await _run(editor, runner, call, configuration)
         except RunnerFailed as error:
-            return DebuggeeResult(problem=f"has not come to its end: {error}")
+            return DebuggeeResult(problem=f"did not finish: {error}")
         finally:
             runner.kill()
 
@@ -94,7 +94,8 @@ async def _run(
         await asyncio.wait((start_request, running), return_when=asyncio.FIRST_COMPLETED)
         if not running.done() and not start_request.result().get("success"):
             raise DapRequestError(
-                f"the editor starts no session for it: {start_request.result().get('message') or 'it refuses'}"
+                "the editor did not start a session for it: "
+                f"{start_request.result().get('message') or 'request refused'}"
             )
         return msgspec.msgpack.decode(await running, type=DebuggeeResult)
     finally:

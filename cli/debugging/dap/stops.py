@@ -216,8 +216,8 @@ class _StopSequencer:
         for stop in execution.stops.get(round, ()):
             if len(self.stops) >= stops_max or depth > depth_max:
                 raise TooLarge(
-                    f"an editor steps through {stops_max} steps (stops_max), {depth_max} deep (depth_max); this"
-                    " execution has more: use `thaiyyal-node debug`"
+                    f"an editor can step through {stops_max} steps (stops_max), {depth_max} deep (depth_max); this"
+                    " execution has more: use `thaiyyal-node debug inspect`"
                 )
             before = [latest[stop.step]] if stop.step in latest else list(self._predecessors(stop, latest))
             free = [each for each in before if tails[each.lane] is each]

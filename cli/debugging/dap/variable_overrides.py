@@ -15,7 +15,7 @@ def override_of(inspector: StopInspector, variable: VariablePath, value: Value) 
     """Return the override that sets the variable to `value` from this stop on. Raises `DapRequestError`."""
     stop, name = inspector.stop, str(variable.parts[0])
     if stop.kind == "end":
-        raise DapRequestError("no step follows that could see it: step back first")
+        raise DapRequestError("no later step could read this value: step back first")
 
     def override(what: str, name: str, whole: Value) -> ValueOverride:
         try:
@@ -28,7 +28,7 @@ def override_of(inspector: StopInspector, variable: VariablePath, value: Value) 
         return override(variable.scope, name, inspector.named_scopes()[variable.scope][name])
     if variable.scope != STEP_SCOPE or name == "index":
         raise DapRequestError(
-            "what can be changed: `input`, `item`, and what is in `node`, `inputs` and `variables`"
+            "you can change only `input`, `item`, and the fields of `node`, `inputs` and `variables`"
         )
     source = ITEM if name == "item" else inspector.sources(stop.position)[0]
     return override(*(("item", "") if source == ITEM else ("node", source)), inspector.step_scope()[name])

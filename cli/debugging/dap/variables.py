@@ -78,7 +78,7 @@ class IdRegistry(Generic[K]):
     def lookup(self, id: int) -> K:
         """Return the item with this ID. Raises `DapRequestError`."""
         if id not in self._items:
-            raise DapRequestError(f"there is no {self._what} {id}, or not any more")
+            raise DapRequestError(f"{self._what} {id} does not exist, or has expired")
         return self._items[id]
 
     def clear(self) -> None:
@@ -123,7 +123,7 @@ class VariablePresenter:
         if context in ("clipboard", "variables") or (context == "repl" and type(value) is str):
             if not is_within_size(value, SHOWN_PARTS_MAX):
                 raise DapRequestError(
-                    f"it has {SHOWN_PARTS_MAX} fields and elements or more; ask for a part of it"
+                    f"the value has {SHOWN_PARTS_MAX} or more fields and elements; request only part of it"
                 )
             whole = json.dumps(to_json_data(value), ensure_ascii=False, indent=2)
             shown = "\n".join(map(escape_unprintable, whole.split("\n")))
@@ -145,7 +145,7 @@ class VariablePresenter:
             for part in parts
         ]
         if end > start + variables_max:
-            more = f"{end - start - variables_max} more: ask for them by an expression"
+            more = f"{end - start - variables_max} more: use an expression to see them"
             found.append({"name": "…", "value": more, "variablesReference": 0})
         return found
 
@@ -156,7 +156,7 @@ def value_at_path(value: Value, parts: tuple[Part, ...]) -> Value:
         inner = _unwrap(value)
         is_in_list = isinstance(inner, list) and isinstance(part, int) and part < len(inner)
         if not is_in_list and not (isinstance(inner, Mapping) and part in inner):
-            raise DapRequestError(f"there is no {_name(part)} any more")
+            raise DapRequestError(f"{_name(part)} no longer exists")
         value = inner[part]
     return value
 

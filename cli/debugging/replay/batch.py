@@ -122,20 +122,21 @@ class _Run:
             if left_out := "; ".join(left_out_lines(self.tally)):
                 return f"nothing was replayed: {left_out}"
             of = f" of {self._workflow}" if self._workflow else ""
-            return (
-                f"nothing was replayed: no execution{of} matches (see --workflow, --unfinished and --test-runs)"
-            )
+            return f"nothing was replayed: no execution{of} matches (see --workflow, --unfinished and --test-runs)"
         if not self.tally.replayed:
             return "nothing was replayed"
         for key, (path, workflow_id) in self._replacements.items():
             if key not in self.tally.changed and self.tally.is_all_same:
                 option = "--child ID=FILE" if key else "--workflow ID"
-                return f"{path} was not tried: none of them has run {workflow_id}; {option} says what it stands for"
+                return (
+                    f"{path} was not tested: no execution ran {workflow_id}; "
+                    f"use {option} to name the workflow that it replaces"
+                )
         return ""
 
     def unused_answers(self) -> list[str]:
         unused = {answer.step for answer in self._answers} - self.tally.answered
-        return [f"--answer {step} was not used: no such step lacked one" for step in sorted(unused)]
+        return [f"--mock {step} was not used: no such step needed a result" for step in sorted(unused)]
 
     async def _validate_change(self) -> tuple[ReplayParameters, str | None]:
         """Validate the change before fetching anything. Return the parameters and the workflow to list."""

@@ -54,16 +54,20 @@ class ReplayOptions:
         if self.workflow is not None and (self.definition is None or "@" in self.workflow):
             filters.append("--workflow")  # otherwise it names the workflow that --with replaces
         if self.targets and filters:
-            raise click.UsageError(f"{filters[0]} chooses executions: leave it out, or the ids and files")
+            raise click.UsageError(
+                f"{filters[0]} selects executions, so it cannot be combined with ids or files"
+            )
         if not self.targets and not filters and self.definition is None:
-            raise click.UsageError("name executions: by ID, by FILE.tnx, or by --workflow ID --last N")
+            raise click.UsageError("select executions with an ID, a FILE.tnx, or --workflow ID --last N")
         if self.workflow == "" or "" in self.targets:
             raise click.UsageError("an id is empty")
         if self.tag is not None and not all(self.tag.partition("=")[:2]):
             raise click.BadParameter(f"{self.tag!r} is not NAME=VALUE", param_hint="--tag")
         for target in self.targets:
             if target.lower().endswith((".json", ".yaml", ".yml")):
-                raise click.UsageError(f"a workflow is given by --with {escape_unprintable(target)}")
+                raise click.UsageError(
+                    f"to replay against a workflow file, use --with {escape_unprintable(target)}"
+                )
 
 
 class ChangedWorkflowFile(NamedTuple):
@@ -116,5 +120,5 @@ def parse_mock_responses(pairs: Mapping[str, Any] | None) -> tuple[MockResponse,
         try:
             answers.append(MockResponse(named.step, codec.encode(from_json(value)), named.path or None))
         except (ValueError, OverflowError, RecursionError) as error:
-            raise click.BadParameter(f"{name!r} is no value: {error}", param_hint="--answer") from None
+            raise click.BadParameter(f"{name!r} has an invalid value: {error}", param_hint="--mock") from None
     return tuple(sorted(answers, key=lambda answer: answer.path is None))

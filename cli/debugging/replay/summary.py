@@ -19,24 +19,24 @@ from node.features.debugging.replay.verdicts import (
 )
 
 LABELS: Final[dict[VerdictOutcome, str]] = {
-    "same": "the same",
-    "other_result": "another result",
-    "asks_otherwise": "would ask otherwise",
+    "same": "same",
+    "other_result": "different result",
+    "asks_otherwise": "different request",
     "not_repeatable": "not repeatable",
     "effect_in_pure_step": "effect_in_pure_step",
-    "stand_ins_decide": "stand-ins decide",
+    "stand_ins_decide": "inconclusive",
     "not_recorded": "not recorded",
     "not_replayed": "not replayed",
 }
 _ISOLATIONS: Final[dict[Isolation, str]] = {
-    "namespace": "steps ran without a network, in a namespace of their own",
-    "audit_hook": "the kernel refuses a network namespace: an audit hook denied connections and child processes",
+    "namespace": "steps ran in a separate network namespace, without network access",
+    "audit_hook": "network namespaces are unavailable, so an audit hook blocked connections and child processes",
 }
 _KINDS: Final = {
-    "asks_otherwise": "asks otherwise",
-    "asks_anew": "the recording has no answer for it",
+    "asks_otherwise": "sends a different request",
+    "asks_anew": "its request has no recorded response",
     "asks_no_more": "would not run",
-    "signal_unread": "nobody waits for its signal",
+    "signal_unread": "no step waits for its signal",
 }
 _VALUE_WIDTH: Final = 30
 _ONE_VALUE_WIDTH: Final = 60
@@ -81,7 +81,7 @@ def _heading(tally: ReplayTally, against: Sequence[str]) -> str:
 def _reason(group: ReplayOutcomeGroup, *, is_alone: bool) -> str:
     difference = group.difference
     if group.is_rest:
-        return "otherwise; --json has each"
+        return "other causes; --json lists each one"
     if difference is None:
         return _truncate(group.why)
     is_own = is_alone and difference.workflow_id == group.workflow_id
@@ -123,18 +123,21 @@ def _remarks(tally: ReplayTally) -> Iterator[str]:
     if tally.renamed:
         yield f"renamed: {abbreviate_list(f'{old} → {new}' for old, new in sorted(tally.renamed))}"
     if tally.answered:
-        yield f"answered by --answer: {abbreviate_list(sorted(tally.answered))}"
+        yield f"mocked with --mock: {abbreviate_list(sorted(tally.answered))}"
     if tally.not_run:
         yield (
-            "not run, but answered from the recording (is a --load missing?): "
+            "recorded results were used instead of running these (is a --load missing?): "
             f"{abbreviate_list(sorted(tally.not_run))}"
         )
     if tally.partial:
-        yield f"{tally.partial:,} had not ended, and went as far as recorded"
+        yield f"{tally.partial:,} unfinished: replayed to the end of the recording"
     if tally.with_placeholders:
-        yield f"{tally.with_placeholders:,} with stand-ins for values: `debug inspect --export` takes real ones with --values"
+        yield (
+            f"{tally.with_placeholders:,} with placeholder values: "
+            "`debug inspect --export` includes real ones with --values"
+        )
     if tally.masks:
-        yield f"masks stood for values that were not shown: {abbreviate_list(sorted(tally.masks))}"
+        yield f"masks replaced values that you may not see: {abbreviate_list(sorted(tally.masks))}"
 
 
 def _step_text(difference: ReplayDifference, *, is_own: bool) -> str:

@@ -119,7 +119,7 @@ class BundleClient:
             except BaseException as error:
                 self.close()
                 if isinstance(error, UnicodeEncodeError):
-                    error = ExpressionInvalid("it is no text in UTF-8")
+                    error = ExpressionInvalid("the expression is not valid UTF-8")
                 if isinstance(error, ThaiyyalError):
                     raise _api_error(problem_of(error)) from None
                 raise

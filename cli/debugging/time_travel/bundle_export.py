@@ -30,7 +30,9 @@ def export_to(
     The keys and the file are checked first, because the node records every export request in the audit log.
     """
     if path == "-" and (as_json or sys.stdout.isatty()):
-        raise exits.Stop("`--export -` is for a pipe, and goes without --json: name a file", exits.USAGE)
+        raise exits.Stop(
+            "`--export -` needs a pipe, and cannot be combined with --json: name a file", exits.USAGE
+        )
     recipients = parse_recipients(keys)
     with (
         contextlib.nullcontext(sys.stdout.buffer)
@@ -43,7 +45,7 @@ def export_to(
         try:
             bundle = unpack_bundle(data)
         except BundleInvalid as error:
-            problem = f"the node's bundle is not written, as it cannot be opened here: {error.message}"
+            problem = f"the bundle was not saved, because it cannot be opened here: {error.message}"
             raise exits.Stop(problem, exits.NOT_OK) from None
         content = encrypt_bundle(data, recipients) if recipients else data
         file.write(content)

@@ -21,12 +21,10 @@ def export_summary_line(path: str, bundle: DebugBundle, *, size: int, keys: int)
     )
     if children:
         name += f" with {children:,} child{'' if children == 1 else 'ren'}"
-    values = f"all values and error texts{' and logs' if bundle.logs else ''} as they are"
+    values = f"all values and error messages{' and logs' if bundle.logs else ''}, unredacted"
     if bundle.has_placeholders:
-        values = (
-            f"stand-ins for all values{_exceptions_text(bundle.values, whole=True)}, no error texts or logs"
-        )
-    encryption = f"sealed for {keys} key{'' if keys == 1 else 's'}" if keys else "not sealed"
+        values = f"placeholders for all values{_exceptions_text(bundle.values, whole=True)}, no error messages or logs"
+    encryption = f"encrypted for {keys} key{'' if keys == 1 else 's'}" if keys else "not encrypted"
     return escape_unprintable(
         f"{path} ({size_text(size)}, {encryption}): {name}; the whole definition; {values}"
     )
@@ -49,11 +47,15 @@ def export_summary_json(path: str, bundle: DebugBundle, *, size: int, keys: int)
 
 def omission_lines(bundle: DebugBundle) -> list[str]:
     """List the children and values that the exporting user could not include."""
-    lines = [f"child {id} is not in it: {why}" for id, why in list(bundle.left_out.items())[:_left_out_max]]
+    lines = [
+        f"child {id} is not included: {why}" for id, why in list(bundle.left_out.items())[:_left_out_max]
+    ]
     if len(bundle.left_out) > _left_out_max:
-        lines.append(f"nor are {len(bundle.left_out) - _left_out_max:,} more children")
+        lines.append(f"{len(bundle.left_out) - _left_out_max:,} more children are not included")
     if bundle.masked:
-        lines.append(f"it has {abbreviate_list(bundle.masked)} in place of values that its maker may not see")
+        lines.append(
+            f"the bundle has {abbreviate_list(bundle.masked)} in place of values that its exporter may not see"
+        )
     return [escape_unprintable(line[:500]) for line in lines]
 
 
@@ -62,14 +64,14 @@ def bundle_notice_lines(path: str, bundle: DebugBundle) -> list[str]:
     lines = [f"{path}: execution {bundle.id}, exported at {time_text(bundle.made_at)} by {bundle.version}"]
     if bundle.has_placeholders:
         lines.append(
-            f"its values are stand-ins{_exceptions_text(bundle.values, whole=False)}: steps and branches are "
-            "the real ones, what expressions give is not"
+            f"all values are placeholders{_exceptions_text(bundle.values, whole=False)}: steps and branches are "
+            "real, but the results of expressions are not"
         )
     if bundle.edited:
-        lines.append(f"somebody has changed {abbreviate_list(bundle.edited)} in it since")
+        lines.append(f"edited since the export: {abbreviate_list(bundle.edited)}")
     return [*map(escape_unprintable, lines), *omission_lines(bundle)]
 
 
 def _exceptions_text(values: tuple[str, ...], *, whole: bool) -> str:
     assert ALL_VALUES not in values
-    return f" but {', '.join(values) if whole else abbreviate_list(values)}" if values else ""
+    return f" except {', '.join(values) if whole else abbreviate_list(values)}" if values else ""

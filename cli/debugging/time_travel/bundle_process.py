@@ -57,7 +57,7 @@ class BundleProcess:
                 if self._pid == 0:
                     _serve(theirs, _TimeLimitedReader(bundle, sources))
         except OSError as error:
-            raise Unavailable(f"no process can be started to compute this: {error}") from None
+            raise Unavailable(f"cannot start a process to compute this: {error}") from None
         self._socket.setblocking(False)
 
     async def send_request(self, request: BundleRequest) -> tuple[bool, bytes]:
@@ -89,9 +89,9 @@ def _error_for_signal(by: int) -> ThaiyyalError:
         return timeline_timeout_error()
     if by == signal.SIGPROF:
         return TooLarge(
-            f"this could not be computed within {limits.job_s_max:g} s (job_s_max); ask with a simpler expression"
+            f"this could not be computed within {limits.job_s_max:g} s (job_s_max); try a simpler expression"
         )
-    return Unavailable("the process that computed this has ended, maybe for want of memory")
+    return Unavailable("the process that computed this exited, possibly because it ran out of memory")
 
 
 class _TimeLimitedReader(BundleRecordingReader):

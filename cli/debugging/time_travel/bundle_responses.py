@@ -28,7 +28,7 @@ from node.features.debugging.time_travel.render import evaluation_json, lineage_
 
 EVENTS_PER_PAGE: Final = 10_000
 _MASKS_MAX: Final = 5  # listed in an error message
-_ASK_FOR_LESS: Final = "ask for a part of the value"
+_ASK_FOR_LESS: Final = "request only part of the value"
 
 
 class BundleExecutionRequest(Struct, frozen=True, tag=True, tag_field="job"):
@@ -62,14 +62,14 @@ def handle_request(reader: BundleRecordingReader, request: BundleRequest) -> tup
         response = _render_response(reader, request)
         if len(response) <= limits.answer_bytes_max:
             return True, response
-        text = f"the answer would have {len(response)} bytes (limit: {limits.answer_bytes_max})"
+        text = f"the response would have {len(response)} bytes (limit: {limits.answer_bytes_max})"
         failure = TooLarge(f"{text}; {_ASK_FOR_LESS}")
     except ThaiyyalError as error:
         failure = error
         if isinstance(error, ExpressionInvalid) and reader.masked:
-            error.message += f"; masks have stood for values: {' '.join(sorted(reader.masked)[:_MASKS_MAX])}"
+            error.message += f"; some values were masked: {' '.join(sorted(reader.masked)[:_MASKS_MAX])}"
     except (MemoryError, RecursionError):
-        text = f"this is too much to be computed with {limits.memory_bytes_max} bytes (memory_bytes_max)"
+        text = f"computing this needs more than {limits.memory_bytes_max} bytes of memory (memory_bytes_max)"
         failure = TooLarge(f"{text}; {_ASK_FOR_LESS}")
     except Exception as error:
         failure = BundleInvalid(f"{inconsistency_message(request.id)} ({type(error).__name__})")

@@ -14,20 +14,20 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 HELP: Final = {
-    "next": ("next [N]", "one event on, or N; Enter repeats it"),
-    "back": ("back [N]", "one event back, or N"),
-    "goto": ("goto 12|last|STEP[2]", "to an event, or to the end of a step"),
-    "into": ("into [2|STEP[2]]", "stay within a round of a loop, or go into a child execution"),
-    "out": ("out", "leave that round or child"),
-    "first": ("first EXPR", "to the first event after which this holds"),
-    "origin": ("origin EXPR", "where this value came from"),
-    "show": ("show [STEP[2]]", "everything at this event, or what one step got and gave"),
-    "print": ("print EXPR", "the whole value; also for names like `next`"),
-    "fork": ("fork [OPTIONS]", "a new execution from this event; see `executions fork --help`"),
-    "continue": ("continue [STEP[2]]", "let what is held run; --input VALUE is what it gets"),
-    "skip": ("skip [STEP[2]]", "leave a held step out; --value VALUE is its result"),
+    "next": ("next [N]", "go forward one event, or N; Enter repeats it"),
+    "back": ("back [N]", "go back one event, or N"),
+    "goto": ("goto 12|last|STEP[2]", "go to an event, or to the end of a step"),
+    "into": ("into [2|STEP[2]]", "enter a loop iteration or a child execution"),
+    "out": ("out", "leave the iteration or child execution"),
+    "first": ("first EXPR", "go to the first event after which this is true"),
+    "origin": ("origin EXPR", "show where this value came from"),
+    "show": ("show [STEP[2]]", "show the state, or one step's input and result"),
+    "print": ("print EXPR", "print the whole value; also for names like `next`"),
+    "fork": ("fork [OPTIONS]", "fork from this event; see `executions fork --help`"),
+    "continue": ("continue [STEP[2]]", "resume paused steps; --input VALUE sets the input"),
+    "skip": ("skip [STEP[2]]", "skip a paused step; --value VALUE sets its result"),
     "help": ("help", "this list"),
-    "quit": ("quit", "or Ctrl-D; Ctrl-C only ends a request"),
+    "quit": ("quit", "exit, like Ctrl-D; Ctrl-C only cancels a request"),
 }
 _ALIASES: Final = {"n": "next", "b": "back", "p": "print", "q": "quit", "exit": "quit", "?": "help"}
 _NUMBER: Final = r"[0-9]{1,9}"
@@ -138,7 +138,7 @@ def parse_command(line: str) -> DebugCommand:
                 return ForkCommand(tuple(shlex.split(rest)))
             except ValueError as error:
                 raise DebugCommandError(
-                    f"the options of fork are read as by a shell: {str(error).lower()}"
+                    f"cannot parse the options of fork, which use shell quoting: {str(error).lower()}"
                 ) from None
         case "continue" | "skip" as verb:
             return _parse_resume(ResumeCommand(verb, None), rest)
@@ -177,7 +177,7 @@ def parse_round_path(text: str) -> tuple[int, ...]:
     """Parse a round such as `2`, `2,0`, `2.0` or `[2][0]`. Raises `ValueError`."""
     if not re.fullmatch(rf"(?:{_NUMBER}(?:[.,]{_NUMBER})*)?|(?:\[{_NUMBER}\])+", text):
         raise ValueError(
-            f"{text!r} is no round: give numbers from 0, the outermost loop first, such as 2 or 2,0"
+            f"{text!r} is not an iteration: give numbers from 0, with the outermost loop first, such as 2 or 2,0"
         )
     return tuple(map(int, re.findall(_NUMBER, text)))
 
@@ -210,7 +210,7 @@ def _parse_resume(bare: ResumeCommand, rest: str) -> ResumeCommand:
     name, option, value = found[1].strip(), found[2], (found[3] or "").strip()
     if option is not None and (option != bare.option or not value):
         raise DebugCommandError(
-            f"say `{HELP[bare.what][0]} [{bare.option} VALUE]`, with JSON or @FILE as VALUE"
+            f"use `{HELP[bare.what][0]} [{bare.option} VALUE]`, with JSON or @FILE as VALUE"
         )
     if len(value) > 1 and value[0] == value[-1] == "'":
         value = value[1:-1]
@@ -229,4 +229,4 @@ def _target(text: str) -> int | StepTarget:
 
 
 def _usage_error(command: str, line: str) -> DebugCommandError:
-    return DebugCommandError(f"say `{HELP[command][0]}`; if this is an expression: print {line.strip()}")
+    return DebugCommandError(f"use `{HELP[command][0]}`; if this is an expression: print {line.strip()}")

@@ -72,7 +72,5 @@ def guard_malformed_bundle(bundle: TimeTravelSource | None) -> Iterator[None]:
     except Exception as error:
         if bundle is None:
             raise
-        problem = (
-            f"this cannot be shown: the bundle has an event that no execution has ({type(error).__name__})"
-        )
+        problem = f"this cannot be shown: the bundle contains an invalid event ({type(error).__name__})"
         raise exits.Stop(problem, exits.NOT_OK) from None

@@ -65,10 +65,10 @@ def recording_limit_text(last_event: int, exact_until: int | None) -> str:
     """Explain why later events cannot be shown."""
     shown = f"events 1 to {last_event} can be shown" if last_event else "no event can be shown"
     if exact_until is not None:
-        return f"{shown}: computed again, event {exact_until} comes out otherwise than the history has it"
+        return f"{shown}: when recomputed, event {exact_until} differs from the history"
     if last_event:
         return f"{shown}: the recording ends there"
-    return f"{shown}: the execution has no recording, or has it no more"
+    return f"{shown}: the execution was not recorded, or its recording was deleted"
 
 
 def event_lines(state: ExecutionSnapshot, width: int | None) -> list[str]:
@@ -107,7 +107,7 @@ def state_lines(state: ExecutionSnapshot, width: int | None) -> list[str]:
     rows += _pairs("variables", state.variables, width)
     rows += _pairs("state", state.raw.get("state") or {}, width)
     rows += _pairs("unread", state.signals, width)
-    rows += [("unknown", f"{name} cannot be worked out here") for name in state.raw.get("unknown", ())]
+    rows += [("unknown", f"{name} cannot be computed here") for name in state.raw.get("unknown", ())]
     if state.path:
         rows.append(("item", f"{format_step('', state.path)} {one_line_value(state.item, width)}"))
     rows += [("rounds", text) for text in _rounds(state)]
@@ -125,20 +125,20 @@ def state_lines(state: ExecutionSnapshot, width: int | None) -> list[str]:
 
 def step_lines(values: StepValues, width: int | None) -> list[str]:
     """Format a step's inputs and output."""
-    edited = ", with an input that somebody has edited" if values.edited else ""
-    rows = [("step", format_step(values.step, values.path) + edited), *_pairs("got", values.got, width)]
+    edited = ", with an edited input" if values.edited else ""
+    rows = [("step", format_step(values.step, values.path) + edited), *_pairs("input", values.got, width)]
     if values.has_result:
-        rows.append(("gave", one_line_value(values.gave, width)))
+        rows.append(("result", one_line_value(values.gave, width)))
     if values.error is not None:
         rows.append(("error", f"{values.error.get('message')} ({values.error.get('code')})"))
     if not values.has_result and values.error is None:
-        rows.append(("gave", "nothing up to this event"))
+        rows.append(("result", "none yet at this event"))
     return _labelled(rows, width)
 
 
 def pending_input_lines(values: StepValues, width: int | None) -> list[str]:
     """Format the inputs that a step would receive if it ran."""
-    got = _pairs("would get", values.got, width) or [("would get", "nothing of other steps")]
+    got = _pairs("would get", values.got, width) or [("would get", "no input from other steps")]
     return _labelled([("step", format_step(values.step, values.path)), *got], width)
 
 
@@ -156,7 +156,11 @@ def masked_lines(response: Mapping[str, Any]) -> list[str]:
     """Return a warning if the response was computed with masked values."""
     masks = response.get("masked")
     return (
-        [escape_unprintable(f"computed with {abbreviate_list(masks)} in place of values that you do not see")]
+        [
+            escape_unprintable(
+                f"computed with {abbreviate_list(masks)} in place of values that you may not see"
+            )
+        ]
         if masks
         else []
     )
@@ -164,7 +168,7 @@ def masked_lines(response: Mapping[str, Any]) -> list[str]:
 
 def help_lines() -> list[str]:
     """List the debugger's commands."""
-    rows = [*HELP.values(), ("EXPR", "any other line: its value at this event")]
+    rows = [*HELP.values(), ("EXPR", "evaluate any other line at this event")]
     column = max(len(usage) for usage, _ in rows)
     return [f"{usage:{column}}  {about}" for usage, about in rows]
 
@@ -172,7 +176,10 @@ def help_lines() -> list[str]:
 def api_error_lines(error: ApiError, expression: str | None, width: int | None) -> list[str]:
     """Format an API error. An invalid expression gets a caret at the error's position."""
     if isinstance(error, NotRecorded):
-        instead = "`thaiyyal-node executions history ID` and `thaiyyal-node executions show ID` show what is kept of every execution"
+        instead = (
+            "`thaiyyal-node executions history ID` and `thaiyyal-node executions show ID` work "
+            "without a recording"
+        )
         if error.last_event:
             return [recording_limit_text(error.last_event, error.exact_until)]
         return [escape_unprintable(error.detail) or recording_limit_text(0, error.exact_until), instead]
@@ -191,7 +198,7 @@ def api_error_lines(error: ApiError, expression: str | None, width: int | None) 
         if str(problem.get("message")) not in detail
     ]
     if error.code == "no_such_route":
-        lines.append("The node may be of an earlier release than this command: upgrade it first.")
+        lines.append("The node may run an older release than this command: upgrade it first.")
     elif error.what_to_do and error.last_event is None and error.code != "request_invalid":
         lines.append(error.what_to_do)
     return [escape_unprintable(line) for line in lines]
@@ -202,7 +209,7 @@ def _event_text(state: ExecutionSnapshot) -> tuple[str, str]:
     event = state.event
     what = escape_unprintable(f"{state.at}  {event.type} {format_step(event.step, event.path)}".rstrip())
     if state.path != event.path:
-        what += f" · in round {format_step('', state.path)}" if state.path else " · outside of loops"
+        what += f" · in iteration {format_step('', state.path)}" if state.path else " · outside of loops"
     return what, str(event.detail.get("name", "")) if event.type == "signal_received" else event_detail_text(
         event
     )
@@ -287,7 +294,7 @@ def _step_text(step: Step, state: ExecutionSnapshot, width: int | None) -> str:
     if step.error is not None and step.status != "completed":
         return step.error.message
     if step.waits_for == "loop":
-        return "for its rounds"
+        return "for its iterations"
     return f"for {step.waits_for}" if step.waits_for else f"child {step.child}" if step.child else ""
 
 
@@ -297,7 +304,7 @@ def _lineage_rows(line: ValueLineage, above: str, depth: int, width: int) -> Ite
     label = format_step(line.step, line.path) if line.step and line.kind != "input" else line.name
     text = "" if line.text == label else line.text
     if line.kind == "constant" and not text:
-        text = "a constant of the definition"
+        text = "a constant in the definition"
     if line.kind in ("step", "python") and line.name != f"node.{line.step}":
         text += f": {line.name}"  # which part of its result
     if line.kind in _FROM_OUTSIDE:
@@ -307,12 +314,12 @@ def _lineage_rows(line: ValueLineage, above: str, depth: int, width: int) -> Ite
     indent = "    " if width >= _lineage_columns else "  "
     yield (
         escape_unprintable(f"{indent * depth}{value}  {label}"),
-        "see its other line" if line.again else escape_unprintable(text),
+        "shown on another line" if line.again else escape_unprintable(text),
     )
     for source in line.sources:
         yield from _lineage_rows(source, line.execution, depth + 1, width)
     if line.more:
         yield (
             f"{indent * (depth + 1)}…",
-            escape_unprintable(f"more by: goto {line.event}, origin {line.name}"),
+            escape_unprintable(f"for more: goto {line.event}, origin {line.name}"),
         )

@@ -93,7 +93,7 @@ def resolve_step(events: Sequence[Event], target: StepTarget, here: tuple[int, .
         raise DebugCommandError(f"there is no {format_step(target.step, target.path)}, only {others}")
     suggestions = difflib.get_close_matches(target.step, steps_in(events), n=1)
     hint = f"did you mean {suggestions[0]}?" if suggestions else "`show` lists the steps"
-    raise DebugCommandError(f"no step {target.step} has begun in what is recorded: {hint}")
+    raise DebugCommandError(f"no step {target.step} has started in the recording: {hint}")
 
 
 def loop_summary_event(events: Sequence[Event], step: str) -> Event | None:
@@ -117,7 +117,9 @@ def enclosing_loop(events: Sequence[Event], path: tuple[int, ...], at: int) -> S
     for event in reversed(events[:at]):
         if event.path == path[:-1] and event.step is not None and _opens_rounds(event):
             return StepTarget(event.step, path)
-    raise DebugCommandError(f"the history does not tell whose round {format_step('', path)} is")
+    raise DebugCommandError(
+        f"the history does not show which loop iteration {format_step('', path)} belongs to"
+    )
 
 
 def child_of(events: Sequence[Event], step: StepTarget, at: int) -> str | None:

@@ -17,7 +17,7 @@ from cli.ui.output import abbreviate_list
 from thaiyyal.api.debugging.time_travel import ExecutionSnapshot
 from thaiyyal.client import Client
 
-CHOICES: Final = "look; then: continue, continue --input VALUE, skip, or fork"
+CHOICES: Final = "inspect the step, then: continue, continue --input VALUE, skip, or fork"
 _named_max: Final = 10  # paused steps listed, one per line
 
 
@@ -76,7 +76,7 @@ async def resume_or_skip(
     now = await client.get(execution_id, steps=True)
     paused = [StepTarget(step.id, step.path) for step in steps_at_breakpoints(now)]
     if not paused:
-        raise DebugCommandError(f"no step is held at a breakpoint: the execution is {now.status}")
+        raise DebugCommandError(f"no step is paused at a breakpoint: the execution is {now.status}")
     selected = _select_steps(paused, command)
     if command.what == "skip":
         after = await client.skip(execution_id, selected[0].step, path=selected[0].path, **value)
@@ -86,10 +86,10 @@ async def resume_or_skip(
         step = None if command.target is None and len(selected) > 1 else one.step
         path = one.path if len(selected) == 1 else None
         after = await client.breakpoints.resume(execution_id, step=step, path=path, **value)
-        done = "go on" if len(selected) > 1 else "goes on with this input" if value else "goes on"
-    lines = [f"{_names(selected)} {done}; `goto last` shows how far the execution has come"]
+        done = "continue" if len(selected) > 1 else "continues with this input" if value else "continues"
+    lines = [f"{_names(selected)} {done}; `goto last` shows the execution's progress"]
     if left := [each for each in paused if each not in selected]:
-        lines.append(f"still held: {_names(left)}")
+        lines.append(f"still paused: {_names(left)}")
     return DebugReply([formatting.escape_unprintable(line) for line in lines], after.raw)
 
 
@@ -101,8 +101,8 @@ async def paused_source_warning(client: Client, origin: str) -> str:
     if not paused:
         return ""
     return formatting.escape_unprintable(
-        f"the origin stays as it is, and runs {_names(paused)} too when the breakpoint ends; "
-        f"if it should not: thaiyyal-node executions cancel {origin}"
+        f"the original execution is unchanged, and also runs {_names(paused)} when the breakpoint ends; "
+        f"to prevent that: thaiyyal-node executions cancel {origin}"
     )
 
 
@@ -113,12 +113,14 @@ def _select_steps(paused: list[StepTarget], command: ResumeCommand) -> list[Step
         literal = formatting.format_step(target.step, target.path)  # an id may have brackets
         selected = [each for each in paused if each == target or each.step == literal]
         if not selected:
-            raise DebugCommandError(f"{literal} is not held at a breakpoint; held: {_names(paused)}")
+            raise DebugCommandError(
+                f"{literal} is not paused at a breakpoint; paused steps: {_names(paused)}"
+            )
     if len(selected) > 1 and (command.what == "skip" or command.value is not None):
         example = f"{command.what} {_names(selected[:1])}" + (
             "" if command.value is None else f" {command.option} …"
         )
-        raise DebugCommandError(f"{_names(selected)} are held: name one, as in `{example}`")
+        raise DebugCommandError(f"{_names(selected)} are paused: name one, as in `{example}`")
     return selected
 
 

@@ -137,7 +137,7 @@ class DebugRepl:
                 self._repeated = None
                 click.echo()
             except UnicodeDecodeError:
-                report_failure(DebugCommandError("the line is not text in the encoding of this terminal"))
+                report_failure(DebugCommandError("the line is not valid in this terminal's encoding"))
             except EOFError:
                 click.echo()
                 return
@@ -209,7 +209,7 @@ class DebugRepl:
         if self._bundle is not None:
             there = f"`thaiyyal-node debug inspect {self._stepper.position.execution}`"
             raise DebugCommandError(
-                f"{debug_command} needs a cluster, and this is a file: use {there} at the one that ran it"
+                f"{debug_command} needs a cluster, not a file: use {there} on the cluster that ran it"
             )
 
     def _fork(self, debug_command: ForkCommand) -> None:
@@ -233,7 +233,8 @@ class DebugRepl:
             except KeyboardInterrupt:
                 if not fork_request.dry_run:
                     click.echo(
-                        with_node("\nit may have started: `thaiyyal-node executions list` shows it"), err=True
+                        with_node("\nthe fork may have started: `thaiyyal-node executions list` shows it"),
+                        err=True,
                     )
                 raise
             if not fork_request.dry_run:

@@ -108,7 +108,7 @@ class Stepper:
             )
         parent = self.state.execution.parent
         if parent is None:
-            raise DebugCommandError("this is in no round of a loop, and in no child execution")
+            raise DebugCommandError("you are not inside a loop iteration or a child execution")
         starter = navigation.starter_of(await self._history(source, parent), self.position.execution)
         return await self._set_position(
             source, DebuggerPosition(parent, None if starter is None else starter.seq), []
@@ -134,7 +134,7 @@ class Stepper:
     async def _goto(self, source: TimeTravelSource, target: int | StepTarget | None) -> DebugReply:
         if not isinstance(target, StepTarget):
             if target == 0:
-                raise DebugCommandError("events count from 1")
+                raise DebugCommandError("event numbers start at 1")
             return await self._go(source, DebuggerPosition(self.position.execution, target))
         events = await self._events(source)
         step = navigation.resolve_step(events, target, self.state.path)
@@ -185,7 +185,7 @@ class Stepper:
                 )
                 return await self._set_position(source, inside, [*self._return_stack, self.position])
         what = formatting.format_step(step.step, step.path) or "this event"
-        raise DebugCommandError(f"{what} is no loop and has started no execution: `into STEP` names one")
+        raise DebugCommandError(f"{what} is not a loop and has no child execution: name one with `into STEP`")
 
     def _child_here(self, step: StepTarget) -> str | None:
         """Return the step's child from the current state, which also works in a summarized loop."""
@@ -204,7 +204,7 @@ class Stepper:
             )
         else:
             raise DebugCommandError(
-                f"the loop {round.step} has begun no round {formatting.format_step('', round.path)}"
+                f"the loop {round.step} has not started iteration {formatting.format_step('', round.path)}"
             )
         within = self.position.within
         if (
@@ -225,7 +225,7 @@ class Stepper:
         state = await source.at(self.position.execution, self.state.at, path=path, step=target.step)
         if state.step_values is None:
             raise DebugCommandError(
-                f"{formatting.format_step(target.step, target.path)} has not begun at this event"
+                f"{formatting.format_step(target.step, target.path)} has not started at this event"
             )
         return DebugReply(formatting.step_lines(state.step_values, self.width), state.raw["step_values"])
 
@@ -240,8 +240,12 @@ class Stepper:
         found = await source.evaluate(execution, expression, first=True, **where)
         if found.at is None:
             last, problem = found.raw.get("last_event", self.state.last_event), found.raw.get("problem")
-            place = "" if where["path"] is None else f" in round {formatting.format_step('', where['path'])}"
-            message = f"it holds{place} at no event up to {last}" + (f": {problem}" if problem else "")
+            place = (
+                "" if where["path"] is None else f" in iteration {formatting.format_step('', where['path'])}"
+            )
+            message = f"the condition is not true{place} at any event up to {last}" + (
+                f": {problem}" if problem else ""
+            )
             raise DebugCommandError("; ".join([message, *formatting.masked_lines(found.raw)]))
         is_own = found.event is not None and found.event.path == found.path
         reply = await self._go(source, DebuggerPosition(execution, found.at, None if is_own else found.path))

@@ -74,7 +74,7 @@ async function drive() {
 
   await editor.set("input", "200");
   assert.equal(await editor.value("input"), "200");
-  assert.match(editor.console, /leaves the record at .*\n(.*\n)*.*book, which would ask otherwise/);
+  assert.match(editor.console, /differs from the recording at .*\n(.*\n)*.*book, which would send a different request/);
   console.log("a changed variable");
 
   const [asked] = await Promise.all([editor.waitForEvent("startDebugging"), editor.stepInRequest(main)]);

@@ -44,8 +44,8 @@ def test_an_invalid_option_does_not_resume_the_step(line: str) -> None:
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        (["add", "order", "charge", "--when", " "], transcribed("--when")),
-        (["add", "order", "charge", "--why", ""], transcribed()),
+        (["create", "order", "charge", "--when", " "], transcribed("--when")),
+        (["create", "order", "charge", "--why", ""], transcribed()),
         (["extend", "bp-1", "--for", "1h", "--why", ""], transcribed()),
     ],
 )

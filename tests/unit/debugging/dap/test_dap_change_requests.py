@@ -12,7 +12,7 @@ from thaiyyal.errors import ApprovalRequired
 
 async def test_the_step_stays_stopped_and_the_editor_is_told_its_change_request() -> None:
     editor, client = Mock(), Mock()
-    client.breakpoints.go_on = AsyncMock(side_effect=ApprovalRequired({"request": "rq-7"}))
+    client.breakpoints.resume = AsyncMock(side_effect=ApprovalRequired({"request": "rq-7"}))
     session = AttachMode(editor, Mock())
     session._client, session._workflow_id = client, "order"
     session._sync_threads({PausedStep(execution_id="e", step="charge", path=(), since=""): []})

@@ -157,7 +157,7 @@ def test_parallel_branches_are_threads(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("filters", "stops"),
-    [((), ""), (("failed",), "flaky (try 2)"), (("tries", "end"), "flaky, flaky (try 2), the end")],
+    [((), ""), (("failed",), "flaky (attempt 2)"), (("tries", "end"), "flaky, flaky (attempt 2), the end")],
 )
 def test_filters_stop_at_failures_and_at_the_end(
     tmp_path: Path, filters: tuple[str, ...], stops: str
