@@ -1,8 +1,8 @@
-"""The `access`, `login` and `logout` commands. Start with commands/access.py, which manages API tokens.
+"""The `access` commands. Start with commands/access.py, which manages API tokens.
 
-policies.py            `access rules`, `why`, `ask` and `grants`
+policies.py            `access rules`, `why`, `request` and `grants`
 egress_log.py          `access egress-log`
-quotas.py              `access quotas set`
+quotas.py              `access quotas`
 reviews.py             `access review`
 signing_keys.py        `access keys`
 trusted_documents.py   `access documents`

@@ -19,7 +19,7 @@ from thaiyyal.client import ApiError, Client
 @click.command()
 @click.argument("workflow", required=False)
 @period_option("--since", "since", to_unix_time, default="30d", show_default=True)
-@click.option("--by-step", is_flag=True, help="Permit connections to each step, not to its workflow.")
+@click.option("--by-step", is_flag=True, help="Write connection rules per step, not per workflow.")
 @node_option
 @json_option
 def reach(workflow: str | None, since: float, by_step: bool, addresses: list[str], as_json: bool) -> None:
@@ -28,12 +28,13 @@ def reach(workflow: str | None, since: float, by_step: bool, addresses: list[str
     Denied access appears as comments.
 
     \b
+    Example:
       thaiyyal-node access egress-log refund --since 7d >> shop.cedar
       thaiyyal-node access rules plan shop.cedar
     """
     since_s = round(time.time() - since)
     if not 1 <= since_s <= 366 * 86400:
-        raise click.BadParameter("it must be from one second to 366 days ago", param_hint="--since")
+        raise click.BadParameter("must be between one second and 366 days ago", param_hint="--since")
     found = call_node(
         addresses, lambda client: client.access.egress_log(workflow, since_s=since_s, by_step=by_step)
     )
@@ -42,16 +43,16 @@ def reach(workflow: str | None, since: float, by_step: bool, addresses: list[str
         return
     when = local_time_text(found["since"])
     if not found["uses"]:
-        whose = "no step" if workflow is None else f"no step of a workflow {one_line(workflow)}"
-        note(f"{whose} has used a host, secret, name or folder since {when}")
+        whose = "no step" if workflow is None else f"no step of workflow {one_line(workflow)}"
+        note(f"{whose} has used a host, secret, workload identity or folder since {when}")
         return
     click.echo(found["text"], nl=False)
     unseen = (
         ""
         if found["behind_walls"]
-        else "; without walls, writes and what C libraries connect to are not seen"
+        else "; without the sandbox, file writes and connections from C libraries are not recorded"
     )
-    note(f"used since {when}{unseen}. Try the rules with: thaiyyal-node access rules plan FILE")
+    note(f"access recorded since {when}{unseen}. Test the rules with: thaiyyal-node access rules plan FILE")
 
 
 async def fetch_step_plan(client: Client, text: str, days: float) -> Mapping[str, Any] | None:
@@ -68,13 +69,13 @@ def print_plan(plan: Mapping[str, Any]) -> None:
     """Print how the rules would affect steps, if at all."""
     if plan["changes"]:
         print_table(
-            ("STEP", "DID", "TO", "WAS", "WOULD BE", "BY RULE", "TIMES", "LAST"),
+            ("STEP", "ACTION", "RESOURCE", "WAS", "WOULD BE", "BY RULE", "TIMES", "LAST"),
             [
                 (
                     one_line(f"{each['workflow']}/{each['step'] or '…'}"),
                     each["action"],
                     one_line(each["thing"] or "…"),
-                    *(("refused", "allowed") if each["after"] == "yes" else ("allowed", "refused")),
+                    *(("denied", "allowed") if each["after"] == "yes" else ("allowed", "denied")),
                     one_line(", ".join(each["rules"])),
                     each["count"],
                     age_text(each["last_at"]),
@@ -85,11 +86,13 @@ def print_plan(plan: Mapping[str, Any]) -> None:
         )
     if cut := sum(each["after"] == "no" for each in plan["changes"]):
         note(
-            f"steps would lose {cut} of the things that they have used; rules for them: thaiyyal-node access egress-log"
+            f"steps would lose access to {cut} of the resources that they have used; "
+            "print rules for them with: thaiyyal-node access egress-log"
         )
     if plan["unjudged"]:
         note(
-            f"not judged: {plan['unjudged']} whose names are not kept; they are shown by: thaiyyal-node access egress-log"
+            f"not evaluated: {plan['unjudged']} whose resource names are not stored; "
+            "list them with: thaiyyal-node access egress-log"
         )
     if words := _sandbox_text(plan["behind_walls"], plan["nodes_with_walls"]):
         note(words)
@@ -97,12 +100,10 @@ def print_plan(plan: Mapping[str, Any]) -> None:
 
 def _sandbox_text(sandboxed: Mapping[str, bool], nodes: int) -> str:
     if not sandboxed["after"]:
-        lifted = "no `connect` rule would be left: Python steps would reach all that their machine does"
+        lifted = "no `connect` rule would remain, so Python steps could reach any host that their machine can"
         return lifted if sandboxed["before"] else ""
-    none = "no node has walls, so they would wait; what is missing is told by: thaiyyal-node doctor"
+    none = "no node supports the sandbox, so they would wait; see what is missing with: thaiyyal-node doctor"
     if sandboxed["before"]:
-        return "" if nodes else f"the tenant's Python steps stay behind walls; {none}"
-    some = "1 node has them" if nodes == 1 else f"{nodes} nodes have them"
-    return (
-        f"a first `connect` rule puts all Python steps of the tenant behind walls; {some if nodes else none}"
-    )
+        return "" if nodes else f"the tenant's Python steps stay in the sandbox; {none}"
+    some = "1 node supports it" if nodes == 1 else f"{nodes} nodes support it"
+    return f"the first `connect` rule sandboxes all of the tenant's Python steps; {some if nodes else none}"

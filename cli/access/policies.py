@@ -32,21 +32,29 @@ from thaiyyal.client import ApiError, Client
 
 ROLES = click.Choice(["guest", "viewer", "operator", "author", "admin"])
 PERMISSIONS = tuple(str(each) for each in Permission if each is not Permission.OPEN)
+_SANDBOX_NOTES = (SANDBOX_NOTE, "Python steps run behind walls")  # The second is the text of release 0.22.
 _COMMENT = re.compile(r"//.*")
 everywhere_option = click.option(
-    "--everywhere", is_flag=True, help="The rules of all tenants, and of the cluster itself."
+    "--everywhere", is_flag=True, help="Use the rules that apply to all tenants and to the cluster."
 )
 
-rules = CommandGroup(help="Rules in Cedar, for finer rights than roles: `show`, `put FILE`.")
+rules = CommandGroup(help="Show, plan or set Cedar rules for fine-grained permissions.")
 
 
 @rules.command("show")
 @everywhere_option
-@click.option("--builtin", "built_in", is_flag=True, help="What the roles permit, as rules.")
+@click.option(
+    "--builtin", "built_in", is_flag=True, help="Show the permissions of the built-in roles as rules."
+)
 @node_option
 @json_option
 def show_command(everywhere: bool, built_in: bool, addresses: list[str], as_json: bool) -> None:
-    """Print the rules of the tenant, as they were written."""
+    """Print the tenant's rules as they were written.
+
+    \b
+    Example:
+      thaiyyal-node access rules show > shop.cedar
+    """
     found = call_node(
         addresses, lambda client: client.access.rules(all_tenants=everywhere, built_in=built_in)
     )
@@ -55,18 +63,28 @@ def show_command(everywhere: bool, built_in: bool, addresses: list[str], as_json
     elif found["text"]:
         click.echo(found["text"], nl=not found["text"].endswith("\n"))
     else:
-        note("there are no rules: roles alone decide. Write some with: thaiyyal-node access rules set FILE")
+        note("there are no rules, so only roles apply. Add rules with: thaiyyal-node access rules set FILE")
 
 
 @rules.command("plan")
 @click.argument("file", shell_complete=complete_file_path)
-@click.option("--days", type=click.FloatRange(0, 366, min_open=True), default=30.0, show_default=True)
+@click.option(
+    "--days",
+    type=click.FloatRange(0, 366, min_open=True),
+    default=30.0,
+    show_default=True,
+    help="Days of history to compare.",
+)
 @node_option
 @json_option
 def plan_command(file: str, days: float, addresses: list[str], as_json: bool) -> None:
     """Show which recent access decisions the rules in FILE would change.
 
     The comparison covers both users and steps.
+
+    \b
+    Example:
+      thaiyyal-node access rules plan shop.cedar --days 7
     """
     text = read_text(file)
     found = call_node(addresses, lambda client: client.access.plan_rules(text, days=days))
@@ -75,10 +93,10 @@ def plan_command(file: str, days: float, addresses: list[str], as_json: bool) ->
         print_json({**found, "steps": steps})
         return
     calls = count_text(found["calls"], "call")
-    covers = f"{calls} since {local_time_text(found['since'])}; reads that were allowed are not known"
+    covers = f"{calls} since {local_time_text(found['since'])}; allowed reads are not recorded"
     if found["changes"]:
         print_table(
-            ("WHO", "DID", "TO", "WAS", "WOULD BE", "BY RULE", "TIMES", "LAST"),
+            ("WHO", "ACTION", "RESOURCE", "WAS", "WOULD BE", "BY RULE", "TIMES", "LAST"),
             [
                 (
                     each["who"],
@@ -97,23 +115,25 @@ def plan_command(file: str, days: float, addresses: list[str], as_json: bool) ->
         note(covers)
     else:
         none = "no call" if steps is not None and steps["changes"] else "nothing"
-        note(f"{none} would have been decided otherwise: {covers}")
+        note(f"{none} would have had a different result; checked {covers}")
     if found["without_groups"]:
-        people = "1 person" if found["without_groups"] == 1 else f"{found['without_groups']} people"
-        note(f"of {people} the groups are not known: they were judged as if in none")
-    _print_notes(found, exclude=() if steps is None else (SANDBOX_NOTE,))  # The plan explains this better.
+        users = count_text(found["without_groups"], "user")
+        note(f"the groups of {users} are unknown, so the rules were evaluated without groups")
+    _print_notes(found, exclude=() if steps is None else _SANDBOX_NOTES)  # The plan explains this better.
     if steps is not None:
         print_plan(steps)
 
 
-_DECISION_LABELS = {"yes": "allowed", "no": "refused", "held": "with agreement"}
+_DECISION_LABELS = {"yes": "allowed", "no": "denied", "held": "needs approval"}
 
 
 @rules.command("set")
 @click.argument("file", shell_complete=complete_file_path)
 @everywhere_option
 @click.option(
-    "--if-revision", type=click.IntRange(0), help="Only in place of this one, as `show --json` has it."
+    "--if-revision",
+    type=click.IntRange(0),
+    help="Fail unless this is the current revision (see `show --json`).",
 )
 @yes_option
 @change_request_options
@@ -126,6 +146,10 @@ def put_command(
 
     A file without rules removes all of them, including those that turn the sandbox on. On a terminal, the command
     asks for confirmation first. In a script, it prints a warning.
+
+    \b
+    Example:
+      thaiyyal-node access rules set shop.cedar
     """
     text = read_text(file)
     before = call_node(addresses, lambda client: _current_rules(client, everywhere=everywhere))
@@ -141,20 +165,20 @@ def put_command(
     )
     remaining_ids = {rule["id"] for rule in made["rules"]}
     if gone := [rule["id"] for rule in before or () if rule["id"] not in remaining_ids]:
-        note(f"taken away: {', '.join(gone)}")
+        note(f"removed rules: {', '.join(gone)}")
     if as_json:
         print_json(dict(made))
         return
     where = "all tenants" if everywhere else "the tenant"
     if not made["rules"]:
         note(
-            f"{where} has no rules: roles alone decide"
+            f"{where} has no rules, so only roles apply"
             if not everywhere
-            else "there are no rules for all tenants"
+            else "there are no cluster-wide rules"
         )
         return
     note(f"{count_text(len(made['rules']), 'rule')} for {where}:")
-    columns = ("RULE", "EFFECT", "UNLESS AGREED BY", "OF STEPS")
+    columns = ("RULE", "EFFECT", "UNLESS APPROVED BY", "STEP ACTIONS")
     rows = [
         (rule["id"], rule["effect"], rule["agree"] or "", ", ".join(rule.get("of_steps", ())))
         for rule in made["rules"]
@@ -166,7 +190,7 @@ def put_command(
 
 def _print_notes(found: Mapping[str, Any], *, exclude: tuple[str, ...] = ()) -> None:
     for each in found.get("notes", ()):
-        if each not in exclude:
+        if not each.startswith(exclude):
             note(one_line(each))
 
 
@@ -190,13 +214,13 @@ def _describe_removal(current: list[Mapping[str, Any]] | None, *, everywhere: bo
 
 @click.command()
 @click.argument("question", nargs=-1, required=True, metavar="[WHO] PERMISSION [WORKFLOW]")
-@click.option("--queue", help="Ask about this queue.")
-@click.option("--secret", help="Ask about this secret.")
-@click.option("--connection", help="Ask about this connection.")
-@click.option("--class", "data_class", help="Ask about this class of data.")
-@click.option("--role", type=ROLES, help="Of WHO, if they log in by an issuer.")
-@click.option("--group", "groups", multiple=True, help="A group that they are in. May be repeated.")
-@click.option("--signer", "signers", multiple=True, help="Who has signed the workflow. May be repeated.")
+@click.option("--queue", help="Check access to this queue.")
+@click.option("--secret", help="Check access to this secret.")
+@click.option("--connection", help="Check access to this connection.")
+@click.option("--class", "data_class", help="Check access to this data class.")
+@click.option("--role", type=ROLES, help="Role of WHO, if WHO is an SSO user.")
+@click.option("--group", "groups", multiple=True, help="A group that WHO belongs to. May be repeated.")
+@click.option("--signer", "signers", multiple=True, help="A signer of the workflow. May be repeated.")
 @click.option(
     "--intervention", is_flag=True, help="Evaluate the rules for a manual intervention, such as a skip."
 )
@@ -219,12 +243,13 @@ def why(
 
     Without WHO, the command checks your own access.
 
-    \b
-      thaiyyal-node access why ci workflows:write payout
-      thaiyyal-node access why refund/pay_out connect api.bank.example:443
-
     For a step, you can check `connect HOST:PORT`, `secret NAME`, `use CONNECTION`, `identity AUDIENCE` and
     `write FOLDER`.
+
+    \b
+    Examples:
+      thaiyyal-node access why ci workflows:write payout
+      thaiyyal-node access why refund/pay_out connect api.bank.example:443
     """
     if not STEP_RESOURCE_TYPES.keys().isdisjoint(question[:2]) and set(PERMISSIONS).isdisjoint(question[:2]):
         if (
@@ -239,7 +264,7 @@ def why(
             or signers
             or intervention
         ):
-            raise click.UsageError(f"write {_STEP_USAGE}, without options for people")
+            raise click.UsageError(f"to check a step, give {_STEP_USAGE}, and omit the options for users")
         _why_step(*question, addresses=addresses, as_json=as_json)
         return
     who, permission, workflow = _parse_why_arguments(question)
@@ -268,8 +293,8 @@ def why(
     _print_notes(found)
     if who is not None and found["who"].startswith("jwt:") and role is None and not groups:
         note(
-            f"{one_line(who)} is no token, and only the issuer knows the role and groups of people: "
-            "give them by --role and --group"
+            f"{one_line(who)} is not an API token, and only the SSO provider knows a user's role and groups; "
+            "pass them with --role and --group"
         )
 
 
@@ -311,7 +336,8 @@ def _parse_why_arguments(words: tuple[str, ...]) -> tuple[str | None, str, str |
     if index is None or index > 1 or len(words) > index + 2:
         listed = ", ".join(PERMISSIONS)
         raise click.UsageError(
-            f"write [WHO] PERMISSION [WORKFLOW]; the permissions are {listed}. Of a step: {_STEP_USAGE}"
+            f"expected [WHO] PERMISSION [WORKFLOW]; the permissions are {listed}. "
+            f"To check a step, give {_STEP_USAGE}"
         )
     return words[0] if index else None, words[index], words[index + 1] if len(words) > index + 1 else None
 
@@ -341,7 +367,7 @@ def describe_authorization(found: Mapping[str, Any], tenant: str) -> str:
         for id, agree in zip(found["rules"], found["agree"], strict=False)
     ]
     is_one = len(set(found["agree"])) == 1 and found["agree"][0].startswith("1 of ")
-    return f"when {'another agrees' if is_one else 'others agree'}: {', '.join(approval_rules)}. {permitted}"
+    return f"needs {'approval' if is_one else 'approvals'}: {', '.join(approval_rules)}. {permitted}"
 
 
 _BUILT_IN = re.compile(rf"role ({'|'.join(ROLE_NAMES)})( for all)?")
@@ -376,11 +402,18 @@ def _describe_grants(found: Mapping[str, Any], least: str) -> list[str]:
 @click.command()
 @click.argument("role", type=ROLES)
 @click.option(
-    "--for", "for_s", default="8h", show_default=True, type=DurationParam(days_max=30), help="How long."
+    "--for",
+    "for_s",
+    default="8h",
+    show_default=True,
+    type=DurationParam(days_max=30),
+    help="How long the grant lasts.",
 )
-@click.option("--why", "reason", required=True, help="What it is for; the audit log has it.")
-@click.option("--who", help="Somebody else, as approvers are named: ann, group:finance, token:ID.")
-@click.option("--workflow", "workflows", multiple=True, help="Only for this one. May be repeated.")
+@click.option("--why", "reason", required=True, help="Reason for the request, recorded in the audit log.")
+@click.option("--who", help="Request the role for someone else: ann, group:finance or token:ID.")
+@click.option(
+    "--workflow", "workflows", multiple=True, help="Limit the role to this workflow. May be repeated."
+)
 @change_request_options
 @node_option
 @json_option
@@ -396,6 +429,10 @@ def ask_role(
     """Request a temporary role.
 
     An admin must approve the request. An admin's own request takes effect immediately, even if it is for someone else.
+
+    \b
+    Example:
+      thaiyyal-node access request operator --for 2h --why "incident 4711"
     """
     made = call_node(
         addresses,
@@ -416,21 +453,28 @@ def ask_role(
 @node_option
 @json_option
 def grants(addresses: list[str], as_json: bool) -> None:
-    """List temporary role grants."""
+    """List temporary role grants.
+
+    \b
+    Example:
+      thaiyyal-node access grants
+    """
     found = call_node(addresses, lambda client: client.access.grants())
     if as_json:
         print_json([dict(each) for each in found])
         return
     if not found:
-        note("nobody has a role for a time; ask for one with: thaiyyal-node access request ROLE --why REASON")
+        note(
+            "there are no temporary grants; request one with: thaiyyal-node access request ROLE --why REASON"
+        )
         return
     print_table(
-        ("ID", "WHO", "ROLE", "FOR", "UNTIL", "LAST USED", "MADE", "BY", "WHY"),
+        ("ID", "WHO", "ROLE", "FOR", "UNTIL", "LAST USED", "CREATED", "BY", "REASON"),
         [
             (
                 each["id"],
                 each["who"],
-                "(urgent)" if each.get("rules") else each["role"],
+                "(break-glass)" if each.get("rules") else each["role"],
                 ", ".join(
                     [format_policy_names([rule]) for rule in each.get("rules", ())] or each["workflows"]
                 )
@@ -443,5 +487,5 @@ def grants(addresses: list[str], as_json: bool) -> None:
             )
             for each in found
         ],
-        drops=("MADE", "BY"),
+        drops=("CREATED", "BY"),
     )

@@ -1,4 +1,4 @@
-"""The `access quotas set` command, which shows and sets the quotas and fair-share weights of tenants."""
+"""The `access quotas` commands, which manage the quotas and fair-share weights of tenants."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
-from cli.ui.output import note, print_json, print_table
+from cli.ui.output import note, print_json, print_table, report_result
 from node.language.policies.policy import weight_max, weight_min
 from node.language.policies.resources import SizeInvalid, cpu_text, memory_text, parse_cpu, parse_memory
 from thaiyyal.client import Client
@@ -43,7 +43,7 @@ class _Limit(click.ParamType):  # type: ignore[type-arg]  # not generic in older
         try:
             return _NONE if value == _NONE else self._parse(value)
         except SizeInvalid as error:
-            self.fail(f"{value!r} {error}; `none` takes it away", param, ctx)
+            self.fail(f"{value!r} {error}; use `none` to remove the quota", param, ctx)
 
 
 def _parse_share(written: str) -> float:
@@ -56,7 +56,7 @@ def _parse_share(written: str) -> float:
     return share
 
 
-quotas = CommandGroup(help="List or set the quotas of tenants.")
+quotas = CommandGroup(help="List, set or delete the quotas of tenants.")
 
 
 @quotas.command("list")
@@ -65,56 +65,79 @@ quotas = CommandGroup(help="List or set the quotas of tenants.")
 @json_option
 @click.pass_context
 def list_command(context: click.Context, /, **options: Any) -> None:
-    """List the quotas of all tenants, or of TENANT."""
+    """List the quotas of all tenants, or of TENANT.
+
+    \b
+    Example:
+      thaiyyal-node access quotas list
+    """
     context.invoke(set_command, **options)
 
 
 @quotas.command("set")
 @click.argument("tenant", required=False)
-@click.option("--executions", "executions_live_max", type=click.IntRange(0), help="Live executions at once.")
 @click.option(
-    "--tasks", "tasks_queued_max", type=click.IntRange(0), help="Tasks that wait for a worker at once."
+    "--executions", "executions_live_max", type=click.IntRange(0), help="Maximum number of live executions."
 )
-@click.option("--bytes", "state_bytes_max", type=click.IntRange(0), help="Bytes that live executions hold.")
 @click.option(
-    "--payload-bytes", "payload_bytes_max", type=click.IntRange(0), help="Bytes of uploads and big results."
+    "--tasks",
+    "tasks_queued_max",
+    type=click.IntRange(0),
+    help="Maximum number of tasks waiting for a worker.",
+)
+@click.option(
+    "--bytes", "state_bytes_max", type=click.IntRange(0), help="Maximum bytes of state in live executions."
+)
+@click.option(
+    "--payload-bytes",
+    "payload_bytes_max",
+    type=click.IntRange(0),
+    help="Maximum bytes of uploads and large results.",
 )
 @click.option(
     "--cpu",
     "millicpu_max",
     type=_Limit("number", parse_cpu),
-    help="Processors of running steps at once; a computing step without `resources` counts as one.",
+    help="Maximum CPUs that running steps reserve. A compute step without `resources` counts as one.",
 )
 @click.option(
     "--memory",
     "memory_bytes_max",
     type=_Limit("size", parse_memory),
-    help="Memory that running steps reserve at once, such as 200GiB.",
+    help="Maximum memory that running steps reserve, such as 200GiB.",
 )
 @click.option(
-    "--share", type=_Limit("number", _parse_share), help="Weight among tenants that wait; others have 1."
+    "--share",
+    type=_Limit("number", _parse_share),
+    help="Fair-share weight among waiting tenants; the default is 1.",
 )
-@click.option("--none", "nothing", is_flag=True, help="Take the tenant's own limits away.")
+@click.option(
+    "--none", "nothing", is_flag=True, help="Remove the tenant's quotas, as `access quotas delete` does."
+)
 @change_request_options
 @node_option
 @json_option
 def set_command(
     tenant: str | None, nothing: bool, addresses: list[str], as_json: bool, **limits: Any
 ) -> None:
-    """Show tenant quotas, or set the quotas of one tenant.
+    """Set the quotas of TENANT.
 
     --executions, --tasks, --bytes and --payload-bytes are set as a group: if you give one, those that you omit return
     to the default for all tenants. --cpu, --memory and --share each keep their value until you set them again; `none`
-    removes the value.
+    removes the value. Without options, the command shows the current quotas.
+
+    \b
+    Example:
+      thaiyyal-node access quotas set shop --executions 1000 --cpu 16
     """
     given = {name: None if limit == _NONE else limit for name, limit in limits.items() if limit is not None}
     if given and nothing:
-        raise click.UsageError("choose one: limits, or --none")
+        raise click.UsageError("--none cannot be combined with quota options")
     if not (given or nothing):
         found = call_node(addresses, lambda client: client.access.quotas())
         quotas = [each for each in found if tenant in (None, each["tenant"])]
     elif tenant is None:
-        raise click.UsageError("say whose limits these are: thaiyyal-node access quotas set TENANT …")
+        raise click.UsageError("name the tenant: thaiyyal-node access quotas set TENANT …")
     else:
         quotas = [call_node(addresses, lambda client: _set(client, tenant, given))]
     if as_json:
@@ -123,8 +146,24 @@ def set_command(
         _print(quotas)
     else:
         note(
-            "no tenant has limits of its own; set some with: thaiyyal-node access quotas set TENANT --executions 1000"
+            "no tenant-specific quotas are set; set them with: thaiyyal-node access quotas set TENANT --executions 1000"
         )
+
+
+@quotas.command("delete")
+@click.argument("tenant")
+@change_request_options
+@node_option
+@json_option
+def delete_command(tenant: str, addresses: list[str], as_json: bool) -> None:
+    """Delete the quotas of TENANT, so that the defaults apply again.
+
+    \b
+    Example:
+      thaiyyal-node access quotas delete shop
+    """
+    remaining = [call_node(addresses, lambda client: _set(client, tenant, {}))]
+    report_result(f"deleted the quotas of tenant {tenant}", remaining, as_json=as_json)
 
 
 async def _set(client: Client, tenant: str, given: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -20,39 +20,45 @@ from cli.common.options import DurationParam, json_option, node_option
 from cli.ui.output import age_text, note, one_line, print_json, print_table
 
 Entry = Mapping[str, Any]
-_KEEP, _REVOKE, _UNDECIDED = "keep", "take-away", "?"
+_KEEP, _REVOKE, _UNDECIDED = "keep", "revoke", "?"
 _FILE_BYTES_MAX: Final = 16 * 1024 * 1024
 _LINE_CHARS_MAX: Final = 2_000
 """The number of characters of a form line that are searched for an id."""
 _HEAD: Final = re.compile(r"#\s*Tenant (\S+)\.\s")
-_ANSWER: Final = re.compile(r"(?:(keep)|take[- ]away)\s+(?!#)(\S.*)", re.IGNORECASE)
+_ANSWER: Final = re.compile(r"(?:(keep)|revoke|take[- ]away)\s+(?!#)(\S.*)", re.IGNORECASE)
+"""A decision in a form. Forms of release 0.22 use `take-away` for `revoke`."""
 _QUOTED: Final = re.compile(r'("(?:[^"\\]|\\["\\])*")(?:\s+#.*)?')
 _ID_END: Final = re.compile(r"(?<=\S)\s+#|$")
 _REVOCATION_MESSAGES: Final = {
     "token": "is revoked",
-    "grant": "is over",
-    "signer": "has no keys any more",
-    "person": "is forbidden everything {where} by a new rule: copy it to your file of rules (`thaiyyal-node access "
-    "rules show{option}`), and end the login where it is issued",
+    "grant": "is revoked",
+    "signer": "no longer has any signing keys",
+    "person": "is denied all access {where} by a new rule. Copy the rule to your rules file (`thaiyyal-node access "
+    "rules show{option}`), and disable the login at your SSO provider",
 }
 
 
 @click.command("review")
-@click.option("--list", "only_lists", is_flag=True, help="Ask nothing; that is also so without a terminal.")
+@click.option(
+    "--list",
+    "only_lists",
+    is_flag=True,
+    help="List entries without prompting. This is the default without a terminal.",
+)
 @click.option(
     "--due",
     metavar="AGE",
     type=DurationParam(days_max=3650),
-    help="Only what nobody has reviewed for so long: 80d.",
+    help="Only entries that were not reviewed within this time, such as 80d.",
 )
-@click.option("--keep", metavar="ID", multiple=True, help="Keep this; may be repeated.")
-@click.option("--take-away", metavar="ID", multiple=True, help="Take this away; may be repeated.")
-@click.option("--form", is_flag=True, help="Print a form to fill in, for --answers.")
+@click.option("--keep", metavar="ID", multiple=True, help="Keep this entry's access. May be repeated.")
+@click.option("--revoke", metavar="ID", multiple=True, help="Revoke this entry's access. May be repeated.")
+@click.option("--form", is_flag=True, help="Print a form to fill in and submit with --answers.")
 @click.option(
     "--answers",
     metavar="FILE",
     type=click.File("rb"),
-    help="Lines of `keep ID` and `take-away ID`.",
+    help="Submit a file of `keep ID` and `revoke ID` lines.",
 )
 @change_request_options
 @node_option
@@ -61,7 +67,7 @@ def review(
     only_lists: bool,
     due: float | None,
     keep: tuple[str, ...],
-    take_away: tuple[str, ...],
+    revoke: tuple[str, ...],
     form: bool,
     answers: IO[bytes] | None,
     addresses: list[str],
@@ -72,13 +78,18 @@ def review(
     The review covers the tenant's tokens, temporary grants, users and signers, and shows when each was last used.
     Revocation takes effect immediately. Each decision is recorded in the audit log and appears as evidence in
     `thaiyyal-node audit compliance report`.
+
+    \b
+    Examples:
+      thaiyyal-node access review --due 80d
+      thaiyyal-node access review --keep jwt:ann --revoke token:4f1c09a2b7de
     """
-    is_answered = bool(keep or take_away or answers)
+    is_answered = bool(keep or revoke or answers)
     if is_answered + form + only_lists > 1:
-        raise click.UsageError("choose one: --list, --form, or answers")
+        raise click.UsageError("choose one: --list, --form, or decisions (--keep, --revoke, --answers)")
     found = call_node(addresses, lambda client: client.compliance.review())
     chosen = _read_form(answers, found["tenant"], found["entries"]) if answers is not None else []
-    chosen += [(_KEEP, id) for id in keep] + [(_REVOKE, id) for id in take_away]
+    chosen += [(_KEEP, id) for id in keep] + [(_REVOKE, id) for id in revoke]
     entries = [entry for entry in found["entries"] if due is None or _is_due(entry, due)]
     if is_answered:
         _send(addresses, _resolve_decisions(chosen, found["entries"]), found["entries"], as_json=as_json)
@@ -89,9 +100,7 @@ def review(
     if not entries:
         note(f"tenant {found['tenant']} has nothing to review")
     elif form:
-        click.echo(
-            f"# Tenant {found['tenant']}. Write {_KEEP} or {_REVOKE} in the place of each {_UNDECIDED}."
-        )
+        click.echo(f"# Tenant {found['tenant']}. Replace each {_UNDECIDED} with {_KEEP} or {_REVOKE}.")
         for entry in entries:
             click.echo(
                 f"{_UNDECIDED} {_quote_id(entry['id'])}  # {one_line(_describe_entry(entry))}; "
@@ -102,12 +111,10 @@ def review(
     else:
         _send(addresses, _prompt_for_decisions(entries), entries, as_json=False)
     if not found["has_all_people"]:
-        note(
-            "the audit log is too long to be searched for all people; your issuer of logins has the whole list"
-        )
+        note("the audit log is too long to search for all users; your SSO provider has the complete list")
     if others := found["other_tenants"]:
         named = ", ".join(others[:10]) + (" …" if len(others) > 10 else "")
-        note(f"other tenants have reviews of their own, with THAIYYAL_TENANT: {named}")
+        note(f"review these other tenants separately, by setting THAIYYAL_TENANT: {named}")
 
 
 def _has_terminal() -> bool:
@@ -126,14 +133,14 @@ def _role(entry: Entry) -> str:
         return "signs workflows"
     where = " everywhere" if entry["tenant"] == "*" else ""
     only = f" for {', '.join(entry['workflows'])}" if entry["workflows"] else ""
-    return f"{entry['role'] or 'role not known'}{where}{only}"
+    return f"{entry['role'] or 'unknown role'}{where}{only}"
 
 
 def _last_used_text(entry: Entry) -> str:
     return (
         age_text(entry["used_at"])
         if entry["used_at"]
-        else "not known"
+        else "unknown"
         if entry["kind"] == "signer"
         else "never"
     )
@@ -143,12 +150,12 @@ def _last_review_text(entry: Entry) -> str:
     last = entry["review"]
     if last is None:
         return "never"
-    return f"{'kept' if last['is_kept'] else 'taken away'} {last['at'][:10]} by {last['by']}"
+    return f"{'confirmed' if last['is_kept'] else 'revoked'} {last['at'][:10]} by {last['by']}"
 
 
 def _describe_entry(entry: Entry) -> str:
     until = f" until {entry['until'][:10]}" if entry["until"] else ""
-    by = f", given by {entry['given_by']}" if entry["given_by"] else ""
+    by = f", granted by {entry['given_by']}" if entry["given_by"] else ""
     groups = f", in {', '.join(entry['groups'])}" if entry["groups"] else ""
     return f"{entry['who']}: {_role(entry)}{until}{by}{groups}"
 
@@ -176,19 +183,19 @@ def _prompt_for_decisions(entries: Sequence[Entry]) -> dict[str, str]:
     answers = {}
     for place, entry in enumerate(entries, 1):
         click.echo(one_line(f"{place}/{len(entries)}  {entry['id']}  {_describe_entry(entry)}"))
-        click.echo(f"  may: {', '.join(entry['may']) or ('nothing' if entry['role'] else 'not known')}")
+        click.echo(f"  permissions: {', '.join(entry['may']) or ('none' if entry['role'] else 'unknown')}")
         click.echo(one_line(f"  last used: {_last_used_text(entry)}; reviewed: {_last_review_text(entry)}"))
         if entry["is_own"]:
-            click.echo("  this is your own login: another admin reviews it")
+            click.echo("  this is your own login, so another admin must review it")
             continue
-        keys = click.Choice(["k", "t", "s", "q"], case_sensitive=False)
-        key = click.prompt("  [k]eep, [t]ake away, [s]kip, [q]uit and send", type=keys, show_choices=False)
+        keys = click.Choice(["k", "r", "t", "s", "q"], case_sensitive=False)  # `t` is the old key for `r`.
+        key = click.prompt("  [k]eep, [r]evoke, [s]kip, [q]uit and submit", type=keys, show_choices=False)
         if key == "q":
             break
         if key != "s":
             answers[entry["id"]] = _KEEP if key == "k" else _REVOKE
     revoked = [id for id, answer in answers.items() if answer == _REVOKE]
-    if revoked and not click.confirm(one_line(f"Take away {', '.join(revoked)}?")):
+    if revoked and not click.confirm(one_line(f"Revoke {', '.join(revoked)}?")):
         return {id: answer for id, answer in answers.items() if answer == _KEEP}
     return answers
 
@@ -207,19 +214,15 @@ def _read_form(file: IO[bytes], tenant: str, entries: Iterable[Entry]) -> list[t
     for number, whole in enumerate(_decode_form(file).splitlines(), 1):
         line, place = whole.strip()[:_LINE_CHARS_MAX], f"{file.name}, line {number}"
         if (head := _HEAD.match(line)) and head[1] != tenant:
-            text = (
-                f"{file.name} is a form of tenant {head[1]}, not of {tenant}: set THAIYYAL_TENANT={head[1]}"
-            )
+            text = f"{file.name} is a form for tenant {head[1]}, not {tenant}; set THAIYYAL_TENANT={head[1]}"
             raise exits.Stop(text, exits.USAGE)
         if not line or line[0] == "#" or (line[0] == _UNDECIDED and not _ANSWER.match(line[1:].lstrip())):
             continue
         if (answer := _ANSWER.fullmatch(line)) is None:
-            raise exits.Stop(
-                f"{place}: write `{_KEEP} ID` or `{_REVOKE} ID`, and nothing before it", exits.USAGE
-            )
+            raise exits.Stop(f"{place}: the line must start with `{_KEEP} ID` or `{_REVOKE} ID`", exits.USAGE)
         ids = _candidate_ids(answer[2], known)
         if len(ids) > 1:
-            text = f"{place} may mean {ids[0]!r} or {ids[1]!r}: put the id into double quotes"
+            text = f"{place} may mean {ids[0]!r} or {ids[1]!r}: put the id in double quotes"
             raise exits.Stop(text, exits.USAGE)
         found.append((_KEEP if answer[1] else _REVOKE, ids[0]))
     return found
@@ -229,13 +232,13 @@ def _decode_form(file: IO[bytes]) -> str:
     """Decode the form as UTF-8, or as UTF-16, which PowerShell uses for redirected output."""
     content = file.read(_FILE_BYTES_MAX + 1)
     if len(content) > _FILE_BYTES_MAX:
-        raise exits.Stop(f"{file.name} has more than {_FILE_BYTES_MAX} bytes", exits.USAGE)
+        raise exits.Stop(f"{file.name} is larger than {_FILE_BYTES_MAX} bytes", exits.USAGE)
     is_wide = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
         return content.decode("utf-16" if is_wide else "utf-8-sig")
     except UnicodeDecodeError as error:
         number = error.object.count(b"\n", 0, error.start) + 1
-        text = f"{file.name}, line {number} is no text in UTF-8: save the file as that"
+        text = f"{file.name}, line {number} is not valid UTF-8; save the file as UTF-8"
         raise exits.Stop(text, exits.USAGE) from None
 
 
@@ -259,10 +262,10 @@ def _resolve_decisions(chosen: Iterable[tuple[str, str]], entries: Iterable[Entr
     for answer, given in chosen:
         id = f"token:{given}" if f"token:{given}" in known else given
         if id not in known and answer == _KEEP:
-            text = f"there is no {given!r} to review; nothing was sent. `thaiyyal-node access review --list` has all"
+            text = f"{given!r} is not in the review, so nothing was submitted; see `thaiyyal-node access review --list`"
             raise exits.Stop(text, exits.USAGE)
         if answers.setdefault(id, answer) != answer:
-            raise exits.Stop(f"{given!r} is to be kept and to be taken away; choose one", exits.USAGE)
+            raise exits.Stop(f"{given!r} has two decisions, keep and revoke; choose one", exits.USAGE)
     return answers
 
 
@@ -283,4 +286,4 @@ def _send(
             click.echo(
                 f"{one_line(entry['id'])} {_REVOCATION_MESSAGES[entry['kind']].format(where=where, option=option)}"
             )
-    click.echo(f"kept: {len(keep)}, taken away: {len(revoked)}, not answered: {len(unanswered)}")
+    click.echo(f"confirmed: {len(keep)}, revoked: {len(revoked)}, undecided: {len(unanswered)}")

@@ -28,13 +28,13 @@ _name_chars_max: Final = 200
 """The longest name that a node accepts."""
 
 documents = CommandGroup(
-    help="Keep trusted GraphQL documents: all that a token with --documents-only may run."
+    help="Manage trusted GraphQL documents.\n\nA token created with --documents-only can run only these."
 )
 
 
 @documents.command("set")
 @click.argument("paths", metavar="FILE…", nargs=-1, required=True, shell_complete=complete_file_path)
-@click.option("--dry-run", is_flag=True, help="Check them and print their ids; keep nothing.")
+@click.option("--dry-run", is_flag=True, help="Validate the files and print their ids without storing them.")
 @change_request_options
 @node_option
 @json_option
@@ -43,6 +43,10 @@ def put_command(paths: tuple[str, ...], dry_run: bool, addresses: list[str], as_
 
     The id is the SHA-256 of the text in UTF-8, with LF line endings, no byte-order mark and no trailing blank lines.
     For a file that is saved in this form, it matches the output of sha256sum.
+
+    \b
+    Example:
+      thaiyyal-node access documents set queries/*.graphql
     """
     problems: dict[str, list[str]] = {path: [] for path in paths}
     files: list[DocumentFile] = []
@@ -70,8 +74,8 @@ def put_command(paths: tuple[str, ...], dry_run: bool, addresses: list[str], as_
     for file in files:
         if not file.is_as_saved:
             note(
-                f"{file.path}: its id is not what sha256sum says, but that of the text in UTF-8 with LF, without a "
-                "byte-order mark and blank lines at the end"
+                f"{file.path}: the id differs from the output of sha256sum, because it is computed from UTF-8 text "
+                "with LF line endings, no byte-order mark and no trailing blank lines"
             )
 
 
@@ -108,28 +112,33 @@ def _exit_on_problems(problems: dict[str, list[str]]) -> None:
         click.echo(one_line(line), err=True)
     wrong = sum(map(bool, problems.values()))
     count = "1 problem" if len(lines) == 1 else f"{len(lines)} problems"
-    raise exits.Stop(f"{count} in {wrong} of {len(problems)} files; none was kept", exits.NOT_OK)
+    raise exits.Stop(f"{count} in {wrong} of {len(problems)} files; nothing was stored", exits.NOT_OK)
 
 
 @documents.command("list")
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool) -> None:
-    """List the documents; each is named after its file."""
+    """List the documents; each is named after its file.
+
+    \b
+    Example:
+      thaiyyal-node access documents list
+    """
     found = call_node(addresses, lambda client: client.access.documents())
     if as_json:
         print_json([{name: value for name, value in asdict(one).items() if name != "text"} for one in found])
         return
     if not found:
-        note("there are no trusted documents; keep some with: thaiyyal-node access documents set FILE")
+        note("there are no trusted documents; add one with: thaiyyal-node access documents set FILE")
         return
     print_table(
-        ("ID", "NAME", "SIZE", "MADE", "BY"),
+        ("ID", "NAME", "SIZE", "CREATED", "BY"),
         [
             (one.id, one.name, size_text(one.bytes), age_text(one.created_at), one.created_by)
             for one in sorted(found, key=lambda one: (one.name, one.created_at))
         ],
-        drops=("BY", "SIZE", "MADE"),
+        drops=("BY", "SIZE", "CREATED"),
     )
 
 
@@ -138,7 +147,12 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def show_command(named: str, addresses: list[str], as_json: bool) -> None:
-    """Print the stored text of a document."""
+    """Print the stored text of a document.
+
+    \b
+    Example:
+      thaiyyal-node access documents show queries/orders.graphql
+    """
     (document_id,) = _resolve_ids([named])
     document = call_node(addresses, lambda client: client.access.get_document(document_id))
     if as_json:
@@ -151,16 +165,24 @@ def show_command(named: str, addresses: list[str], as_json: bool) -> None:
 @click.argument("named", metavar="ID|FILE…", nargs=-1, required=True)
 @change_request_options
 @node_option
-def delete_command(named: tuple[str, ...], addresses: list[str]) -> None:
-    """Delete documents, given by id or by their source file."""
+@json_option
+def delete_command(named: tuple[str, ...], addresses: list[str], as_json: bool) -> None:
+    """Delete documents, given by id or by their source file.
+
+    \b
+    Example:
+      thaiyyal-node access documents delete queries/orders.graphql
+    """
     ids = _resolve_ids(named)
 
     async def work(client: Client) -> None:
         for document_id in ids:
             await client.access.delete_document(document_id)
-            note(f"{document_id} is trusted no more")
+            note(f"deleted {document_id}")
 
     call_node(addresses, work)
+    if as_json:
+        print_json({"deleted": ids})
 
 
 def _resolve_ids(named: Sequence[str]) -> list[str]:
@@ -168,7 +190,7 @@ def _resolve_ids(named: Sequence[str]) -> list[str]:
     for word in named:
         if not _ID.fullmatch(word) and word != "-" and not os.path.exists(word):
             raise exits.Stop(
-                f"{word} is no file, and no whole id; see them with: thaiyyal-node access documents list",
+                f"{word} is neither a file nor a complete id; list the ids with: thaiyyal-node access documents list",
                 exits.USAGE,
             )
     ids = (word if _ID.fullmatch(word) else read_document(word).id for word in named)

@@ -18,9 +18,9 @@ from cli.common.options import confirm, json_option, node_option, yes_option
 from cli.ui.output import note, one_line, print_json, print_table
 
 _FOLDER: Final = ".well-known"
-_STATUS: Final = {"next": "published, signs next", "signs": "signs", "old": "published, has signed"}
+_STATUS: Final = {"next": "published, signs next", "signs": "signs", "old": "published, no longer signs"}
 
-identity = CommandGroup(help="The names that steps show to others: their issuer, and its keys.")
+identity = CommandGroup(help="Manage the issuer and keys of workload identities for steps.")
 
 
 @identity.command("show")
@@ -31,6 +31,11 @@ def show_command(step: str | None, addresses: list[str], as_json: bool) -> None:
     """Show the issuer and its keys, or a step's workload identity.
 
     Name the step as policies do: WORKFLOW/STEP. The output is the identity that other services should trust.
+
+    \b
+    Examples:
+      thaiyyal-node access identity show
+      thaiyyal-node access identity show refund/pay_out
     """
     if step is None:
         _show(call_node(addresses, lambda client: client.access.identity()), as_json)
@@ -57,6 +62,10 @@ def export_command(directory: Path, addresses: list[str], as_json: bool) -> None
     Serve them from a bucket or web server when a cloud provider cannot reach a node, and set --identity-issuer to that
     URL. Run this command every hour and upload the files, because a new key starts signing one day after it is
     published.
+
+    \b
+    Example:
+      thaiyyal-node access identity export public/
     """
     found = call_node(addresses, lambda client: client.access.identity(documents=True))
     folder = directory / _FOLDER
@@ -77,17 +86,20 @@ def export_command(directory: Path, addresses: list[str], as_json: bool) -> None
         click.echo(path)
     if found["issuer_node"]:
         note(
-            f"these name a node as the issuer ({one_line(found['issuer'])}): for a bucket start the voters with "
-            "--identity-issuer and its address, and export again"
+            f"these documents name a node as the issuer ({one_line(found['issuer'])}). To serve them from a bucket, "
+            "start the voters with --identity-issuer and the bucket's URL, and export again"
         )
     else:
         note(
-            f"serve them at {one_line(found['issuer']).rstrip('/')}/{_FOLDER}/, the JSON as application/json"
+            f"serve them at {one_line(found['issuer']).rstrip('/')}/{_FOLDER}/, "
+            "with the content type application/json for the JSON files"
         )
 
 
 @identity.command("rotate")
-@click.option("--now", "at_once", is_flag=True, help="For a key that has leaked: withdraw all keys at once.")
+@click.option(
+    "--now", "at_once", is_flag=True, help="Revoke all current keys immediately, such as after a leak."
+)
 @yes_option
 @change_request_options
 @node_option
@@ -96,15 +108,21 @@ def rotate_command(at_once: bool, yes: bool, addresses: list[str], as_json: bool
     """Publish a new key, which starts signing one day later.
 
     Identity tokens stay valid during the change. Keys are also rotated automatically.
+
+    \b
+    Example:
+      thaiyyal-node access identity rotate
     """
     if at_once:
         confirm(
-            "Names that steps hold end now, and who keeps a copy of the keys takes no new ones. Go on?", yes
+            "Existing identity tokens become invalid now. Services that have a copy of the old keys reject new tokens "
+            "until that copy is replaced. Continue?",
+            yes,
         )
     _show(call_node(addresses, lambda client: client.access.rotate_identity(immediately=at_once)), as_json)
     if at_once and not as_json:
         note(
-            "where copies of the keys or of the CA are kept, replace them now: thaiyyal-node access identity export"
+            "replace all copies of the keys and the CA now; export them with: thaiyyal-node access identity export"
         )
 
 
@@ -123,10 +141,8 @@ def _show(found: Mapping[str, Any], as_json: bool) -> None:
         drops=("SINCE",),
     )
     if found["issuer_node"]:
-        note(
-            "the issuer is the address of one node; start the voters with --identity-issuer URL to choose it"
-        )
+        note("the issuer is the URL of one node; to change it, start the voters with --identity-issuer URL")
 
 
 def _time(moment: str | None) -> str:
-    return "it is replaced" if moment is None else f"{moment[:16].replace('T', ' ')} UTC"
+    return "next rotation" if moment is None else f"{moment[:16].replace('T', ' ')} UTC"

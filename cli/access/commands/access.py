@@ -20,7 +20,7 @@ from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import DurationParam, json_option, node_option
-from cli.ui.output import age_text, note, print_json, print_table
+from cli.ui.output import age_text, note, print_json, print_table, report_result
 from thaiyyal._transport.credentials import read_local_access
 from thaiyyal._transport.endpoints import EndpointResolver
 from thaiyyal.api.access.control import ApiToken
@@ -52,22 +52,29 @@ command.add_command(tokens, "tokens")
     type=ROLES,
     default="viewer",
     show_default=True,
-    help="docs/reference/permissions.md says what each may.",
+    help="Role of the token (see docs/reference/permissions.md).",
 )
-@click.option("--tenant", metavar="NAME", help="What it is for.  [default: your own tenant]")
-@click.option("--everywhere", is_flag=True, help="For all tenants, and for the cluster itself.")
+@click.option("--tenant", metavar="NAME", help="Tenant of the token.  [default: your own tenant]")
+@click.option("--everywhere", is_flag=True, help="Make the token valid for all tenants and for the cluster.")
 @click.option(
-    "--ttl", default="90d", show_default=True, type=DurationParam(days_max=3650), help="How long it is good."
+    "--ttl",
+    default="90d",
+    show_default=True,
+    type=DurationParam(days_max=3650),
+    help="How long the token is valid.",
 )
 @click.option(
-    "--rate", type=click.FloatRange(0), default=0.0, help="Requests a second that each node takes; 0: any."
+    "--rate",
+    type=click.FloatRange(0),
+    default=0.0,
+    help="Maximum requests per second on each node; 0 means no limit.",
 )
 @click.option(
     "--documents-only",
     is_flag=True,
-    help="It may run the GraphQL documents of `access documents`, and ask nothing else.",
+    help="Allow only the trusted GraphQL documents of `access documents`.",
 )
-@click.option("--quiet", "-q", is_flag=True, help="Print the token alone, for scripts.")
+@click.option("--quiet", "-q", is_flag=True, help="Print only the token, for scripts.")
 @change_request_options
 @node_option
 @json_option
@@ -85,10 +92,12 @@ def create_command(
 ) -> None:
     """Create an API token and print it once.
 
+    Set it as THAIYYAL_API_TOKEN for commands and programs, or send it with each request in the header
+    `Authorization: Bearer TOKEN`.
+
     \b
-    Set it as THAIYYAL_API_TOKEN for commands and programs, or send it with
-    each request:
-      curl -H "Authorization: Bearer $THAIYYAL_API_TOKEN" …
+    Example:
+      thaiyyal-node access tokens create ci --role author --ttl 30d
     """
     if everywhere and tenant is not None:
         raise click.UsageError("choose one: --tenant NAME or --everywhere")
@@ -111,8 +120,8 @@ def _print_new(token: ApiToken, *, quiet: bool, as_json: bool) -> None:
         where = "all tenants" if token.tenant == "*" else f"tenant {token.tenant}"
         only = ", for trusted documents only," if token.documents_only else ""
         note(
-            f"{token.role} in {where}{only} until {token.expires_at[:10]}; this is the only time that it is shown. "
-            f"Take it back with: thaiyyal-node access revoke {token.id}"
+            f"{token.role} in {where}{only} until {token.expires_at[:10]}; the token will not be shown again. "
+            f"Revoke it with: thaiyyal-node access revoke {token.id}"
         )
 
 
@@ -123,6 +132,10 @@ def list_command(addresses: list[str], as_json: bool) -> None:
     """List API tokens and when each was last used.
 
     A token's secret is shown only when it is created.
+
+    \b
+    Example:
+      thaiyyal-node access tokens list
     """
     tokens = call_node(addresses, lambda client: client.access.tokens())
     if as_json:
@@ -131,11 +144,13 @@ def list_command(addresses: list[str], as_json: bool) -> None:
         )
         return
     if not tokens:
-        note("there are no API tokens; make one with: thaiyyal-node access tokens create NAME --role viewer")
+        note(
+            "there are no API tokens; create one with: thaiyyal-node access tokens create NAME --role viewer"
+        )
         return
     is_any_bound = any(token.documents_only for token in tokens)
     print_table(
-        ("ID", "NAME", "TENANT", "ROLE", "EXPIRES", "LAST USED", "MADE", "BY", *["ONLY"] * is_any_bound),
+        ("ID", "NAME", "TENANT", "ROLE", "EXPIRES", "LAST USED", "CREATED", "BY", *["ONLY"] * is_any_bound),
         [
             (
                 token.id,
@@ -150,10 +165,10 @@ def list_command(addresses: list[str], as_json: bool) -> None:
             )
             for token in tokens
         ],
-        drops=("MADE", "BY"),
+        drops=("CREATED", "BY"),
     )
     if any(token.suspended for token in tokens):
-        note("confirm a suspended token with: thaiyyal-node access reactivate ID")
+        note("reactivate a suspended token with: thaiyyal-node access reactivate ID")
 
 
 @command.command("reactivate")
@@ -162,44 +177,59 @@ def list_command(addresses: list[str], as_json: bool) -> None:
     "--all",
     "confirm_all",
     is_flag=True,
-    help="Confirm everything that `access tokens list` and `access grants` show as suspended.",
+    help="Reactivate everything that `access tokens list` and `access grants` show as suspended.",
 )
 @change_request_options
 @node_option
-def confirm_command(ids: tuple[str, ...], confirm_all: bool, addresses: list[str]) -> None:
+@json_option
+def confirm_command(ids: tuple[str, ...], confirm_all: bool, addresses: list[str], as_json: bool) -> None:
     """Reactivate API tokens and temporary grants (g-…) that a restore or recovery suspended.
 
     Some of them may have been revoked after the backup was made. Revoke those again before you use --all.
+
+    \b
+    Examples:
+      thaiyyal-node access reactivate 4f1c09a2b7de
+      thaiyyal-node access reactivate --all
     """
     if bool(ids) == confirm_all:
         raise click.UsageError("give the IDs of tokens or grants, or --all")
 
-    async def confirm(client: Client) -> None:
+    async def confirm(client: Client) -> list[str]:
         chosen = list(ids)
         if confirm_all:
             chosen += [token.id for token in await client.access.tokens() if token.suspended]
             chosen += [grant["id"] for grant in await client.access.grants() if grant.get("suspended")]
         for id in chosen:
             await (client.access.confirm_grant if id.startswith("g-") else client.access.confirm_token)(id)
-            note(f"{id} is confirmed")
+            note(f"reactivated {id}")
         if not chosen:
             note("no token or grant is suspended")
+        return chosen
 
-    call_node(addresses, confirm)
+    reactivated = call_node(addresses, confirm)
+    if as_json:
+        print_json({"reactivated": reactivated})
 
 
 @command.command("revoke")
 @click.argument("token_id", metavar="ID")
 @change_request_options
 @node_option
-def revoke_command(token_id: str, addresses: list[str]) -> None:
-    """Revoke an API token or a temporary grant (g-…)."""
+@json_option
+def revoke_command(token_id: str, addresses: list[str], as_json: bool) -> None:
+    """Revoke an API token or a temporary grant (g-…).
+
+    \b
+    Examples:
+      thaiyyal-node access revoke 4f1c09a2b7de
+      thaiyyal-node access tokens delete 4f1c09a2b7de
+    """
     if token_id.startswith("g-"):
         call_node(addresses, lambda client: client.access.revoke_grant(token_id))
-        note(f"{token_id} is over")
-        return
-    call_node(addresses, lambda client: client.access.revoke_token(token_id))
-    note(f"{token_id} is good for nothing any more")
+    else:
+        call_node(addresses, lambda client: client.access.revoke_token(token_id))
+    report_result(f"revoked {token_id}", {"revoked": token_id}, as_json=as_json)
 
 
 tokens.add_command(revoke_command, "delete")
@@ -209,27 +239,35 @@ tokens.add_command(revoke_command, "delete")
 @node_option
 @json_option
 def whoami_command(addresses: list[str], as_json: bool) -> None:
-    """Show your identity, role and permissions."""
+    """Show your identity, role and permissions.
+
+    \b
+    Example:
+      thaiyyal-node access whoami
+    """
     who = call_node(addresses, lambda client: client.access.whoami())
     if as_json:
         print_json(dict(who))
         return
     where = "all tenants" if who["everywhere"] else f"tenant {who['tenant']}"
     click.echo(f"{who['subject']}: {who['role']} in {where}")
-    click.echo("may: " + ", ".join(who["permissions"]))
+    click.echo("permissions: " + ", ".join(who["permissions"]))
     login = EndpointResolver(None, None, None).to(addresses[0]).login
     if login is not None and login.subject == who["subject"]:
-        how = "renewed by itself" if login.refresh_token else "not renewed when it is over"
-        click.echo(f"by: thaiyyal-node access login, {how}; end it with thaiyyal-node access logout")
+        how = "renewed automatically" if login.refresh_token else "not renewed when it expires"
+        click.echo(f"login: SSO, {how}; log out with: thaiyyal-node access logout")
 
 
 @command.command("header")
 @node_option
-def header_command(addresses: list[str]) -> None:
+@json_option
+def header_command(addresses: list[str], as_json: bool) -> None:
     """Print your authorization header, for use in other programs.
 
+    Pass it through a pipe, so that other users cannot see it in the process list.
+
     \b
-    Pass it through a pipe, so that other users cannot see it in the process list:
+    Example:
       thaiyyal-node access header | curl -H @- http://127.0.0.1:7410/v1/status
     """
     way = EndpointResolver(None, None, None).to(addresses[0])
@@ -239,9 +277,13 @@ def header_command(addresses: list[str]) -> None:
     headers = way.headers
     if "Authorization" not in headers:
         raise exits.Stop(
-            f"no credential for {addresses[0]}: no node of this user listens there, and THAIYYAL_API_TOKEN is not set",
+            f"no credential for {addresses[0]}: none of your local nodes listens there, "
+            "and THAIYYAL_API_TOKEN is not set",
             exits.REFUSED,
         )
+    if as_json:
+        print_json(dict(headers))
+        return
     for name, value in headers.items():
         click.echo(f"{name}: {value}")
 
@@ -252,21 +294,25 @@ def header_command(addresses: list[str]) -> None:
     type=click.Path(file_okay=False, exists=True, path_type=Path),
     default=Path("thaiyyal-data"),
     show_default=True,
-    help="Of a node that runs on this machine.",
+    help="Data directory of a node that is running on this machine.",
 )
-@click.option("--quiet", "-q", is_flag=True, help="Print the token alone, for scripts.")
+@click.option("--quiet", "-q", is_flag=True, help="Print only the token, for scripts.")
 @json_option
 def recover_command(data_dir: Path, quiet: bool, as_json: bool) -> None:
     """Create an admin token when all others are lost.
 
     This requires read access to the data directory of a running node. The token is exempt from policies for one hour,
     so you can fix rules that lock everyone out.
+
+    \b
+    Example:
+      thaiyyal-node access tokens recover --data-dir /var/lib/thaiyyal
     """
     access = read_local_access(data_dir / "local-access.json")
     if access is None:
         raise exits.Stop(
-            f"{data_dir} has no credential that you can read: does the node run, and do you run this as its user or "
-            "as root?",
+            f"{data_dir} has no credential that you can read: check that the node is running, and run this command "
+            "as the node's user or as root",
             exits.REFUSED,
         )
 

@@ -1,4 +1,9 @@
-"""Delete your saved SSO login, and revoke it at the issuer."""
+"""Delete your saved SSO login, and revoke it at the SSO provider.
+
+\b
+Example:
+  thaiyyal-node access logout node1.example.com:7410
+"""
 
 from __future__ import annotations
 
@@ -6,21 +11,22 @@ import click
 
 from cli.common import exits
 from cli.common.node_calls import FAIL_FAST, call_node
-from cli.common.options import node_argument
-from cli.ui.output import note
+from cli.common.options import json_option, node_argument
+from cli.ui.output import report_result
 
 PARENT = "access"
 
 
 @click.command()
 @node_argument
-def command(addresses: list[str]) -> None:
+@json_option
+def command(addresses: list[str], as_json: bool) -> None:
     is_revoked = call_node(addresses, lambda client: client.logins.log_out(), retry=FAIL_FAST)
     if is_revoked is None:
-        raise exits.Stop(f"there is no login for {addresses[0]}", exits.NOT_OK)
-    if is_revoked:
-        note("logged out")
-    else:
-        note(
-            "logged out here; the issuer was not told, or takes nothing back: there the login is good until its own end"
+        raise exits.Stop(f"you are not logged in to {addresses[0]}", exits.NOT_OK)
+    text = "logged out"
+    if not is_revoked:
+        text += (
+            " locally; the SSO provider did not revoke the login, so it stays valid there until it expires"
         )
+    report_result(text, {"logged_out": True, "revoked": is_revoked}, as_json=as_json)
