@@ -17,7 +17,7 @@ ca_option: Final = click.option(
     metavar="FILE",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
     multiple=True,
-    help=f"The cluster's CA certificate, security/ca.crt of any node; may be repeated.  [default: {_CA}]",
+    help=f"The cluster's CA certificate (security/ca.crt on any node). May be repeated.  [default: {_CA}]",
 )
 
 
@@ -38,5 +38,5 @@ def read_authorities(files: tuple[Path, ...], *, otherwise: str = "") -> list[An
         try:
             found += export_verifier.read_authorities(file.read_bytes())
         except ValueError:
-            raise exits.Stop(f"{file} holds no certificate (PEM)", exits.USAGE) from None
+            raise exits.Stop(f"{file} does not contain a PEM certificate", exits.USAGE) from None
     return found

@@ -10,7 +10,7 @@ import click
 
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
-from cli.common.options import json_option, node_option
+from cli.common.options import always_json_option, json_option, node_option
 from cli.common.time_options import datetime_from_ms
 from cli.doctor.audit_checks import disk_text, ranges_text, span_text
 from cli.ui.output import note, print_json
@@ -23,6 +23,10 @@ def status_command(addresses: list[str], as_json: bool) -> None:
     """Show the state of the audit log.
 
     The output covers segments, disk usage, the archive, the latest trusted timestamp and missing records.
+
+    \b
+    Example:
+      thaiyyal-node audit status
     """
     status = call_node(addresses, lambda client: client.audit.status())
     if as_json:
@@ -37,14 +41,18 @@ def _lines(status: Mapping[str, Any]) -> list[tuple[str, str]]:
     finalized = f"{status['sealed']} of them in {count} {'segment' if count == 1 else 'segments'}"
     lines = [("records", f"{status['records']}, {finalized if count else 'none of them in a segment yet'}")]
     if status["gone"]:
-        lines.append(("gone", f"records {ranges_text(status['gone'])}"))
+        lines.append(("missing", f"records {ranges_text(status['gone'])}"))
     if disk is not None:
         text = f"{disk_text(disk['bytes'])} of {disk_text(disk['bytes_max'])}"
         if disk["reaches_s"] is not None:
-            text += f", room for {span_text(disk['reaches_s'])} at the last day's rate"
+            text += f", enough for {span_text(disk['reaches_s'])} at the last day's rate"
         lines.append(("disk", text + _failure_suffix(disk)))
-        lines.append(("archive", _archive_text(archive) if archive else "none (start --audit-archive)"))
-    timestamp_text = "none yet" if stamps else "none" + " (start --audit-tsa)" * (disk is not None)
+        lines.append(
+            ("archive", _archive_text(archive) if archive else "none (enable with `start --audit-archive`)")
+        )
+    timestamp_text = (
+        "none yet" if stamps else "none" + " (enable with `start --audit-tsa`)" * (disk is not None)
+    )
     if status["outside_time"] is not None:
         timestamp_text = (
             f"{datetime_from_ms(status['outside_time']):%F %T} UTC, "
@@ -52,7 +60,7 @@ def _lines(status: Mapping[str, Any]) -> list[tuple[str, str]]:
         )
     lines.append(
         (
-            "outside time",
+            "timestamp",
             timestamp_text + (f", from {stamps['address']}{_failure_suffix(stamps)}" if stamps else ""),
         )
     )
@@ -60,12 +68,12 @@ def _lines(status: Mapping[str, Any]) -> list[tuple[str, str]]:
 
 
 def _archive_text(archive: Mapping[str, Any]) -> str:
-    behind = f"lacks {archive['behind']} sealed records" if archive["behind"] else "has every segment"
+    behind = f"is missing {archive['behind']} finalized records" if archive["behind"] else "has every segment"
     return f"{archive['address']} {behind}{_failure_suffix(archive)}"
 
 
 def _failure_suffix(part: Mapping[str, Any]) -> str:
-    return f"; fails: {part['problem']}" if part["problem"] else ""
+    return f"; error: {part['problem']}" if part["problem"] else ""
 
 
 @click.command("finalize")
@@ -76,6 +84,10 @@ def seal_command(addresses: list[str], as_json: bool) -> None:
     """Finalize the open segment now, instead of at the end of the hour.
 
     The segment is then timestamped and archived.
+
+    \b
+    Example:
+      thaiyyal-node audit finalize
     """
     segment = call_node(addresses, lambda client: client.audit.finalize())
     if as_json:
@@ -87,12 +99,19 @@ def seal_command(addresses: list[str], as_json: bool) -> None:
 @click.command("prove")
 @click.argument("number", type=click.IntRange(1, 2**63 - 1))
 @node_option
+@always_json_option
 def prove_command(number: int, addresses: list[str]) -> None:
     """Print a proof that record NUMBER is in the log.
 
     The proof reveals no other record. Check it with `audit verify`, or with the `verify.py` script of an archive.
+
+    \b
+    Example:
+      thaiyyal-node audit prove 4711 > proof.json
     """
     proof = call_node(addresses, lambda client: client.audit.prove(number))
     click.echo(json.dumps(proof, separators=(",", ":")))  # ASCII is safe in any shell encoding.
     if not proof["segment"]["number"]:
-        note("its segment is still open, so the proof has no outside time; `audit finalize` ends the segment")
+        note(
+            "the record's segment is still open, so the proof has no trusted timestamp; run `audit finalize` first"
+        )

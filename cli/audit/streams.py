@@ -13,57 +13,67 @@ from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.files import read_text
 from cli.common.node_calls import call_node
-from cli.common.options import confirm, json_option, node_option
+from cli.common.options import confirm, json_option, node_option, yes_option
 from cli.common.time_options import since_option
 from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result
 from thaiyyal.api.audit.streams import Stream
 from thaiyyal.client import Client
 
 _FIRST_RESPONSE_TIMEOUT_S: Final = 3.0
-"""How long `put` waits for the receiver, so that it can report whether delivery works."""
+"""How long `set` waits for the receiver, so that it can report whether delivery works."""
 
 stream_command = CommandGroup(
     "streams",
-    help="Send the log to your own systems as it comes: syslog, HTTPS, OpenTelemetry.\n\n"
-    "An admin of all tenants calls a stream of one of them TENANT/NAME.",
+    help="Stream the audit log over syslog, HTTPS or OpenTelemetry.\n\n"
+    "An admin of all tenants refers to one tenant's stream as TENANT/NAME.",
 )
 
 
 @stream_command.command("set")
 @click.argument("name")
 @click.option(
-    "--to", required=True, metavar="URL", help="syslog+tls://HOST:6514, https://… or otlp://HOST:4318."
+    "--to",
+    required=True,
+    metavar="URL",
+    help="Receiver: syslog+tls://HOST:6514, https://… or otlp://HOST:4318.",
 )
 @click.option(
     "--as",
     "form",
     type=click.Choice(["plain", "ocsf"]),
     default="plain",
-    help="Records as they are, or OCSF.",
+    help="Record format: unchanged, or converted to OCSF.",
 )
-@click.option("--only", type=click.Choice(["refused"]), help="Only what was denied or refused.")
+@click.option("--only", type=click.Choice(["refused"]), help="Send only denied or rejected requests.")
 @click.option(
-    "--action", "actions", metavar="NAME", multiple=True, help="Only this operation; may be repeated."
+    "--action", "actions", metavar="NAME", multiple=True, help="Send only this operation. May be repeated."
 )
-@click.option("--tenant", metavar="NAME", help="Only the records of this tenant.")
-@click.option("--ca", metavar="FILE", help="The authority of the receiver's certificate, if it is your own.")
-@click.option("--certificate-secret", metavar="AUDIT_…", help="A secret with our certificate and its key.")
-@click.option("--header-secret", metavar="AUDIT_…", help="A secret with the value of a header: Bearer ….")
-@click.option("--header", metavar="NAME", help="The name of that header, if it is not Authorization.")
+@click.option("--tenant", metavar="NAME", help="Send only this tenant's records.")
+@click.option("--ca", metavar="FILE", help="CA certificate of the receiver, if it uses a private CA.")
+@click.option(
+    "--certificate-secret", metavar="AUDIT_…", help="Secret with the client certificate and its key."
+)
+@click.option(
+    "--header-secret", metavar="AUDIT_…", help="Secret with a header value, such as `Bearer TOKEN`."
+)
+@click.option("--header", metavar="NAME", help="Header for --header-secret.  [default: Authorization]")
 @since_option
-@click.option("--backlog-per-s", type=int, metavar="N", help="Old records a second; 5000 without.")
+@click.option(
+    "--backlog-per-s", type=int, metavar="N", help="Backlog records to send per second.  [default: 5000]"
+)
 @change_request_options
 @node_option
 @json_option
 def put_command(name: str, to: str, ca: str | None, addresses: list[str], as_json: bool, **more: Any) -> None:
     """Create a stream, or replace its settings.
 
-    \b
-      thaiyyal-node audit streams set siem --to syslog+tls://siem --ca ca.crt
-      thaiyyal-node audit streams set lake --to https://lake/in --as ocsf
-
     A new stream starts at the current time, and an existing one keeps its position. Use --since to start either from an
     earlier time.
+
+    \b
+    Examples:
+      thaiyyal-node audit streams set siem --to syslog+tls://siem --ca ca.crt
+      thaiyyal-node audit streams set lake --to https://lake/in --as ocsf
     """
     bare, of = _split_name(name)
     pem = None if ca is None else read_text(ca)
@@ -71,10 +81,10 @@ def put_command(name: str, to: str, ca: str | None, addresses: list[str], as_jso
     stream = call_node(addresses, lambda client: _wait_for_first_response(client, bare, of))
     if stream["state"] in ("retrying", "down"):
         text = (
-            f"is kept, but does not get through: {one_line(stream['problem'])}\nit is tried again by itself"
+            f"is saved, but delivery fails: {one_line(stream['problem'])}\ndelivery is retried automatically"
         )
     elif stream["state"] == "starting":
-        text = f"is kept; its receiver has not answered yet: thaiyyal-node audit streams show {name}"
+        text = f"is saved, but its receiver has not responded yet; check with: thaiyyal-node audit streams show {name}"
     else:
         text = f"is {stream['state']}" + (f", {lag_text(stream)} behind" if stream["owed"] else "")
     report_result(f"the stream {name} {text}", stream, as_json=as_json)
@@ -93,16 +103,23 @@ async def _wait_for_first_response(client: Client, name: str, of: str | None) ->
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool) -> None:
-    """List streams with their lag and any undelivered records."""
+    """List streams with their lag and any undelivered records.
+
+    \b
+    Example:
+      thaiyyal-node audit streams list
+    """
     streams = call_node(addresses, lambda client: client.audit.streams.list())
     if as_json:
         print_json({"streams": list(streams)})
         return
     if not streams:
-        note("no streams; make one: thaiyyal-node audit streams set NAME --to syslog+tls://HOST:6514")
+        note(
+            "there are no streams; create one with: thaiyyal-node audit streams set NAME --to syslog+tls://HOST:6514"
+        )
         return
     rows = [(qualified_stream_name(each), each["to"], lag_text(each), each["state"]) for each in streams]
-    print_table(("NAME", "TO", "BEHIND", "STATE"), rows)
+    print_table(("NAME", "TO", "LAG", "STATE"), rows)
     for stream in streams:
         for line in describe_stream_problems(stream):
             click.echo(f"{qualified_stream_name(stream)}: {line}", err=True)
@@ -113,7 +130,12 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def show_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Show the settings and delivery status of a stream."""
+    """Show the settings and delivery status of a stream.
+
+    \b
+    Example:
+      thaiyyal-node audit streams show siem
+    """
     bare, of = _split_name(name)
     stream = call_node(addresses, lambda client: client.audit.streams.get(bare, of=of))
     if as_json:
@@ -124,7 +146,7 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
     lines = [
         ("to", f"{stream['to']}, as {stream['as']}"),
         ("only", ", ".join(filter(None, only))),
-        ("authority", stream["ca"] and "its own"),
+        ("CA", stream["ca"] and "custom"),
         ("certificate", stream["certificate_secret"] and f"from the secret {stream['certificate_secret']}"),
         (
             "header",
@@ -132,12 +154,12 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
         ),
         ("state", stream["state"]),
         ("problem", stream["problem"] and _problem(stream)),
-        ("behind", lag_text(stream)),
-        ("sent", f"{_records(stream['sent'])}, from number {stream['first']} on"),
+        ("lag", lag_text(stream)),
+        ("sent", f"{_records(stream['sent'])}, starting at number {stream['first']}"),
         ("confirmed", f"up to number {confirmed}" if confirmed >= stream["first"] else "nothing yet"),
-        ("backlog", stream["owed"] and f"{_ranges(stream['owed'])}, {stream['backlog_per_s']} a second"),
-        ("gone", stream["gone"] and f"{_records(stream['gone_total'])}: {_ranges(stream['gone'])}"),
-        ("refused", stream["refused"] and _records(stream["refused_total"])),
+        ("backlog", stream["owed"] and f"{_ranges(stream['owed'])}, {stream['backlog_per_s']} per second"),
+        ("lost", stream["gone"] and f"{_records(stream['gone_total'])}: {_ranges(stream['gone'])}"),
+        ("rejected", stream["refused"] and _records(stream["refused_total"])),
         *[("", f"{_refused(each)}: {each['why']}") for each in stream["refused"]],
     ]
     for label, text in lines:
@@ -151,11 +173,16 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def pause_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Pause a stream. It keeps its position in the log."""
+    """Pause a stream. It keeps its position in the log.
+
+    \b
+    Example:
+      thaiyyal-node audit streams pause siem
+    """
     bare, of = _split_name(name)
     stream = call_node(addresses, lambda client: client.audit.streams.pause(bare, of=of))
     report_result(
-        f"paused; it goes on with: thaiyyal-node audit streams resume {name}", stream, as_json=as_json
+        f"paused; resume it with: thaiyyal-node audit streams resume {name}", stream, as_json=as_json
     )
 
 
@@ -165,23 +192,34 @@ def pause_command(name: str, addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def resume_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Resume a stream from where it stopped."""
+    """Resume a stream from where it stopped.
+
+    \b
+    Example:
+      thaiyyal-node audit streams resume siem
+    """
     bare, of = _split_name(name)
     stream = call_node(addresses, lambda client: client.audit.streams.resume(bare, of=of))
-    report_result(f"the stream {name} goes on, {lag_text(stream)} behind", stream, as_json=as_json)
+    report_result(f"resumed the stream {name}, {lag_text(stream)} behind", stream, as_json=as_json)
 
 
 @stream_command.command("delete")
 @click.argument("name")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@yes_option
 @change_request_options
 @node_option
-def delete_command(name: str, yes: bool, addresses: list[str]) -> None:
-    """Delete a stream and its saved position."""
+@json_option
+def delete_command(name: str, yes: bool, addresses: list[str], as_json: bool) -> None:
+    """Delete a stream and its saved position.
+
+    \b
+    Example:
+      thaiyyal-node audit streams delete siem
+    """
     bare, of = _split_name(name)
-    confirm(f"Delete the stream {name}? Its receiver gets no more records.", yes)
+    confirm(f"Delete the stream {name}? Its receiver will get no more records.", yes)
     call_node(addresses, lambda client: client.audit.streams.delete(bare, of=of))
-    note(f"the stream {name} is deleted")
+    report_result(f"deleted the stream {name}", {"deleted": name}, as_json=as_json)
 
 
 def qualified_stream_name(stream: Stream) -> str:
@@ -204,11 +242,11 @@ def describe_stream_problems(stream: Stream) -> list[str]:
         named = ", ".join(map(_refused, refused[-5:]))
         more = "…, " if len(refused) > 5 else ""
         lines.append(
-            f"it has refused {_records(stream['refused_total'])}: {more}{named}; {refused[-1]['why']}"
+            f"the receiver rejected {_records(stream['refused_total'])}: {more}{named}; {refused[-1]['why']}"
         )
     if stream["gone"]:
         lines.append(
-            f"gone before they were sent: {_records(stream['gone_total'])}, {_ranges(stream['gone'])}"
+            f"lost before they were sent: {_records(stream['gone_total'])}, {_ranges(stream['gone'])}"
         )
     return list(map(one_line, lines))
 
@@ -221,7 +259,7 @@ def _problem(stream: Stream) -> str:
 def _split_name(text: str) -> tuple[str, str | None]:
     of, _, name = text.rpartition("/")
     if not name:
-        raise exits.Stop("a stream is called NAME, or TENANT/NAME", exits.USAGE)
+        raise exits.Stop("give the stream as NAME or TENANT/NAME", exits.USAGE)
     return name, of or None
 
 

@@ -31,7 +31,7 @@ from cli.ui.output import json_text, live_console, one_line, print_json
 if TYPE_CHECKING:
     from node.features.audit.log.verification.common_checks import AuditVerificationError
 
-_CHAIN_ONLY: Final = " (or --chain-only, which finds damage but no forgery)"
+_CHAIN_ONLY: Final = " (or --chain-only, which detects corruption but not forgery)"
 _FILE: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
 _HEAD_BYTES: Final = 64 * 1024  # Enough to distinguish a proof from an export.
 _EXPORT_PATTERN: Final = re.compile(r'^\{"hash":"|^\{"seal":(?!.*"segment":)', re.MULTILINE)
@@ -54,8 +54,8 @@ def verify_export_file(file: Path, authorities: Any) -> Any:
     metavar="FILE",
     type=_FILE,
     multiple=True,
-    help="The cluster's CA certificate, security/ca.crt of any node; may be repeated. Without it an archive or "
-    "a proof is checked by the one in it, an export by that in ./thaiyyal-data.",
+    help="The cluster's CA certificate (security/ca.crt on any node). May be repeated. By default, an archive or "
+    "a proof is checked against the certificate that it contains, and an export against the one in ./thaiyyal-data.",
 )
 @click.option(
     "--tsa-ca",
@@ -63,24 +63,26 @@ def verify_export_file(file: Path, authorities: Any) -> Any:
     metavar="FILE",
     type=_FILE,
     multiple=True,
-    help="The CA certificate of the time stamp authority; may be repeated.",
+    help="CA certificate of the timestamp authority. May be repeated.",
 )
 @click.option(
     "--from",
     "start",
     metavar="SEGMENT",
     type=click.IntRange(1, 10**10 - 1),
-    help="Begin with this segment of an archive: older ones were deleted on purpose.",
+    help="Start at this segment of an archive, if older ones were deleted on purpose.",
 )
 @click.option(
     "--late",
     "late_hours",
     metavar="HOURS",
     type=float,
-    help="How long after its end a segment may have got its time stamp.  [default: 24]",
+    help="Maximum delay between the end of a segment and its timestamp.  [default: 24]",
 )
 @click.option(
-    "--chain-only", is_flag=True, help="Do not check who signed an export: finds damage, no forgery."
+    "--chain-only",
+    is_flag=True,
+    help="Skip an export's signature check. Detects corruption, but not forgery.",
 )
 @json_option
 def verify_command(
@@ -99,6 +101,11 @@ def verify_command(
     command reports the first fault. If it finds none, it lists anything that it could not check.
 
     The exit status is 1 if there is a fault, and 2 if the input cannot be checked.
+
+    \b
+    Examples:
+      thaiyyal-node audit verify audit.jsonl --ca ca.crt
+      thaiyyal-node audit verify s3://audit/prod --ca ca.crt --tsa-ca tsa.crt
     """
     if late_hours is not None and not 0 <= late_hours < math.inf:
         raise click.BadParameter("give a number of hours, 0 or more", param_hint="'--late'")
@@ -138,7 +145,7 @@ def verify_command(
 def _reject_options(what: str, options: Mapping[str, object]) -> None:
     for name, value in options.items():
         if value is not None:
-            raise click.UsageError(f"{name} has no meaning for {what}")
+            raise click.UsageError(f"{name} does not apply to {what}")
 
 
 def _verification_options(
@@ -159,15 +166,15 @@ def _is_proof(source: str, head: bytes) -> bool:
     from node.features.audit.log.verification.proof_verifier import detect_encoding
 
     if head.startswith(b"\x1f\x8b") or source.endswith((".seal.json", ".tsr", ".index")):
-        text = f"{source} cannot be checked alone: name the top directory of an archive, or unpack an export"
+        text = f"{source} cannot be checked on its own; give the archive's top directory, or decompress the export"
         raise exits.Stop(text, exits.USAGE)
     encoding = detect_encoding(head)
     text = head.decode(encoding, "replace")
     if _EXPORT_PATTERN.search(text) is None:
         return source.endswith(".json") or _PROOF_PATTERN.search(text) is not None
     if encoding == "utf-16" or head.startswith(codecs.BOM_UTF8):
-        text = f"{source} is an export that was saved again, as UTF-16 or with a byte-order mark"
-        raise exits.Stop(f"{text}: check the file that `audit export` wrote", exits.USAGE)
+        text = f"{source} is an export that was re-saved as UTF-16 or with a byte-order mark"
+        raise exits.Stop(f"{text}: check the original file that `audit export` wrote", exits.USAGE)
     return False
 
 
@@ -205,9 +212,9 @@ def _verify_archive(source: str, rules: Mapping[str, Any], start: int, as_json: 
     for each in sound.clusters:
         cluster = f"cluster {each.cluster}: " if len(sound.clusters) > 1 else ""
         time = (
-            "no outside time"
+            "no trusted timestamp"
             if each.outside_time is None
-            else f"last outside time {format_time(each.outside_time)}"
+            else f"last trusted timestamp {format_time(each.outside_time)}"
         )
         (first, last), records = each.segments, each.records
         segments = f"segment {first} is" if first == last else f"segments {first} to {last} are"
@@ -227,9 +234,9 @@ def _verify_proof(source: str, head: bytes, rest: IO[bytes], rules: Mapping[str,
         print_json({"sound": True, **msgspec.structs.asdict(proven)})
         return
     time = (
-        "no outside time"
+        "no trusted timestamp"
         if proven.outside_time is None
-        else f"outside time {format_time(proven.outside_time)}"
+        else f"trusted timestamp {format_time(proven.outside_time)}"
     )
     segment = f"segment {proven.segment}" if proven.segment else "the open segment"
     location = f"{segment} of cluster {proven.cluster}"
@@ -295,9 +302,9 @@ def _verify_export(file: str, lines: Iterable[bytes], authorities: Any, as_json:
     what = "the audit log" if found.chain == "audit" else found.chain.replace(":", " ")
     click.echo(f"{file} is sound: {records} of {what}, cluster {found.cluster}")
     if found.withheld:
-        click.echo(f"{found.withheld} of them are other tenants', and shown as hashes only")
+        click.echo(f"{found.withheld} of them belong to other tenants, and are included only as hashes")
     moment = f"{datetime_from_ms(found.sealed_at):%F %T} UTC"
     if found.signatures_checked:
-        click.echo(f"signed by node {found.sealed_by} on {moment}; what came later is not in it")
+        click.echo(f"signed by node {found.sealed_by} on {moment}; later records are not included")
     else:
-        click.echo("who signed it was not checked: somebody who made all of it anew would not be noticed")
+        click.echo("the signature was not checked, so a completely forged export would not be detected")

@@ -40,19 +40,27 @@ command = CommandGroup()
 
 
 @command.command("list")
-@click.option("--who", metavar="TEXT", help="Only callers with this in their name.")
-@click.option("--action", metavar="NAME", help="Only this operation of the API, as startExecution.")
-@click.option("--target", metavar="ID", help="Only what was done to this.")
-@click.option("--tenant", metavar="NAME", help="Only those of this tenant.")
-@click.option("--refused", is_flag=True, help="Only what was denied or refused.")
+@click.option("--who", metavar="TEXT", help="Only callers whose name contains TEXT.")
+@click.option("--action", metavar="NAME", help="Only this API operation, such as startExecution.")
+@click.option("--target", metavar="ID", help="Only actions on this resource.")
+@click.option("--tenant", metavar="NAME", help="Only this tenant's records.")
+@click.option("--refused", is_flag=True, help="Only denied or rejected requests.")
 @since_option
 @before_option
-@click.option("--limit", type=click.IntRange(1, 500), default=50, show_default=True)
+@click.option(
+    "--limit", type=click.IntRange(1, 500), default=50, show_default=True, help="Maximum number of records."
+)
 @cursor_option
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool, **wanted: Any) -> None:
-    """List records, newest first."""
+    """List records, newest first.
+
+    \b
+    Examples:
+      thaiyyal-node audit list --who ann --since 7d
+      thaiyyal-node audit list --refused
+    """
     records, more = call_node(addresses, lambda client: _search(client, **wanted))
     if as_json:
         print_json({"records": list(records), "cursor": more})
@@ -99,36 +107,41 @@ async def _search(
             return records, cursor
         if time.monotonic() > reported_at + _PROGRESS_INTERVAL_S:
             reported_at = time.monotonic()
-            note(f"{len(records)} found, searching before record {cursor}; --since ends a search sooner")
+            note(f"{len(records)} found, searching before record {cursor}; use --since to shorten the search")
 
 
 @command.command("export")
 @click.argument("file", metavar="FILE", type=click.Path(dir_okay=False, path_type=Path))
-@click.option("--execution", metavar="ID", help="The history of this execution, not the audit log.")
+@click.option("--execution", metavar="ID", help="Export this execution's history instead of the audit log.")
 @click.option(
-    "--tenant", metavar="NAME", help="As this tenant may see it: of others' records the hashes only."
+    "--tenant", metavar="NAME", help="Export this tenant's records, and only the hashes of all others."
 )
 @since_option
 @before_option
-@click.option("--force", is_flag=True, help="Replace FILE when it is there already.")
+@click.option("--force", is_flag=True, help="Overwrite FILE if it exists.")
 @node_option
+@json_option
 def export_command(
-    file: Path, execution: str | None, force: bool, addresses: list[str], **wanted: Any
+    file: Path, execution: str | None, force: bool, addresses: list[str], as_json: bool, **wanted: Any
 ) -> None:
     """Export signed records to FILE as JSON lines, oldest first.
 
-    Use `-` for standard output. FILE is created only when the export is complete. You can check it on any machine with
-    `audit verify`.
+    Use `-` for standard output, which then contains only the records, even with --json. FILE is created only when the
+    export is complete. You can check it on any machine with `audit verify`.
+
+    \b
+    Example:
+      thaiyyal-node audit export audit.jsonl --since 30d
     """
     from node.features.audit.log.verification.export_verifier import ChainBroken
 
     if execution is not None and any(value is not None for value in wanted.values()):
-        raise click.UsageError("--execution goes without --tenant, --since and --before")
+        raise click.UsageError("--execution cannot be combined with --tenant, --since or --before")
     if str(file) == "-":
         asyncio.run(_export(addresses, execution, wanted, sys.stdout.fileno()))
         return
     if file.exists() and not force:
-        text = f"{file} is there already; choose another name, or replace it with --force"
+        text = f"{file} already exists; choose another name, or overwrite it with --force"
         raise exits.Stop(text, exits.USAGE)
     part = file.with_name(file.name + ".part")
     try:
@@ -144,12 +157,16 @@ def export_command(
         raise exits.Stop(f"{error.filename or part}: {error.strerror or error}", exits.NOT_OK) from None
     except ChainBroken as error:
         raise exits.Stop(
-            f"the node sent no whole export ({error.message}); try again", exits.NOT_OK
+            f"the node sent an incomplete export ({error.message}); try again", exits.NOT_OK
         ) from None
     finally:
         with suppress(OSError):
             part.unlink(missing_ok=True)
-    click.echo(f"{file}: {max(found.last - found.first + 1, 0)} records")
+    count = max(found.last - found.first + 1, 0)
+    if as_json:
+        print_json({"file": str(file), "records": count})
+        return
+    click.echo(f"{file}: {count} records")
     note(f"check it with: thaiyyal-node audit verify {shlex.quote(str(file))} --ca CA.CRT")
 
 

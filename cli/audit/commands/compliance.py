@@ -46,15 +46,18 @@ command = CommandGroup()
     "out",
     type=click.Path(file_okay=False, path_type=Path),
     metavar="FOLDER",
-    help="Write the signed report there: index.html, tables as CSV, oscal.json.",
+    help="Write the signed report to FOLDER: index.html, CSV tables and oscal.json.",
 )
 @click.option("--tenant", metavar="NAME", help="Only this tenant.  [default: all that you are an admin of]")
 @click.option("--organization", metavar="NAME", help="The organization to name at the top of the report.")
 @click.option(
-    "--force", is_flag=True, help="Write into FOLDER though it is not empty, and replace a report there."
+    "--force", is_flag=True, help="Write to FOLDER even if it is not empty, replacing any report in it."
 )
 @click.option(
-    "--check", "is_strict", is_flag=True, help="Exit status 1 for exceptions, or a log that lacks some."
+    "--check",
+    "is_strict",
+    is_flag=True,
+    help="Exit with status 1 if there are exceptions or the audit log is incomplete.",
 )
 @node_option
 @json_option
@@ -72,12 +75,13 @@ def report_command(
 ) -> None:
     """Check a period, and show the checks that have exceptions.
 
-    \b
-      thaiyyal-node audit compliance report soc2 \\
-          --since 2026-01-01 --before 2026-04-01 --output q1/
-
     Reports of a past period with the same author and organization are identical, except for the signature, because
     the first report saves the cluster's state.
+
+    \b
+    Example:
+      thaiyyal-node audit compliance report soc2 \\
+          --since 2026-01-01 --before 2026-04-01 --output q1/
     """
     first, last = _DAY(since), _DAY(until)
     if last < first:
@@ -116,9 +120,7 @@ def _check_output_folder(out: Path, *, force: bool) -> None:
 
 def _write(out: Path, files: Mapping[str, str]) -> None:
     if not all(map(_NAME.fullmatch, files)):
-        raise exits.Stop(
-            "the node sent a report with names that are none of files; nothing was written", exits.NOT_OK
-        )
+        raise exits.Stop("the node sent a report with invalid file names; nothing was written", exits.NOT_OK)
     try:
         out.mkdir(mode=0o700, parents=True, exist_ok=True)
         for name in (*files, *_OPTIONAL_FILES):
@@ -139,8 +141,8 @@ def _print(report: Mapping[str, Any], out: Path | None) -> None:
     click.echo(f"Author:       {one_line(report.get('author', 'Unknown'))}")
     click.echo(report["coverage"]["text"])
     click.echo(
-        f"checks with exceptions: {counts['exceptions']}, that hold: {counts['holds']}, "
-        f"nothing to test: {counts.get('nothing_to_test', 0)}, not ours: {counts['not_ours']}"
+        f"checks with exceptions: {counts['exceptions']}, passed: {counts['holds']}, "
+        f"nothing to test: {counts.get('nothing_to_test', 0)}, need external evidence: {counts['not_ours']}"
     )
     if "interventions_count" in report:
         click.echo(f"manual interventions: {report['interventions_count']}")
@@ -149,10 +151,11 @@ def _print(report: Mapping[str, Any], out: Path | None) -> None:
     for text in report["notes"][1:]:
         note(text)
     if out is None:
-        note("--output FOLDER writes all of it, signed")
+        note("add --output FOLDER to write the complete, signed report")
         return
     note(
-        f"open {out / 'index.html'}; check it with: thaiyyal-node audit compliance verify {shlex.quote(str(out))} --ca CA.CRT"
+        f"open {out / 'index.html'}; "
+        f"check it with: thaiyyal-node audit compliance verify {shlex.quote(str(out))} --ca CA.CRT"
     )
 
 
@@ -177,18 +180,23 @@ def _scope_text(tenant: str | None) -> str:
 @node_option
 @json_option
 def checks_command(standard: str | None, addresses: list[str], as_json: bool) -> None:
-    """List all checks, or those of one standard with their controls."""
+    """List all checks, or those of one standard with their controls.
+
+    \b
+    Example:
+      thaiyyal-node audit compliance checks soc2
+    """
     checks = call_node(addresses, lambda client: client.compliance.standards())["checks"]
     checks = [check for check in checks if standard is None or standard in check["controls"]]
     if as_json:
         print_json(checks)
         return
     print_table(
-        ("CHECK", "FROM", "CONTROLS" if standard else "STANDARDS", "SAYS"),
+        ("CHECK", "EVIDENCE", "CONTROLS" if standard else "STANDARDS", "DESCRIPTION"),
         [
             (
                 check["id"],
-                "not ours" if check["basis"] == "none" else check["basis"],
+                "external" if check["basis"] == "none" else check["basis"],
                 " ".join(check["controls"][standard] if standard else check["controls"]),
                 check["says"],
             )
@@ -205,6 +213,10 @@ def verify_command(folder: Path, authorities: tuple[Path, ...], as_json: bool) -
     """Verify the signature of a report folder offline.
 
     The exit status is 1 if the files are not the ones that the cluster signed.
+
+    \b
+    Example:
+      thaiyyal-node audit compliance verify q1/ --ca ca.crt
     """
     from node.features.audit.compliance.signed_files import verify_report_folder
     from node.identity.chain_signatures import SignedHeadInvalid
@@ -240,4 +252,4 @@ def verify_command(folder: Path, authorities: tuple[Path, ...], as_json: bool) -
     )
     click.echo(f"signed by node {head.node} on {datetime_from_ms(head.at):%F %T} UTC")
     if others:
-        click.echo(f"not signed, and no part of it: {', '.join(map(repr, others[:10]))}")
+        click.echo(f"unsigned files that are not part of the report: {', '.join(map(repr, others[:10]))}")

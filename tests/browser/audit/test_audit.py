@@ -151,7 +151,7 @@ def test_a_tenant_admin_downloads_a_valid_proof_and_sees_no_other_tenants(
         "audit", "verify", str(file), "--ca", audited.ca, "--tsa-ca", str(audited.authority.ca_file)
     )
     assert done.returncode == 0, done.stderr
-    assert re.search(r'is sound: .*; outside time .*\n.*"target": "needle"', done.stdout)
+    assert re.search(r'is sound: .*; trusted timestamp .*\n.*"target": "needle"', done.stdout)
     assert "not checked" not in done.stdout
 
     (other,), _ = audited.client.audit.list(target="unwanted")

@@ -261,7 +261,7 @@ def test_with_a_full_archive_and_audit_quota_the_node_keeps_working_and_reports_
             assert (warned["audit log"]["verdict"], warned["audit archive"]["verdict"]) == ("warn", "warn")
             assert "No space left" in warned["audit archive"]["text"]
             assert client.start(NUMBER, wait_s=60).status == "completed"
-            said = re.search(r"gone +records 1 to (\d+)\n", run_cli("audit", "status", node=one).stdout)
+            said = re.search(r"missing +records 1 to (\d+)\n", run_cli("audit", "status", node=one).stdout)
             # More may be dropped meanwhile.
             assert gone[0][1] <= int(said[1]) <= client.audit.status()["gone"][0][1]
             ballast.unlink()
