@@ -1,4 +1,4 @@
-"""The `privacy classify` and `privacy reclassify` commands, which classify a workflow's data and re-encrypt older executions."""
+"""The `privacy classify` and `privacy reclassify` commands, which classify data and re-encrypt older executions."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def _classes(
         name, _, classes = value.rpartition("=")
         if not name or not classes:
             raise click.BadParameter(
-                f"{value!r} is not {parameter.metavar}, as in email=personal", context, parameter
+                f"{value!r} is not {parameter.metavar}, such as email=personal", context, parameter
             )
         found.setdefault(name, []).extend(each.strip() for each in classes.split(","))
     return found
@@ -39,7 +39,7 @@ def _classes(
     "subjects",
     metavar="EXPRESSION",
     multiple=True,
-    help="Whom an execution is about: context.email. May be repeated.",
+    help="The data subject of an execution, such as context.email. May be repeated.",
 )
 @click.option(
     "--class",
@@ -47,7 +47,7 @@ def _classes(
     metavar="INPUT=CLASS",
     multiple=True,
     callback=_classes,
-    help="The class of an input; * stands for all. May be repeated.",
+    help="Data class of an input; use * for all inputs. May be repeated.",
 )
 @click.option(
     "--step",
@@ -55,9 +55,11 @@ def _classes(
     metavar="STEP=CLASS",
     multiple=True,
     callback=_classes,
-    help="The class of what a step brings in. May be repeated.",
+    help="Data class of a step's output. May be repeated.",
 )
-@click.option("--remove", is_flag=True, help="Keep no marks for it; what is sealed stays so.")
+@click.option(
+    "--remove", is_flag=True, help="Remove the stored classification. Encrypted values stay encrypted."
+)
 @change_request_options
 @node_option
 @json_option
@@ -73,15 +75,20 @@ def mark_command(
     """Classify a workflow's data without changing its definition.
 
     The options replace the previously stored classification. Without options, the command shows it.
+
+    \b
+    Example:
+      thaiyyal-node privacy classify signup \\
+          --subject context.email --class email=personal
     """
     is_given = bool(subjects or inputs or steps)
     if remove and is_given:
         raise click.UsageError(
-            "--remove takes all kept marks away; to keep some, give these without --remove"
+            "--remove deletes the whole stored classification; to keep part of it, give that part without --remove"
         )
     if remove:
         call_node(addresses, lambda client: client.classification.remove(workflow))
-        text = f"no marks are kept for {workflow} any more; what is sealed stays so"
+        text = f"removed the stored classification of {workflow}; encrypted values stay encrypted"
         report_result(text, {"workflow": workflow, "removed": True}, as_json=as_json)
         return
     if is_given:
@@ -97,7 +104,8 @@ def mark_command(
     _print_classification(classification)
     if is_given:
         note(
-            f"they count for new executions; seal older ones: thaiyyal-node privacy reclassify {shlex.quote(workflow)}"
+            "the classification applies to new executions; apply it to older ones with: "
+            f"thaiyyal-node privacy reclassify {shlex.quote(workflow)}"
         )
 
 
@@ -105,14 +113,14 @@ def _print_classification(classification: Classification) -> None:
     rows = [("subject", text, "") for text in classification.subjects]
     rows += [("input", name, ", ".join(classes)) for name, classes in classification.inputs.items()]
     rows += [("step", name, ", ".join(classes)) for name, classes in classification.steps.items()]
-    print_table(("MARK", "OF", "CLASSES"), rows)
+    print_table(("KIND", "NAME", "CLASSES"), rows)
     for text in classification.warnings:
         note(f"warning: {one_line(text)}")
 
 
 @click.command("reclassify")
 @click.argument("workflow")
-@click.option("--dry-run", is_flag=True, help="Only say what would be sealed.")
+@click.option("--dry-run", is_flag=True, help="Show what would be re-encrypted, without changing anything.")
 @change_request_options
 @node_option
 @json_option
@@ -123,6 +131,10 @@ def reseal_command(workflow: str, dry_run: bool, addresses: list[str], as_json: 
     deleted, and data that is past its retention period is erased. It is safe to interrupt the command and run it again.
 
     The exit status is 1 if an execution cannot be re-encrypted, and 7 if some have not ended or a voter is unreachable.
+
+    \b
+    Example:
+      thaiyyal-node privacy reclassify signup --dry-run
     """
 
     def on_page(so_far: ReencryptionResult) -> None:
@@ -131,17 +143,19 @@ def reseal_command(workflow: str, dry_run: bool, addresses: list[str], as_json: 
     done = call_node(
         addresses, lambda client: client.classification.reclassify(workflow, dry_run=dry_run, on_page=on_page)
     )
-    for line in [] if as_json else _reencryption_lines(done, "to seal" if dry_run else "sealed"):
+    for line in [] if as_json else _reencryption_lines(done, "to re-encrypt" if dry_run else "re-encrypted"):
         out_console().print(one_line(line))
     # Always scrub, because an earlier run may have been interrupted before its scrub.
     scrub = None if dry_run else call_node(addresses, run_scrub)
     if as_json:
         print_json({**asdict(done), "scrub": scrub and asdict(scrub)})
     elif scrub is None:
-        note("nothing was changed; sealing deletes the log lines of these executions")
+        note("nothing was changed; re-encrypting deletes the log lines of these executions")
     else:
         note(scrub_text(scrub))
-        note("backups made before still have the old values: make a new one, and delete those when you can")
+        note(
+            "earlier backups still contain the old values; create a new backup, and delete the old ones when you can"
+        )
     if done.failed:
         sys.exit(exits.NOT_OK)
     if scrub is not None and (done.later or scrub.waits_for):
@@ -149,20 +163,21 @@ def reseal_command(workflow: str, dry_run: bool, addresses: list[str], as_json: 
 
 
 def _reencryption_lines(done: ReencryptionResult, verb: str) -> Iterator[str]:
-    yield f"{_executions(done.sealed)} {verb}" + f", {done.unchanged:,} had these marks already" * bool(
-        done.unchanged
+    yield (
+        f"{_executions(done.sealed)} {verb}"
+        + f", {done.unchanged:,} already had this classification" * bool(done.unchanged)
     )
     if done.past_time:
-        yield f"{done.past_time:,} past the time of a class: once sealed, its values get erased"
+        yield f"{done.past_time:,} past the retention period of a class, whose values are erased after re-encryption"
     if done.without_subject:
         ids = _abbreviate_ids(done.without_subject_ids, done.without_subject)
-        yield f"{done.without_subject:,} with a subject that cannot be computed, so not found by it: {ids}"
+        yield f"{done.without_subject:,} cannot be found by subject, because their subject cannot be computed: {ids}"
     if done.later:
         yield f"{done.later:,} not ended yet, left for a later run: {_abbreviate_ids(done.later_ids, done.later)}"
     if done.payloads_staying:
-        yield f"big values that stay as they were, for other executions or as uploads: {done.payloads_staying:,}"
+        yield f"large values left unchanged (uploads, or used by other executions): {done.payloads_staying:,}"
     if done.failed:
-        yield f"{done.failed:,} cannot be sealed:"
+        yield f"{done.failed:,} cannot be re-encrypted:"
         yield from (f"- {id}: {why}" for id, why in done.failures.items())
 
 

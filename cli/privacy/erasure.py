@@ -22,7 +22,14 @@ from cli.common.approval_options import (
 )
 from cli.common.files import read_text
 from cli.common.node_calls import call_node
-from cli.common.options import confirm, json_option, node_option, yes_option
+from cli.common.options import (
+    always_json_option,
+    confirm,
+    cursor_option,
+    json_option,
+    node_option,
+    yes_option,
+)
 from cli.privacy.retention import class_command, format_counts, hold_command
 from cli.ui import wait_notices
 from cli.ui.hints import repeat_command_with
@@ -38,14 +45,16 @@ _MANUAL_WAIT_KINDS: Final = frozenset({"holds", "shared", "disk", "away"})
 
 @click.command("erase")
 @click.argument("subject")
-@click.option("--why", metavar="REASON", help="It is kept: a date or a case number, not the person's name.")
 @click.option(
-    "--now", is_flag=True, help="Terminate live executions, scrub the disks at once, and wait for that."
+    "--why", metavar="REASON", help="Reason, such as a case number. It is stored, so omit the person's name."
 )
-@click.option("--shared", is_flag=True, help="Also erase what is about other people too.")
-@click.option("--dry-run", is_flag=True, help="Only say what would go.")
+@click.option(
+    "--now", is_flag=True, help="Terminate live executions, scrub the disks now, and wait until that is done."
+)
+@click.option("--shared", is_flag=True, help="Also erase data that is shared with other data subjects.")
+@click.option("--dry-run", is_flag=True, help="Show what would be erased, without erasing it.")
 @yes_option
-@change_request_options_with("Wait until it is done, also where others have to agree.")
+@change_request_options_with("Wait until the erasure is done, including any required approvals.")
 @node_option
 @json_option
 def erase_command(
@@ -63,23 +72,26 @@ def erase_command(
     Data of ended executions that is not under legal hold becomes unreadable within seconds, and is removed from the
     voters' disks within a day. On a terminal, the command shows what will be erased and asks for confirmation. With
     --now, the exit status is 7 if the erasure is waiting for someone to act.
+
+    \b
+    Examples:
+      thaiyyal-node privacy erase ann@example.com --dry-run
+      thaiyyal-node privacy erase ann@example.com --why "case 4711"
     """
     if dry_run:
         preview = call_node(addresses, lambda client: client.erasure.preview(subject))
         if as_json:
             print_json(asdict(preview))
         else:
-            _print_lines([*_preview_lines(preview), f"those who agree to it see {preview.fingerprint}"])
+            _print_lines([*_preview_lines(preview), f"approvers see this subject as {preview.fingerprint}"])
         return
     if why is None:
-        raise click.UsageError(
-            'say what it goes back to, such as --why "request of 3 March"; or use --dry-run'
-        )
+        raise click.UsageError('give a reason, such as --why "request of 3 March", or use --dry-run')
     if os.isatty(0) and not yes:
         preview = call_node(addresses, lambda client: client.erasure.preview(subject))
         _print_lines(_preview_lines(preview), err=True)
         if shared or not preview.shared:
-            confirm("Erase this for good?", yes)
+            confirm("Permanently erase this data?", yes)
     to_the_end = current_approval_settings().wait
 
     def should_stop(erasure: Erasure) -> bool:
@@ -100,20 +112,27 @@ def erase_command(
 
 
 erasures_command: Final = CommandGroup(
-    "erasures", help="Erasures and their receipts: list, show, withdraw, receipt, verify."
+    "erasures", help="Track or withdraw erasures, and print or verify their receipts."
 )
 
 
 @erasures_command.command("list")
-@click.option("--open", "only_open", is_flag=True, help="Only those that have not ended.")
-@click.option("--limit", type=click.IntRange(1, 500), default=50, show_default=True)
-@click.option("--cursor", help="Where the page before ended.")
+@click.option("--open", "only_open", is_flag=True, help="Only erasures that have not ended.")
+@click.option(
+    "--limit", type=click.IntRange(1, 500), default=50, show_default=True, help="Maximum number of erasures."
+)
+@cursor_option
 @node_option
 @json_option
 def list_command(
     only_open: bool, limit: int, cursor: str | None, addresses: list[str], as_json: bool
 ) -> None:
-    """List erasures, newest first, and what each is waiting for."""
+    """List erasures, newest first, and what each is waiting for.
+
+    \b
+    Example:
+      thaiyyal-node privacy erasures list --open
+    """
     found, next_cursor = call_node(
         addresses, lambda client: client.erasure.list(only_open=only_open, limit=limit, cursor=cursor)
     )
@@ -133,7 +152,7 @@ def list_command(
         )
         for each in found
     ]
-    print_table(("ID", "STATUS", "ASKED", "ABOUT", "DETAIL"), rows)
+    print_table(("ID", "STATUS", "REQUESTED", "REASON", "DETAIL"), rows)
     if next_cursor is not None:
         note(f"more: {repeat_command_with('--cursor', next_cursor)}")
 
@@ -143,7 +162,12 @@ def list_command(
 @node_option
 @json_option
 def show_command(erasure_id: str, addresses: list[str], as_json: bool) -> None:
-    """Show what an erasure has erased and what it is waiting for."""
+    """Show what an erasure has erased and what it is waiting for.
+
+    \b
+    Example:
+      thaiyyal-node privacy erasures show ID
+    """
     _show(call_node(addresses, lambda client: client.erasure.get(erasure_id)), as_json=as_json)
 
 
@@ -153,7 +177,12 @@ def show_command(erasure_id: str, addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def withdraw_command(erasure_id: str, addresses: list[str], as_json: bool) -> None:
-    """Withdraw an erasure that has not erased anything yet."""
+    """Withdraw an erasure that has not erased anything yet.
+
+    \b
+    Example:
+      thaiyyal-node privacy erasures withdraw ID
+    """
     erasure = call_node(addresses, lambda client: client.erasure.withdraw(erasure_id))
     report_result(f"{erasure.id} is withdrawn", asdict(erasure), as_json=as_json)
 
@@ -161,8 +190,14 @@ def withdraw_command(erasure_id: str, addresses: list[str], as_json: bool) -> No
 @erasures_command.command("receipt")
 @click.argument("erasure_id", metavar="ID")
 @node_option
+@always_json_option
 def receipt_command(erasure_id: str, addresses: list[str]) -> None:
-    """Print the signed receipt of a completed erasure as JSON."""
+    """Print the signed receipt of a completed erasure as JSON.
+
+    \b
+    Example:
+      thaiyyal-node privacy erasures receipt ID > receipt.json
+    """
     erasure = call_node(addresses, lambda client: client.erasure.get(erasure_id))
     if erasure.receipt is None:
         text = "; it ".join([f"{erasure.id} has no receipt: it is {erasure.status}", *_waits(erasure)])
@@ -173,10 +208,15 @@ def receipt_command(erasure_id: str, addresses: list[str]) -> None:
 @erasures_command.command("verify")
 @click.argument("file", metavar="FILE")
 @ca_option
-def verify_command(file: str, authorities: tuple[Path, ...]) -> None:
+@json_option
+def verify_command(file: str, authorities: tuple[Path, ...], as_json: bool) -> None:
     """Verify an erasure receipt offline.
 
     The exit status is 1 if the cluster did not sign the receipt, or if it has been changed.
+
+    \b
+    Example:
+      thaiyyal-node privacy erasures verify receipt.json --ca ca.crt
     """
     from node.features.privacy.erasure.receipts import verify_receipt
     from node.identity.chain_signatures import SignedHeadInvalid
@@ -184,8 +224,14 @@ def verify_command(file: str, authorities: tuple[Path, ...]) -> None:
     try:
         found = verify_receipt(read_text(file).encode(), read_authorities(authorities))
     except SignedHeadInvalid as error:
+        if as_json:
+            print_json({"sound": False, "problem": str(error)})
+            sys.exit(exits.NOT_OK)
         raise exits.Stop(f"{file} is not sound: {one_line(str(error))}", exits.NOT_OK) from None
     receipt, head = found.receipt, found.seal.head
+    if as_json:
+        print_json({"sound": True, "receipt": receipt, "cluster": head.cluster, "sealed_by": head.node})
+        return
     _print_lines(
         [
             f"{file} is sound: {receipt['id']} of tenant {receipt['tenant']}, done at {receipt['done_at']}",
@@ -203,6 +249,10 @@ def scrub_command(addresses: list[str], as_json: bool) -> None:
 
     A scrub removes old copies of data that was erased, has expired or was re-encrypted. The exit status is 7 if a voter
     is unreachable or its disk is too full. That voter scrubs as soon as it can.
+
+    \b
+    Example:
+      thaiyyal-node privacy scrub
     """
     last = call_node(addresses, run_scrub)
     report_result(scrub_text(last), asdict(last), as_json=as_json)
@@ -217,7 +267,7 @@ async def run_scrub(client: Client) -> Scrub:
     """Start a scrub, and wait until it is done or needs manual action."""
     await client.erasure.scrub()
     return await _poll_until(
-        "it", client.erasure.last_scrub, lambda last: not last.waits_for or _needs_manual_action(last)
+        "the scrub", client.erasure.last_scrub, lambda last: not last.waits_for or _needs_manual_action(last)
     )
 
 
@@ -255,32 +305,34 @@ def _show(erasure: Erasure, *, as_json: bool) -> None:
     if erasure.terminated:
         lines.append(f"terminated: {format_counts((erasure.terminated, 'execution'))}")
     if erasure.receipt is not None and (removed := erasure.receipt["receipt"]["removed"]):
-        lines.append(f"removed before their scrub, so destroy their disks: {', '.join(removed)}")
+        lines.append(
+            f"destroy the disks of these nodes, which were removed before their scrub: {', '.join(removed)}"
+        )
     _print_lines(lines + _waits(erasure))
     if erasure.erased_at and not (erasure.erased.executions or erasure.erased.items or erasure.erased.values):
         note(
-            "nothing is marked with this subject, or an earlier erasure took it; look for it with: "
+            "no classified data has this subject, or it was already erased; search for it with: "
             "thaiyyal-node privacy find SUBJECT --search"
         )
     if erasure.receipt is not None:
-        note(f"its receipt: thaiyyal-node privacy erasures receipt {erasure.id}")
+        note(f"print the receipt with: thaiyyal-node privacy erasures receipt {erasure.id}")
 
 
 def _preview_lines(preview: ErasurePreview) -> list[str]:
     lines = _count_lines("to erase", preview.found)
     if preview.live:
         lines.append(
-            f"live: {format_counts((preview.live, 'execution'))}; waited for, or terminated by --now"
+            f"live: {format_counts((preview.live, 'execution'))}; the erasure waits for them, or --now terminates them"
         )
     if preview.held:
-        lines.append(f"held: {preview.held:,} of them, by {', '.join(preview.holds)}")
+        lines.append(f"under legal hold: {preview.held:,} of them, by {', '.join(preview.holds)}")
     if preview.shared:
         lines.append(
-            f"about other people too, whose data there goes along (--shared): {preview.found.shared:,}"
+            f"shared with other data subjects, whose data in them is also erased (--shared): {preview.found.shared:,}"
         )
     for each in preview.shared:
         lines.append(
-            f"- kept value {each['key']}"
+            f"- key-value pair {each['key']}"
             if each["key"]
             else f"- {each['execution']} {each['workflow_id'] or ''}"
         )
@@ -291,14 +343,14 @@ def _count_lines(verb: str, counts: ErasureCounts) -> list[str]:
     lines = [f"{verb}: {_counts(counts)}" + (f" ({', '.join(counts.classes)})" if counts.classes else "")]
     if counts.hosts:
         lines.append(
-            f"sent to: {', '.join(counts.hosts)}{' and more' * counts.more_hosts}; they have to be told"
+            f"sent to: {', '.join(counts.hosts)}{' and more' * counts.more_hosts}; you must notify these recipients"
         )
     return lines
 
 
 def _counts(counts: ErasureCounts) -> str:
     return format_counts(
-        (counts.executions, "execution"), (counts.items, "loop item"), (counts.values, "kept value")
+        (counts.executions, "execution"), (counts.items, "loop item"), (counts.values, "key-value pair")
     )
 
 

@@ -10,7 +10,7 @@ import click
 from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
-from cli.common.options import DurationParam, confirm, json_option, node_option, yes_option
+from cli.common.options import DurationParam, confirm, cursor_option, json_option, node_option, yes_option
 from cli.ui.hints import repeat_command_with
 from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result
 from thaiyyal.api.privacy.erasure import DataClass, LegalHold
@@ -18,10 +18,10 @@ from thaiyyal.api.privacy.erasure import DataClass, LegalHold
 _AS_HISTORY: Final = "history"
 
 class_command: Final = CommandGroup(
-    "classes", help="Classes of data, and how long each is kept: list, put, delete."
+    "classes", help="List, set or delete data classes and their retention periods."
 )
 hold_command: Final = CommandGroup(
-    "legal-holds", help="Keep data from erasure, retention and purge: list, put, release."
+    "legal-holds", help="List, set or delete legal holds, which prevent data deletion."
 )
 
 
@@ -29,7 +29,12 @@ hold_command: Final = CommandGroup(
 @node_option
 @json_option
 def list_classes(addresses: list[str], as_json: bool) -> None:
-    """List the tenant's data classes, and which of them you may read."""
+    """List the tenant's data classes, and which of them you may read.
+
+    \b
+    Example:
+      thaiyyal-node privacy classes list
+    """
     classes = call_node(addresses, lambda client: client.erasure.classes())
     if as_json:
         print_json({"items": list(map(asdict, classes))})
@@ -38,17 +43,21 @@ def list_classes(addresses: list[str], as_json: bool) -> None:
         (each.name, _retention_text(each.keep_s), _visibility_text(each), one_line(each.about))
         for each in classes
     ]
-    print_table(("CLASS", "KEPT", "YOU SEE", "ABOUT"), rows)
+    print_table(("CLASS", "RETAINED", "YOU SEE", "DESCRIPTION"), rows)
 
 
 @class_command.command("set")
 @click.argument("name")
 @click.option(
-    "--keep", metavar="TIME", help="After an execution's end, such as 90d; `history`: as long as that."
+    "--keep",
+    metavar="TIME",
+    help="Retention period after an execution ends, such as 90d, or `history` for as long as its history.",
 )
-@click.option("--needs-reason/--no-reason", default=None, help="It opens only for who says why.")
-@click.option("--about", metavar="TEXT", help="What belongs to it.")
-@click.option("--dry-run", is_flag=True, help="Only say how much would go.")
+@click.option("--needs-reason/--no-reason", default=None, help="Require a reason to read the values.")
+@click.option("--about", metavar="TEXT", help="Description of the class.")
+@click.option(
+    "--dry-run", is_flag=True, help="Show how much data would be erased, without changing anything."
+)
 @yes_option
 @change_request_options
 @node_option
@@ -67,6 +76,10 @@ def put_class(
 
     Omitted options keep their values. If a shorter retention period would erase data immediately, the command shows how
     much and asks for confirmation.
+
+    \b
+    Example:
+      thaiyyal-node privacy classes set health --keep 90d --needs-reason
     """
     given_s = None if keep in (None, _AS_HISTORY) else DurationParam(36_500).convert(keep, None, None)
     known = {each.name: each for each in call_node(addresses, lambda client: client.erasure.classes())}
@@ -76,14 +89,14 @@ def put_class(
         executions, values = call_node(
             addresses, lambda client: client.erasure.would_expire(name, retention_s=keep_s)
         )
-        what = format_counts((executions, "execution"), (values, "kept value"))
+        what = format_counts((executions, "execution"), (values, "key-value pair"))
         if dry_run:
             expiring = {"goes": {"executions": executions, "values": values}}
             report_result(f"{what} would lose data of the class {name}", expiring, as_json=as_json)
             return
         if executions or values:
-            note(f"{what} will lose data of the class {name}, for good")
-            confirm(f"Keep {name} {_retention_text(keep_s)}?", yes)
+            note(f"{what} will permanently lose data of the class {name}")
+            confirm(f"Retain {name} {_retention_text(keep_s)}?", yes)
     saved = call_node(
         addresses,
         lambda client: client.erasure.put_class(
@@ -93,9 +106,9 @@ def put_class(
             about=before.about if about is None else about,
         ),
     )
-    reason = ", and opens only with a reason" if saved.needs_reason else ""
+    reason = ", and reading it requires a reason" if saved.needs_reason else ""
     report_result(
-        f"{saved.name} is kept {_retention_text(saved.keep_s)}{reason}", asdict(saved), as_json=as_json
+        f"{saved.name} is retained {_retention_text(saved.keep_s)}{reason}", asdict(saved), as_json=as_json
     )
 
 
@@ -103,24 +116,39 @@ def put_class(
 @click.argument("name")
 @change_request_options
 @node_option
-def delete_class(name: str, addresses: list[str]) -> None:
+@json_option
+def delete_class(name: str, addresses: list[str], as_json: bool) -> None:
     """Delete a data class that no registered workflow uses.
 
     Its values stay masked, and are retained as long as the execution history.
+
+    \b
+    Example:
+      thaiyyal-node privacy classes delete health
     """
     call_node(addresses, lambda client: client.erasure.delete_class(name))
-    note(f"the class {name} is deleted")
+    report_result(f"deleted the class {name}", {"deleted": name}, as_json=as_json)
 
 
 @hold_command.command("list")
-@click.option("--limit", type=click.IntRange(1, 500), default=100, show_default=True)
-@click.option("--cursor", help="Where the page before ended.")
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 500),
+    default=100,
+    show_default=True,
+    help="Maximum number of legal holds.",
+)
+@cursor_option
 @node_option
 @json_option
 def list_holds(limit: int, cursor: str | None, addresses: list[str], as_json: bool) -> None:
     """List the tenant's legal holds.
 
     To see the holds for one person, run `privacy erase SUBJECT --dry-run`.
+
+    \b
+    Example:
+      thaiyyal-node privacy legal-holds list
     """
     holds, next_cursor = call_node(
         addresses, lambda client: client.erasure.legal_holds(limit=limit, cursor=cursor)
@@ -130,34 +158,49 @@ def list_holds(limit: int, cursor: str | None, addresses: list[str], as_json: bo
         return
     if not holds:
         note(
-            "no holds; make one with: thaiyyal-node privacy legal-holds set NAME --subject SUBJECT --why REASON"
+            "there are no legal holds; create one with: "
+            "thaiyyal-node privacy legal-holds set NAME --subject SUBJECT --why REASON"
         )
         return
     rows = [
         (each.name, _hold_target_text(each), age_text(each.at), each.by, one_line(each.why)) for each in holds
     ]
-    print_table(("HOLD", "FOR", "MADE", "BY", "ABOUT"), rows)
+    print_table(("NAME", "COVERS", "CREATED", "BY", "REASON"), rows)
     if next_cursor is not None:
         note(f"more: {repeat_command_with('--cursor', next_cursor)}")
 
 
 @hold_command.command("set")
 @click.argument("name")
-@click.option("--subject", help="All that is about this person, later executions too.")
-@click.option("--workflow", metavar="ID", help="All executions of this workflow, later ones too.")
-@click.option("--execution", metavar="ID", help="This execution.")
+@click.option("--subject", help="Cover all data about this person, including future executions.")
 @click.option(
-    "--why", required=True, metavar="REASON", help="It is kept: a case number, not the person's name."
+    "--workflow", metavar="ID", help="Cover all executions of this workflow, including future ones."
+)
+@click.option("--execution", metavar="ID", help="Cover this execution.")
+@click.option(
+    "--why",
+    required=True,
+    metavar="REASON",
+    help="Reason, such as a case number. It is stored, so omit the person's name.",
 )
 @change_request_options
 @node_option
 @json_option
 def put_hold(name: str, why: str, addresses: list[str], as_json: bool, **what: str | None) -> None:
-    """Place the legal hold NAME on a person, workflow or execution."""
+    """Place the legal hold NAME on a person, workflow or execution.
+
+    \b
+    Example:
+      thaiyyal-node privacy legal-holds set case-4711 \\
+          --subject ann@example.com --why "case 4711"
+    """
     if sum(each is not None for each in what.values()) != 1:
-        raise click.UsageError("give one of --subject, --workflow and --execution")
+        raise click.UsageError("give exactly one of --subject, --workflow and --execution")
     hold = call_node(addresses, lambda client: client.erasure.put_legal_hold(name, why=why, **what))
-    text = f"{hold.name} holds {_hold_target_text(hold)}, until: thaiyyal-node privacy legal-holds delete {hold.name}"
+    text = (
+        f"the legal hold {hold.name} covers {_hold_target_text(hold)}; "
+        f"release it with: thaiyyal-node privacy legal-holds delete {hold.name}"
+    )
     report_result(text, asdict(hold), as_json=as_json)
 
 
@@ -165,13 +208,18 @@ def put_hold(name: str, why: str, addresses: list[str], as_json: bool, **what: s
 @click.argument("name")
 @change_request_options
 @node_option
-def release_hold(name: str, addresses: list[str]) -> None:
+@json_option
+def release_hold(name: str, addresses: list[str], as_json: bool) -> None:
     """Release a legal hold.
 
     Data that was retained only because of this hold is permanently erased.
+
+    \b
+    Example:
+      thaiyyal-node privacy legal-holds delete case-4711
     """
     call_node(addresses, lambda client: client.erasure.delete_legal_hold(name))
-    note(f"the hold {name} is released")
+    report_result(f"released the legal hold {name}", {"deleted": name}, as_json=as_json)
 
 
 def format_counts(*counts: tuple[int, str]) -> str:
@@ -188,7 +236,9 @@ def _retention_text(keep_s: float | None) -> str:
 
 
 def _visibility_text(kind: DataClass) -> str:
-    return "a mask" if not kind.may_read else "values, with a reason" if kind.needs_reason else "values"
+    return (
+        "masked values" if not kind.may_read else "values, with a reason" if kind.needs_reason else "values"
+    )
 
 
 def _hold_target_text(hold: LegalHold) -> str:

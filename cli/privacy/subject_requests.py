@@ -12,7 +12,7 @@ import click
 from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
-from cli.common.options import json_option, node_option
+from cli.common.options import cursor_option, json_option, node_option
 from cli.common.read_options import why_option
 from cli.ui.hints import repeat_command_with
 from cli.ui.output import live_console, note, one_line, print_json, print_table, size_text
@@ -22,22 +22,24 @@ from thaiyyal.client import Client
 _NO_ID: Final = "(a workflow without an id)"
 _SUBTOTAL_LABELS: Final = {
     "running": "still running",
-    "shared": "shared with other people",
-    "barred": "kept only because of a hold",
+    "shared": "shared with other data subjects",
+    "barred": "retained only because of a legal hold",
     "in_backups": "in backups only",
 }
 
 
 @click.command("find")
 @click.argument("subject")
-@click.option("--search", is_flag=True, help="Also go through all unmarked values; this takes time.")
+@click.option("--search", is_flag=True, help="Also search all unclassified values. This can be slow.")
+@click.option("--list", "as_list", is_flag=True, help="List each execution and key-value pair, oldest first.")
 @click.option(
-    "--list", "as_list", is_flag=True, help="A line for each execution and kept value, oldest first."
+    "--limit",
+    type=click.IntRange(1, 250),
+    default=100,
+    show_default=True,
+    help="Maximum number of rows for --list.",
 )
-@click.option(
-    "--limit", type=click.IntRange(1, 250), default=100, show_default=True, help="Lines of the list."
-)
-@click.option("--cursor", help="Where the list before ended.")
+@cursor_option
 @node_option
 @json_option
 def find_command(
@@ -52,6 +54,10 @@ def find_command(
     """Show where a person's data is stored.
 
     SUBJECT is the value of a workflow's `subject` expression, such as an email address or a customer number.
+
+    \b
+    Example:
+      thaiyyal-node privacy find ann@example.com --list
     """
     found = dict(
         call_node(addresses, lambda client: client.subject_requests.find(subject, limit=limit, cursor=cursor))
@@ -80,14 +86,21 @@ def find_command(
     "out",
     required=True,
     type=click.Path(dir_okay=False, path_type=Path),
-    help="The ZIP to write.",
+    help="ZIP file to write.",
 )
-@click.option("--shared", is_flag=True, help="Also values that are about other people too: read them first.")
+@click.option(
+    "--shared",
+    is_flag=True,
+    help="Include values shared with other data subjects. Review them before you send the file.",
+)
 @click.option("--workflow", metavar="ID", help="Only executions of this workflow.")
 @click.option(
-    "--as-user", "login", metavar="LOGIN", help="In the place of SUBJECT: this login's audit records."
+    "--as-user",
+    "login",
+    metavar="LOGIN",
+    help="Export this user's audit records instead of a SUBJECT's data.",
 )
-@click.option("--force", is_flag=True, help="Replace the file when it is there already.")
+@click.option("--force", is_flag=True, help="Overwrite the file if it exists.")
 @why_option
 @change_request_options
 @node_option
@@ -105,14 +118,18 @@ def export_command(
     """Export a person's data to a ZIP file.
 
     The file contains index.html for people and data.json for programs.
+
+    \b
+    Example:
+      thaiyyal-node privacy export ann@example.com --output ann.zip
     """
     if (subject is None) == (login is None):
         raise click.UsageError("choose one: SUBJECT or --as-user LOGIN")
     if login is not None and (shared or workflow is not None):
-        raise click.UsageError("--shared and --workflow are for a SUBJECT")
+        raise click.UsageError("--shared and --workflow require a SUBJECT")
     if out.exists() and not (force and out.is_file()):
         raise exits.Stop(
-            f"{out} is there already; choose another name, or replace a file with --force", exits.USAGE
+            f"{out} already exists; choose another name, or overwrite a file with --force", exits.USAGE
         )
 
     async def export(client: Client) -> JsonObject:
@@ -139,15 +156,15 @@ def export_command(
     )
     if totals is None:
         if not counts["records"]:
-            note("`thaiyyal-node audit list --who PART` shows how a login is written")
+            note("check the spelling of the login with: thaiyyal-node audit list --who PART")
         return
     if counts["left_out"]:
         note(
-            "left out, since about other people too: "
-            f"{_pluralize(counts['left_out'], 'value')}; --shared hands them out"
+            "omitted because they are shared with other data subjects: "
+            f"{_pluralize(counts['left_out'], 'value')}; use --shared to include them"
         )
     elif shared:
-        note("it may have data of other people: take that out before you pass it on")
+        note("the file may contain data about other data subjects; remove that before you send it")
     _note_hidden(totals)
 
 
@@ -156,7 +173,12 @@ def export_command(
 @node_option
 @json_option
 def reads_command(subject: str, addresses: list[str], as_json: bool) -> None:
-    """List who has read a person's data, when and why, newest first."""
+    """List who has read a person's data, when and why, newest first.
+
+    \b
+    Example:
+      thaiyyal-node privacy reads ann@example.com
+    """
     found = call_node(addresses, lambda client: client.subject_requests.reads(subject))
     if as_json:
         print_json(found)
@@ -173,7 +195,7 @@ def reads_command(subject: str, addresses: list[str], as_json: bool) -> None:
         for each in found["reads"]
     ]
     if rows:
-        _print_rows(("TIME", "WHO", "ID", "WORKFLOW", "CLASSES", "WHY"), rows)
+        _print_rows(("TIME", "WHO", "ID", "WORKFLOW", "CLASSES", "REASON"), rows)
     else:
         note("no read of this person's data is recorded")
     if found["cut"]:
@@ -190,7 +212,7 @@ def reads_command(subject: str, addresses: list[str], as_json: bool) -> None:
     type=click.IntRange(1, 500),
     default=50,
     show_default=True,
-    help="Newest executions of each workflow.",
+    help="Number of recent executions to scan for each workflow.",
 )
 @node_option
 @json_option
@@ -199,19 +221,27 @@ def check_command(workflow: str | None, sample: int, addresses: list[str], as_js
 
     Email addresses are recognized by their format. Bank accounts, card numbers and national ids are recognized by their
     check digits. The exit status is 1 if anything is found.
+
+    \b
+    Example:
+      thaiyyal-node privacy scan signup --sample 100
     """
     found = call_node(addresses, lambda client: client.subject_requests.check(workflow, sample=sample))
     if as_json:
         print_json(found)
     elif workflow and not (found["executions"] or found["hidden"]):
-        raise exits.Stop(f"there is no execution of {workflow!r} to look at", exits.REFUSED)
+        raise exits.Stop(f"there is no execution of {workflow!r} to scan", exits.REFUSED)
     else:
         for each in found["places"]:
             _print_line(f"{each['kind']} in {_location_text(each)}")
             _print_line(f"  {each['what_to_do']}")
-        note(f"{'looked at' if found['places'] else 'nothing seems personal in'} {_searched_text(found)}")
+        note(
+            f"{'scanned' if found['places'] else 'found no unclassified personal data in'} {_searched_text(found)}"
+        )
         if not found["complete"]:
-            note("the check met its bounds before the end: name one workflow, or take a smaller --sample")
+            note(
+                "the scan reached its limit before it finished; name one workflow, or use a smaller --sample"
+            )
         _note_hidden(found)
     if found["places"]:
         raise click.exceptions.Exit(exits.NOT_OK)
@@ -235,7 +265,7 @@ def _print_totals(totals: JsonObject, *, is_all: bool) -> None:
             _print_line(f"{name}: {', '.join(parts)}")
     _note_hidden(totals)
     if not (totals["executions"] or totals["kept_values"] or totals["calls"] or is_all):
-        note("--search also goes through the values that are not marked")
+        note("add --search to also search unclassified values")
 
 
 def _print_items(found: JsonObject) -> None:
@@ -252,7 +282,7 @@ def _print_items(found: JsonObject) -> None:
     if rows:
         _print_rows(("ID", "WORKFLOW", "SINCE", "STATE", "CLASSES"), rows)
     elif found["cursor"] is None:
-        note("nothing marked" if "totals" in found else "no more")
+        note("no classified data" if "totals" in found else "no more results")
     if "totals" in found:
         _note_hidden(found["totals"])
     if found["cursor"] is not None:
@@ -261,9 +291,9 @@ def _print_items(found: JsonObject) -> None:
 
 def _print_unclassified(found: JsonObject) -> None:
     for each in found["places"]:
-        _print_line(f"unmarked: found in {_location_text(each)}")
+        _print_line(f"unclassified: found in {_location_text(each)}")
     if not found["places"]:
-        _print_line(f"unmarked: nothing in {_searched_text(found)}")
+        _print_line(f"unclassified: nothing in {_searched_text(found)}")
     if found["hidden"]:
         note(f"not searched: {_pluralize(found['hidden'], 'execution')} that rules hide from you")
 
@@ -272,29 +302,29 @@ def _amounts(totals: JsonObject) -> str:
     parts = [
         totals["executions"]
         and f"{_pluralize(totals['executions'], 'execution')} of {_pluralize(len(totals['workflows']), 'workflow')}",
-        totals["kept_values"] and _pluralize(totals["kept_values"], "kept value"),
-        totals["calls"] and _pluralize(totals["calls"], "waiting call"),
+        totals["kept_values"] and _pluralize(totals["kept_values"], "key-value pair"),
+        totals["calls"] and _pluralize(totals["calls"], "change request"),
         totals["dead_letters"] and _pluralize(totals["dead_letters"], "dead letter"),
     ]
-    return ", ".join(filter(None, parts)) or "nothing marked"
+    return ", ".join(filter(None, parts)) or "no classified data"
 
 
 def _location_text(found: JsonObject) -> str:
     if found["place"] == "kept":
         keys = found["examples"] + ["…"] * (found["count"] > len(found["examples"]))
-        return _pluralize(found["count"], "kept value") + (
+        return _pluralize(found["count"], "key-value pair") + (
             f" ({', '.join(keys)})" if found["examples"] else ""
         )
     return f"{found['workflow_id'] or _NO_ID}, {found['text']} ({_pluralize(found['count'], 'execution')})"
 
 
 def _searched_text(found: JsonObject) -> str:
-    kv_text = f" and {_pluralize(found['kept_values'], 'kept value')}" if found["kept_values"] else ""
+    kv_text = f" and {_pluralize(found['kept_values'], 'key-value pair')}" if found["kept_values"] else ""
     return _pluralize(found["executions"], "execution") + kv_text
 
 
 def _owner(item: JsonObject) -> str:
-    return {"kept_value": "(kept value)", "call": "(waiting call)"}.get(item["kind"]) or str(
+    return {"kept_value": "(key-value pair)", "call": "(change request)"}.get(item["kind"]) or str(
         item["workflow_id"]
     )
 
