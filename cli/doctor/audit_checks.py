@@ -21,11 +21,13 @@ def findings(status: Mapping[str, Any] | None, now: datetime) -> list[HealthFind
         return []
     found = [_check_disk_space(status, now)]
     if archive := status["archive"]:
-        behind = f"lacks {archive['behind']} sealed records" if archive["behind"] else "has every segment"
+        behind = (
+            f"is missing {archive['behind']} finalized records" if archive["behind"] else "has every segment"
+        )
         found.append(_check_destination("audit archive", archive, f"{archive['address']} {behind}"))
     if stamps := status["stamps"]:
         at = status["outside_time"]
-        last = f"the last is of {datetime_from_ms(at):%F %T} UTC" if at else "there is none yet"
+        last = f"the latest is from {datetime_from_ms(at):%F %T} UTC" if at else "there is none yet"
         found.append(_check_destination("outside time", stamps, f"{last}, from {stamps['address']}"))
     return found
 
@@ -44,24 +46,25 @@ def _check_disk_space(status: Mapping[str, Any], now: datetime) -> HealthFinding
     if disk["reaches_s"] is not None and not has_archive:
         is_short = disk["reaches_s"] < disk["keep_s"]
         reach = span_text(min(disk["reaches_s"], disk["keep_s"]))
-        text += f"; without an archive it reaches back {reach}" + " at the last day's rate" * is_short
+        text += f"; without an archive it covers {reach}" + " at the last day's rate" * is_short
     if status["gone"]:
-        text += f"; records {ranges_text(status['gone'])} are gone"
+        text += f"; records {ranges_text(status['gone'])} are missing"
     if disk["unarchived_bytes"] < disk["bytes_max"] * disk_warn_fraction:
         if disk["lost_at"] is not None and now - datetime_from_ms(disk["lost_at"]) < lost_warn_period:
-            advice = (
-                "If you have their files, put them into `audit` in each voter's data directory, and restart."
-            )
+            advice = "If you have the missing files, copy them to `audit` in each voter's data directory, and restart."
             return HealthFinding(
-                "audit log", "warn", f"{text}, the last since {datetime_from_ms(disk['lost_at']):%F}", advice
+                "audit log",
+                "warn",
+                f"{text}, most recently lost on {datetime_from_ms(disk['lost_at']):%F}",
+                advice,
             )
         return HealthFinding("audit log", "ok", text)
-    first = "Mend the archive" if has_archive else "Start the voters with `--audit-archive`"
+    first = "Fix the archive" if has_archive else "Start the voters with `--audit-archive`"
     return HealthFinding(
         "audit log",
         "warn",
-        f"{text}; no archive has {disk_text(disk['unarchived_bytes'])} of it",
-        f"When the room is full, the oldest records are lost. {first}, or give them more: `--audit-disk`, free space.",
+        f"{text}; {disk_text(disk['unarchived_bytes'])} is not archived",
+        f"At the limit, the oldest records are lost. {first}, or raise `--audit-disk` and free disk space.",
     )
 
 

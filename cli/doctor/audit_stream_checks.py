@@ -40,9 +40,10 @@ def _warning(stream: Stream) -> HealthFinding:
         [f"{name} is {stream['state']}, {lag_text(stream)} behind", *describe_stream_problems(stream)]
     )
     if stream["state"] == "paused":
-        advice = f"`thaiyyal-node audit streams resume {name}` lets it go on."
+        advice = f"Resume it with `thaiyyal-node audit streams resume {name}`."
     else:
         advice = (
-            f"It goes on by itself, as long as the log is kept: `thaiyyal-node audit streams show {name}`."
+            f"It catches up automatically while the records are retained. "
+            f"See `thaiyyal-node audit streams show {name}`."
         )
     return HealthFinding("audit streams", "warn", text, advice)

@@ -38,7 +38,7 @@ from thaiyyal.api.triggers.message_triggers import MessageTriggerStatus
 from thaiyyal.api.triggers.schedules import Calendar
 from thaiyyal.client import ApiError, Client, ClientError, RetrySettings
 
-clock_off_warn_s: Final = 2.0  # Matches `members`. A busy node's message may be a second late.
+clock_off_warn_s: Final = 2.0  # Matches `cluster members`. A busy node's message may be a second late.
 certificate_left_warn: Final = timedelta(days=5)  # One sixth of the default lifetime.
 lag_entries_warn: Final = 10_000
 calendar_left_warn: Final = timedelta(days=60)  # Leaves time to obtain the next dates.
@@ -198,7 +198,7 @@ async def _measure_clock_offset(
     The offset is corrected by half the round-trip time. The node's status is stored in `statuses`.
     """
     if not member.api_address:
-        return member.id, "its API address is not known"
+        return member.id, "its API address is unknown"
     once = RetrySettings(
         attempts_max=1, connect_timeout_s=1.0, response_timeout_s=FAIL_FAST.response_timeout_s
     )
@@ -211,7 +211,7 @@ async def _measure_clock_offset(
     except (ClientError, ValueError) as error:
         return member.id, str(error)
     if response.answered_by != member.id:
-        return member.id, f"{member.api_address} is not its API seen from here"
+        return member.id, f"{member.api_address} leads to a different node from this machine"
     statuses[member.id] = status
     return member.id, datetime.fromisoformat(response.time).timestamp() - (sent_at + received_at) / 2
 
@@ -237,9 +237,9 @@ def examine(facts: HealthFacts) -> list[HealthFinding]:
             HealthFinding(
                 "cluster",
                 "fail",
-                facts.cluster_error or "nothing is known",
-                f"{caution}Start the missing voters; a majority of them has to reach each other. When they are gone "
-                "for good: `thaiyyal-node cluster recover --single` on the node with the newest data "
+                facts.cluster_error or "no information is available",
+                f"{caution}Start the missing voters; a majority must be able to reach each other. If they are "
+                "permanently lost, run `thaiyyal-node cluster recover --single` on the node with the newest data "
                 "(docs/operations/backup.md).",
             )
         )
@@ -291,7 +291,8 @@ def _check_suspended_access(facts: HealthFacts) -> HealthFinding:
         "access",
         "warn",
         f"API tokens or temporary grants are suspended after a restore or recovery: {abbreviate_list(facts.suspended)}",
-        "Review `thaiyyal-node access tokens list` and `access grants`. Then run `access reactivate ID` or `access revoke ID`.",
+        "Review `thaiyyal-node access tokens list` and `access grants`. "
+        "Then run `access reactivate ID` or `access revoke ID`.",
     )
 
 
@@ -299,10 +300,10 @@ def _check_ready(facts: HealthFacts) -> HealthFinding:
     version = facts.status.get("version", "?")
     node_id = facts.status.get("node_id") or "the node"
     if facts.status.get("ready"):
-        return HealthFinding("node", "ok", f"{node_id} answers, version {version}")
+        return HealthFinding("node", "ok", f"{node_id} is responding, version {version}")
     reason = facts.status.get("reason", "not ready")
     return HealthFinding(
-        "node", "warn", f"{node_id} takes no starts: {reason}", "Wait, or look into its log."
+        "node", "warn", f"{node_id} is not accepting starts: {reason}", "Wait, or check its log."
     )
 
 
@@ -312,7 +313,7 @@ def _has_leader(facts: HealthFacts) -> bool:
 
 
 def _unknown(check: str) -> HealthFinding:
-    return HealthFinding(check, "unknown", "not known: only a leader can tell, and nobody leads")
+    return HealthFinding(check, "unknown", "not checked: this needs a leader, and there is none")
 
 
 def _check_leader(cluster: Cluster, caution: str) -> HealthFinding:
@@ -321,38 +322,39 @@ def _check_leader(cluster: Cluster, caution: str) -> HealthFinding:
         return HealthFinding(
             "leader",
             "fail",
-            f"nobody leads; {seen}",
-            f"{caution}Start the missing voters, and look whether they reach each other on their cluster ports (TCP "
-            "and UDP). When they are gone for good: `thaiyyal-node cluster recover --single` on the node with the newest data "
-            "(docs/operations/backup.md).",
+            f"there is no leader; {seen}",
+            f"{caution}Start the missing voters, and check that they can reach each other on their cluster ports "
+            "(TCP and UDP). If they are permanently lost, run `thaiyyal-node cluster recover --single` on the node "
+            "with the newest data (docs/operations/backup.md).",
         )
-    return HealthFinding("leader", "ok", f"{cluster.leader_id} leads in term {cluster.term}")
+    return HealthFinding("leader", "ok", f"{cluster.leader_id} is the leader in term {cluster.term}")
 
 
 def _check_voters(cluster: Cluster, *, is_drilled: bool = False) -> HealthFinding:
     check, losses = "losses survived", cluster.losses_survived
     live = f"{cluster.voters_live} of {cluster.voters} voters live"
     if cluster.voters != cluster.voters_wanted:
-        live += f", and {cluster.voters_wanted} are wanted"
-    coming = f" Under way: {cluster.next}." if cluster.next and cluster.leader_id is not None else ""
+        live += f", and the target is {cluster.voters_wanted}"
+    coming = f" In progress: {cluster.next}." if cluster.next and cluster.leader_id is not None else ""
     if cluster.leader_id is None:
         return HealthFinding(
-            check, "fail", "nobody leads, so nothing can be decided", "Bring back a leader, as above."
+            check,
+            "fail",
+            "there is no leader, so nothing can be committed",
+            "Restore a leader, as described above.",
         )
     if losses < 0:
         return HealthFinding(
             check, "fail", f"there is no majority: {live}", "Start the missing voters." + coming
         )
     if is_drilled and cluster.voters_live < cluster.voters:
-        return HealthFinding(check, "ok", f"{live}; the others are silent in a drill")
+        return HealthFinding(check, "ok", f"{live}; the others are offline for a drill")
     if losses == 0:
-        more = (
-            "Start the voters that are down, or let more nodes join: `thaiyyal-node cluster tokens create`."
-        )
+        more = "Start the voters that are down, or add nodes with `thaiyyal-node cluster tokens create`."
         return HealthFinding(check, "warn", f"the loss of any voter stops the cluster: {live}", more + coming)
-    survived = f"{losses} {'voter' if losses == 1 else 'voters'} may be lost"
+    survived = f"tolerates the loss of {losses} {'voter' if losses == 1 else 'voters'}"
     if cluster.voters_live < cluster.voters:
-        more = "Start the voters that are down, or `thaiyyal-node cluster remove` them."
+        more = "Start the voters that are down, or remove them with `thaiyyal-node cluster remove`."
         return HealthFinding(check, "warn", f"{survived}, but only {live}", more + coming)
     return HealthFinding(check, "ok", f"{survived}: {live}")
 
@@ -366,13 +368,10 @@ def _check_stuck_executions(cluster: Cluster) -> HealthFinding:
             "stuck executions",
             "fail",
             f"{count} of {cluster.executions_live} executions have no next step",
-            "This is a fault of ours: please report it with the leader's log. After"
-            " `thaiyyal-node cluster transfer-leadership` "
-            "the next leader looks at all of them.",
+            "This is a bug; please report it with the leader's log. Run `thaiyyal-node cluster transfer-leadership` "
+            "to make a new leader re-evaluate all executions.",
         )
-    return HealthFinding(
-        "stuck executions", "ok", f"none of {cluster.executions_live} executions lacks a next step"
-    )
+    return HealthFinding("stuck executions", "ok", f"none of {cluster.executions_live} executions is stuck")
 
 
 def _leader_engine_stats(facts: HealthFacts) -> Mapping[str, Any]:
@@ -388,20 +387,22 @@ def _check_rescued_attempts(facts: HealthFacts) -> HealthFinding:
         return _unknown("rescued attempts")
     count = _leader_engine_stats(facts).get("attempts_rescued_total")
     if count is None:
-        return HealthFinding("rescued attempts", "unknown", "not known: the leader's figures did not come")
+        return HealthFinding(
+            "rescued attempts", "unknown", "not checked: the leader did not send its statistics"
+        )
     if count:
         return HealthFinding(
             "rescued attempts",
             "warn",
-            f"{count} attempts were found without a worker and handed out again",
-            "Nothing is lost. Please report it with the leader's log: it should not happen.",
+            f"{count} attempts were found without a worker and were reassigned",
+            "Nothing was lost, but this should not happen. Please report it with the leader's log.",
         )
     return HealthFinding("rescued attempts", "ok", "no attempt was found without a worker")
 
 
 def _check_members(facts: HealthFacts) -> HealthFinding:
     if not facts.members:
-        return HealthFinding("nodes", "unknown", "not known: no node told who the members are")
+        return HealthFinding("nodes", "unknown", "not checked: no node returned the member list")
     away = region_checks.unavailable_regions(facts.regions)
     members = [member for member in facts.members if member.region not in away]
     unhealthy = [member for member in members if member.status in ("down", "deaf", "unknown")]
@@ -417,22 +418,24 @@ def _check_members(facts: HealthFacts) -> HealthFinding:
         outside = f"outside of {abbreviate_list(map(name_text, away))}: " if away else ""
         return HealthFinding("nodes", "ok", f"{outside}{count}{also}{here}")
     texts = [
-        f"{member.id} at {member.address} is {'not known' if member.status == 'unknown' else member.status}"
+        f"{member.id} at {member.address} is {'in an unknown state' if member.status == 'unknown' else member.status}"
         f"{f' ({member.detail})' if member.detail else ''}"
         for member in unhealthy
     ]
     advice = []
     if any(member.status in ("down", "unknown") for member in unhealthy):
-        advice.append("Start what is down; what does not come back: `thaiyyal-node cluster remove NODE`.")
+        advice.append(
+            "Start the nodes that are down. If one is permanently lost, run `thaiyyal-node cluster remove NODE`."
+        )
     if any(member.status == "deaf" for member in unhealthy):
         advice.append(
-            "A deaf node lives, and its TCP cluster port does not answer: look at firewalls and at its load."
+            "A `deaf` node is running, but its TCP cluster port does not respond. Check firewalls and its load."
         )
     return HealthFinding("nodes", "warn", "; ".join(texts) + here, " ".join(advice))
 
 
 def _check_key_rotation(cluster: Cluster) -> HealthFinding:
-    advice = "It goes on by itself; a node that is away has to come back for it, or be removed."
+    advice = "The rotation continues automatically. An offline node must come back or be removed before it can finish."
     return HealthFinding("keys", "warn" if "(away)" in cluster.trust else "ok", cluster.trust, advice)
 
 
@@ -446,18 +449,20 @@ def _check_certificates(facts: HealthFacts) -> HealthFinding:
         if member.certificate_expires_at is not None and member.status == "up"
     }
     if not ends:
-        return HealthFinding("certificates", "unknown", "not known: the nodes have not told this leader yet")
+        return HealthFinding(
+            "certificates", "unknown", "not checked: the nodes have not reported to this leader yet"
+        )
     first = min(ends, key=lambda node_id: ends[node_id])
     left = ends[first] - facts.now
-    text = f"the first one to end is that of {first}, on {ends[first]:%Y-%m-%d %H:%M} UTC"
+    text = f"the certificate of {first} expires first, on {ends[first]:%Y-%m-%d %H:%M} UTC"
     if left < certificate_left_warn:
         return HealthFinding(
             "certificates",
             "warn",
             text,
-            "It should have been renewed by now: its log says why not (security.renewal_failed).",
+            "It should have been renewed by now. Search that node's log for security.renewal_failed.",
         )
-    return HealthFinding("certificates", "ok", f"{text}; they renew themselves")
+    return HealthFinding("certificates", "ok", f"{text}; renewal is automatic")
 
 
 def _check_versions(facts: HealthFacts) -> HealthFinding:
@@ -470,11 +475,11 @@ def _check_versions(facts: HealthFacts) -> HealthFinding:
             "versions",
             "warn",
             f"mixed: {', '.join(versions)}",
-            "Finish the upgrade; neighbours in version work together.",
+            "Finish the upgrade; adjacent versions are compatible.",
         )
     if not versions:
-        return HealthFinding("versions", "unknown", "not known: no node told who the members are")
-    return HealthFinding("versions", "ok", f"all nodes have {versions[0]}")
+        return HealthFinding("versions", "unknown", "not checked: no node returned the member list")
+    return HealthFinding("versions", "ok", f"all nodes run {versions[0]}")
 
 
 def _check_python(facts: HealthFacts) -> HealthFinding:
@@ -484,7 +489,7 @@ def _check_python(facts: HealthFacts) -> HealthFinding:
         if isinstance(status.get("python"), Mapping)
     }
     if not interpreters:
-        return HealthFinding("python", "unknown", "not known: the nodes that could be asked do not tell")
+        return HealthFinding("python", "unknown", "not checked: the reachable nodes do not report this")
     slow = {node_id: python for node_id, python in interpreters.items() if not python["fast"]}
     if slow:
         which = ", ".join(f"{python['version']} on {node_id}" for node_id, python in slow.items())
@@ -492,12 +497,12 @@ def _check_python(facts: HealthFacts) -> HealthFinding:
             "python",
             "unknown",
             f"{_builds(slow) if slow == interpreters else which}, "
-            "built without optimisation: the node is about 1.3 times "
-            "as fast on Debian's or in the single file",
-            "Run the single file, which brings a fast one. Or install into an environment of the distribution's "
+            "built without optimization; the node is about 1.3 times "
+            "as fast with Debian's Python or the single file",
+            "Run the single file, which includes an optimized Python. Or install with your distribution's "
             "Python, or compile yours with --enable-optimizations (docs/get-started/install.md).",
         )
-    return HealthFinding("python", "ok", f"{_builds(interpreters)}, built with optimisation")
+    return HealthFinding("python", "ok", f"{_builds(interpreters)}, built with optimization")
 
 
 def _builds(interpreters: Mapping[str, Mapping[str, Any]]) -> str:
@@ -523,12 +528,12 @@ def _check_replication_lag(facts: HealthFacts) -> HealthFinding:
             "replication",
             "warn",
             "; ".join(texts),
-            "It catches up by itself; if not, look at its disk and network.",
+            "A node catches up automatically. If it does not, check its disk and network.",
         )
     if not lags:
-        return HealthFinding("replication", "ok", "no other node holds the log")
+        return HealthFinding("replication", "ok", "no other node has a copy of the log")
     most = max(lags.values())
-    text = f"nobody is more than {most} entries behind" if most else "every copy of the log is complete"
+    text = f"no node is more than {most} entries behind" if most else "every copy of the log is complete"
     return HealthFinding("replication", "ok", text)
 
 
@@ -540,7 +545,7 @@ def _check_queues(facts: HealthFacts) -> HealthFinding:
         queued = facts.cluster.tasks_queued if facts.cluster is not None else None
         if queued is None:
             return _unknown("queues")
-        return HealthFinding("queues", "ok", f"{queued} tasks wait for a free slot")
+        return HealthFinding("queues", "ok", f"{queued} tasks are waiting for a free slot")
     unfit = [
         reason for reason in _reasons(reasons) if reason.get("workers_fitting") == 0 and reason.get("waiting")
     ]
@@ -549,24 +554,26 @@ def _check_queues(facts: HealthFacts) -> HealthFinding:
             f"{reason['waiting']} tasks of queue {reason.get('queue') or 'default'}{_labels_text(reason)}"
             + f" in region {one_line(str(reason.get('region')))}" * bool(reason.get("region"))
             + _size_text(reason)
-            + " that need walls" * bool(reason.get("needs_walls"))
+            + " that need the sandbox" * bool(reason.get("needs_walls"))
             + f" with steps of {reason.get('package')}" * bool(reason.get("package"))
             for reason in unfit
         ]
         found = HealthFinding(
             "queues",
             "warn",
-            f"nobody can take {'; '.join(texts)}",
+            f"no node can run {'; '.join(texts)}",
             "Start a node with these queues and labels (`start --queues … --labels …`)."
-            + " `regions` tells which are there (`start --region …`)."
+            + " `cluster regions list` shows the regions (`start --region …`)."
             * any(each.get("region") for each in unfit)
-            + " `members` tells what nodes offer (`start --resources …`)." * any(map(_size_text, unfit))
-            + " `members` tells which nodes have walls." * any(each.get("needs_walls") for each in unfit)
-            + " `integrations show` tells why nodes lack a package."
+            + " `cluster members` shows each node's capacity (`start --resources …`)."
+            * any(map(_size_text, unfit))
+            + " `cluster members` shows which nodes support the sandbox."
+            * any(each.get("needs_walls") for each in unfit)
+            + " `integrations show` explains why an integration is missing on a node."
             * any(each.get("package") for each in unfit),
         )
         return region_checks.adjust_for_drill(found, facts.regions, [each.get("region") for each in unfit])
-    return HealthFinding("queues", "ok", "every waiting task has a node that can take it")
+    return HealthFinding("queues", "ok", "every waiting task has a node that can run it")
 
 
 def _reasons(reasons: Any) -> list[Mapping[str, Any]]:
@@ -574,7 +581,7 @@ def _reasons(reasons: Any) -> list[Mapping[str, Any]]:
 
 
 def _size_text(reason: Mapping[str, Any]) -> str:
-    return f" that ask for {one_line(str(reason['size']))}" if reason.get("size") else ""
+    return f" that request {one_line(str(reason['size']))}" if reason.get("size") else ""
 
 
 def _labels_text(reason: Mapping[str, Any]) -> str:
@@ -593,12 +600,12 @@ def _check_clocks(facts: HealthFacts) -> HealthFinding:
     medians = sorted(facts.clocks[id] - off.get(id, 0.0) for id in measured)
     off = {id: ahead - medians[(len(medians) - 1) // 2] for id, ahead in facts.clocks.items()} | off
     unmeasured = sorted(facts.clock_errors.keys() - off.keys())
-    also = f"; not asked: {', '.join(unmeasured)}" if unmeasured else ""
+    also = f"; not measured: {', '.join(unmeasured)}" if unmeasured else ""
     if len(off) < 2 and len(facts.members) == 1:
         return HealthFinding("clocks", "ok", "there is only one clock")
     if len(off) < 2:
         members = f"{len(off)} of {len(facts.members)} nodes" if facts.members else "no node"
-        return HealthFinding("clocks", "unknown", f"not compared: {members} could be asked from here{also}")
+        return HealthFinding("clocks", "unknown", f"not compared: {members} could be reached from here{also}")
     wrong = [
         f"{id} is {abs(ahead):.1f} s {'ahead of' if ahead > 0 else 'behind'} the voters' median"
         for id, ahead in sorted(off.items())
@@ -609,8 +616,8 @@ def _check_clocks(facts: HealthFacts) -> HealthFinding:
             "clocks",
             "warn",
             "; ".join(wrong) + also,
-            "Timers do not mind. `until` and schedules go by the median of the voters' clocks, which another wrong one "
-            "may move: run chrony or ntpd.",
+            "Timers are not affected. `until` and schedules use the median of the voters' clocks, which another wrong "
+            "clock could shift. Run chrony or ntpd.",
         )
     spread = max(off.values()) - min(off.values())
     return HealthFinding("clocks", "ok", f"{len(off)} nodes within {spread * 1000:.0f} ms{also}")
@@ -624,8 +631,8 @@ def _check_urgent_changes(facts: HealthFacts) -> HealthFinding:
     return HealthFinding(
         "agreements",
         "warn",
-        f"carried out as urgent, and nobody has agreed yet: {abbreviate_list(texts)}",
-        f"Look at what was done: `thaiyyal-node approvals show {facts.urgent[0].id}`, then agree or refuse.",
+        f"break-glass changes have not been approved yet: {abbreviate_list(texts)}",
+        f"Review the change with `thaiyyal-node approvals show {facts.urgent[0].id}`, then approve or reject it.",
     )
 
 
@@ -636,7 +643,7 @@ def _check_calendars(facts: HealthFacts) -> HealthFinding:
     expiring = [calendar for calendar in facts.calendars if (ends[calendar.name] or last) < last]
     if expiring:
         texts = [
-            f"{calendar.name}: known until {ends[calendar.name]} only (schedules: "
+            f"{calendar.name} ends on {ends[calendar.name]} (schedules: "
             f"{abbreviate_list(calendar.schedules)})"
             for calendar in expiring
         ]
@@ -644,11 +651,13 @@ def _check_calendars(facts: HealthFacts) -> HealthFinding:
             "closed days",
             "warn",
             "; ".join(texts),
-            f"Put it again with those that come after: `thaiyyal-node schedules calendars set {expiring[0].name} …`.",
+            f"Add later dates with `thaiyyal-node schedules calendars set {expiring[0].name} …`.",
         )
     first = min(filter(None, ends.values()), default="")
     return HealthFinding(
-        "closed days", "ok", f"known until {first} or longer" if first else "no calendar ends"
+        "closed days",
+        "ok",
+        f"all are defined until at least {first}" if first else "no calendar has an end date",
     )
 
 
@@ -657,7 +666,7 @@ def _check_ports(facts: HealthFacts) -> HealthFinding:
     open_kinds = {endpoint.split()[0] for endpoint, why in facts.ports.items() if not why}
     tried = {endpoint: why for endpoint, why in facts.ports.items() if endpoint.split()[0] in open_kinds}
     if not tried:
-        why = "none takes connections from this machine" if facts.ports else "no node's ports are known"
+        why = "no port accepts connections from this machine" if facts.ports else "no node's ports are known"
         return HealthFinding("ports", "unknown", why)
     closed = {endpoint: why for endpoint, why in tried.items() if why}
     if closed:
@@ -665,10 +674,10 @@ def _check_ports(facts: HealthFacts) -> HealthFinding:
             "ports",
             "warn",
             "; ".join(f"{endpoint}: {why}" for endpoint, why in sorted(closed.items())),
-            "From other nodes the cluster port must be open for TCP and UDP, for clients the API port: look at "
-            "firewalls, and at `--advertise` and `--api` of that node.",
+            "The cluster port (TCP and UDP) must be open to other nodes, and the API port to clients. Check "
+            "firewalls, and that node's `--advertise` and `--api` options.",
         )
-    return HealthFinding("ports", "ok", f"{len(tried)} ports take connections from here")
+    return HealthFinding("ports", "ok", f"{len(tried)} ports accept connections from this machine")
 
 
 def _check_disk_speed(facts: HealthFacts) -> HealthFinding:
@@ -677,15 +686,15 @@ def _check_disk_speed(facts: HealthFacts) -> HealthFinding:
         return HealthFinding(
             "disk speed",
             "unknown",
-            "not measured: the node's data directory is not on this machine, or not yours",
+            "not measured: the node's data directory is not on this machine, or you cannot access it",
         )
-    text = f"a small write is on the disk after {took * 1000:.1f} ms"
+    text = f"a small synced write takes {took * 1000:.1f} ms"
     if took > sync_warn_s:
         return HealthFinding(
             "disk speed",
             "warn",
             text,
-            "Each start and each result waits for one: put the data directory on a local SSD, away from other writers.",
+            "Every start and every result waits for a synced write. Put the data directory on a dedicated local SSD.",
         )
     return HealthFinding("disk speed", "ok", text)
 
@@ -696,12 +705,14 @@ def _check_disk_space(facts: HealthFacts) -> HealthFinding:
         return HealthFinding(
             "disk",
             "fail",
-            "the log's disk is full: nothing is accepted",
-            "Free space; the node goes on by itself.",
+            "the log's disk is full, so writes are rejected",
+            "Free some disk space. The node then resumes automatically.",
         )
     if facts.disk is None:
         return HealthFinding(
-            "disk", "unknown", "not checked: the node's data directory is not on this machine, or not yours"
+            "disk",
+            "unknown",
+            "not checked: the node's data directory is not on this machine, or you cannot access it",
         )
     free, total = facts.disk
     text = f"{free / 1024**3:.1f} of {total / 1024**3:.0f} GiB free under {facts.status.get('data_dir')}"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Literal
+from typing import Final, Literal
 
 Verdict = Literal["ok", "warn", "fail", "unknown"]
 """The status of a check.
@@ -11,6 +11,20 @@ Verdict = Literal["ok", "warn", "fail", "unknown"]
 `unknown` is neither a problem nor a pass. Either the check could not run (at all, or on this machine), or it found a
 deliberate setting that is worth knowing about.
 """
+
+
+_LABELS: Final = {
+    "agreements": "break-glass",
+    "closed days": "calendars",
+    "goals": "SLOs",
+    "limits": "resource limits",
+    "losses survived": "fault tolerance",
+    "outside time": "audit timestamps",
+    "packages": "integrations",
+    "refused steps": "denied steps",
+    "walls": "sandbox",
+}
+"""The table labels of checks. Their names appear in `--json` output, so the names themselves cannot change."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,3 +35,8 @@ class HealthFinding:
     verdict: Verdict
     text: str
     what_to_do: str = ""
+
+    @property
+    def label(self) -> str:
+        """The name of the check as the table shows it."""
+        return _LABELS.get(self.check, self.check)

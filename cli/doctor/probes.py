@@ -75,7 +75,7 @@ async def _try_connect(endpoint: str) -> tuple[str, str]:
             writer.close()
             await writer.wait_closed()
     except TimeoutError:
-        return endpoint, "no answer"
+        return endpoint, "no response"
     except (OSError, ValueError) as error:
         return endpoint, getattr(error, "strerror", None) or str(error)
     return endpoint, ""

@@ -61,9 +61,9 @@ def adjust_for_drill(
     """Reword a finding about unschedulable tasks if a drill is running. `required` has each task group's region."""
     if view is None or (drill := view.drill) is None:
         return waiting
-    advice = f"What it holds back runs after its end; sooner by `{drill_command(drill, '--end')}`."
+    advice = f"Blocked tasks run when the drill ends. To end it early, run `{drill_command(drill, '--end')}`."
     if any(region != drill.region for region in required):
-        advice += f" For what waits then: {waiting.what_to_do}"
+        advice += f" If tasks are still waiting then: {waiting.what_to_do}"
     text = f"{waiting.text} while the drill of {name_text(drill.region)} runs"
     return HealthFinding(waiting.check, waiting.verdict, text, advice)
 
@@ -78,9 +78,11 @@ def findings(view: RegionsOverview | None, members: Sequence[Member], now: datet
     found += [_drain(region, now) for region in view.regions if region.drain is not None]
     if view.drill is not None:
         sooner = (
-            f"; sooner by `{drill_command(view.drill, '--end')}`" if view.drill.phase != "returning" else ""
+            f"; to end it early, run `{drill_command(view.drill, '--end')}`"
+            if view.drill.phase != "returning"
+            else ""
         )
-        advice = f"It ends by itself{sooner}."
+        advice = f"The drill ends automatically{sooner}."
         found.append(HealthFinding("drill", "warn", drill_line(view.drill), advice))
     return found
 
@@ -88,7 +90,7 @@ def findings(view: RegionsOverview | None, members: Sequence[Member], now: datet
 def _check_fault_tolerance(view: RegionsOverview) -> HealthFinding:
     text = verdict_line(view)
     if view.leader_id is None:
-        advice = "Ask a node of another region: `thaiyyal-node doctor --node ADDRESS`."
+        advice = "Check from a node in another region: `thaiyyal-node doctor --node ADDRESS`."
         return HealthFinding("regions", "warn", text, advice)
     if view.survives_any_loss or is_only_the_drill(view):
         return HealthFinding("regions", "ok", text)
@@ -103,11 +105,11 @@ def _lost(view: RegionsOverview, region: Region) -> HealthFinding:
     nodes = "its only node is not" if region.nodes == 1 else f"none of its {region.nodes} nodes is"
     name = name_text(region.name)
     if view.leader_id is None:
-        return HealthFinding("lost region", "warn", f"{name}: {nodes} reached from here")
+        return HealthFinding("lost region", "warn", f"{name}: {nodes} reachable from here")
     if region.drain is not None:
         advice = f"Start them when the maintenance is over, then `{undrain_command(region.name)}`."
         return HealthFinding("lost region", "warn", f"{name} is drained, and {nodes} up", advice)
-    advice = "Bring its nodes or its network back; if it is gone for good, `thaiyyal-node cluster remove` each of them."
+    advice = "Restore its nodes or network. If it is permanently lost, run `thaiyyal-node cluster remove` per node."
     return HealthFinding("lost region", "warn", f"{name} is lost or cut off: {nodes} up", advice)
 
 
@@ -116,21 +118,24 @@ def _without_region(members: Sequence[Member]) -> list[HealthFinding]:
     if not nowhere:
         return []
     text = (
-        f"{abbreviate_list(nowhere)} {'names' if len(nowhere) == 1 else 'name'} none: "
-        "all such count as one more region"
+        f"{abbreviate_list(nowhere)} {'has' if len(nowhere) == 1 else 'have'} no region; "
+        "nodes without a region count as one additional region"
     )
     return [HealthFinding("no region", "warn", text, "Restart them one by one with `--region NAME`.")]
 
 
 def _home(view: RegionsOverview) -> list[HealthFinding]:
-    advice = "`thaiyyal-node cluster members --json` has the `home` of each node; a restart with another --home changes it."
+    advice = (
+        "`thaiyyal-node cluster members --json` shows each node's `home`. Restart with --home to change it."
+    )
     found = [HealthFinding("home", "warn", one_line(text), advice) for text in view.warnings]
     if (left := home_without_leader(view)) is not None and left.status != "down" and left.drain is None:
         leads = next((name_text(each.name) for each in view.regions if each.leads), "another region")
         advice = (
-            "It returns when all has been quiet; at once by `thaiyyal-node cluster transfer-leadership NODE`."
+            "The leader moves back once the cluster is stable. "
+            "To move it now, run `thaiyyal-node cluster transfer-leadership NODE`."
         )
-        text = f"the leader stands in {leads}, away from its home {name_text(left.name)}"
+        text = f"the leader is in {leads}, not in its home region {name_text(left.name)}"
         found.append(HealthFinding("home", "warn", text, advice))
     return found
 
@@ -141,7 +146,7 @@ def _drain(region: Region, now: datetime) -> HealthFinding:
     text = f"{name_text(region.name)} was drained {age_text(drain.since, now)}"
     text += f" by {one_line(drain.by)}" if drain.by else ""
     if drain.steps_waiting:
-        text += f"; steps that may run nowhere else wait: {drain.steps_waiting}"
+        text += f"; waiting steps that can run only there: {drain.steps_waiting}"
     is_old = drain.since is not None and now - datetime.fromisoformat(drain.since) > drain_forgotten_after
     text += "; was it forgotten?" * is_old
     advice = f"If its maintenance is over: `{undrain_command(region.name)}`."

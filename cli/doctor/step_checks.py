@@ -24,33 +24,33 @@ def check_python_steps(
 ) -> HealthFinding:
     """Report what Python steps can access. Without the sandbox they are unrestricted, and the verdict is `unknown`."""
     if not any("modules" in status for status in statuses.values()):
-        return HealthFinding(
-            "python steps", "unknown", "not known: the nodes that could be asked do not tell"
-        )
+        return HealthFinding("python steps", "unknown", "not checked: the reachable nodes do not report this")
     loading = [
         f"{node_id} ({', '.join(map(str, modules))})"
         for node_id, status in sorted(statuses.items())
         if (modules := status.get("modules"))
     ]
-    loading += [f"packages ({abbreviate_list(each.name for each in added)})"] if added else []
+    loading += [f"integrations ({abbreviate_list(each.name for each in added)})"] if added else []
     if not loading:
-        return HealthFinding("python steps", "ok", "no node that could be asked loads any")
+        return HealthFinding("python steps", "ok", "no reachable node loads Python steps")
     if egress_log is not None and egress_log["behind_walls"]:
         if "*" in egress_log["tenants_behind_walls"]:
-            return HealthFinding("python steps", "ok", "those of all tenants reach what their rules name")
-        text = f"those of tenant {egress_log['tenant']} reach what its rules name"
+            return HealthFinding(
+                "python steps", "ok", "in all tenants, steps can reach only what the rules permit"
+            )
+        text = f"steps of tenant {egress_log['tenant']} can reach only what its rules permit"
         return HealthFinding(
-            "python steps", "ok", f"{text}; those of a tenant without `connect` rules what their machine does"
+            "python steps", "ok", f"{text}; tenants without `connect` rules are not restricted"
         )
     whose = "" if egress_log is None else f"tenant {egress_log['tenant']} has no `connect` rule, so "
     return HealthFinding(
         "python steps",
         "unknown",
-        f"{whose}they reach every address that their machine does: {', '.join(loading)}",
-        "What http steps are refused, such as loopback and metadata services, is open to them. A first `connect` rule "
-        "puts them behind walls: `thaiyyal-node access egress-log` prints rules "
-        "for what they use (docs/security/egress-log.md). "
-        "Else load only modules that you would run as the node's user, or close it by a firewall.",
+        f"{whose}Python steps can reach any host that their machine can: {', '.join(loading)}",
+        "They can reach hosts that are blocked for `http` steps, such as loopback and metadata services. The first "
+        "`connect` rule moves them into the sandbox; `thaiyyal-node access egress-log` prints rules for the hosts "
+        "that they use (docs/security/egress-log.md). "
+        "Otherwise, load only modules that you would run as the node's user, or use a firewall.",
     )
 
 
@@ -66,7 +66,7 @@ def check_packages(found: Sequence[Package]) -> list[HealthFinding]:
     texts = [
         f"{pin} is not on {abbreviate_list(nodes)}: {reason}" for (pin, reason), nodes in lacking.items()
     ]
-    advice = "Such a node gets no steps of it. `thaiyyal-node integrations show NAME` tells of every node."
+    advice = "Those nodes do not run its steps. `thaiyyal-node integrations show NAME` shows the status on each node."
     return [HealthFinding("packages", "warn", "; ".join(texts[:5]), advice)]
 
 
@@ -86,27 +86,32 @@ def check_sandbox(
     having = [member.id for member in up if member.has_walls]
     text = "; ".join(
         [
-            f"on {abbreviate_list(having)}" if having else "on no node",
+            f"available on {abbreviate_list(having)}" if having else "not available on any node",
             *(f"not on {abbreviate_list(ids)}: {why}" for why, ids in lacking.items()),
         ]
     )
-    advice = "Give a node that takes steps what it lacks, and start it again (docs/security/sandbox.md)."
+    advice = "Set up the sandbox on a node that runs steps, and restart it (docs/security/sandbox.md)."
     if egress_log["nodes_with_walls"]:
         return [HealthFinding("walls", "ok", text)]
     if not sandboxed_tenants:
         return [
             HealthFinding(
-                "walls", "unknown", text, f"Before a first `connect` rule: {advice[0].lower()}{advice[1:]}"
+                "walls",
+                "unknown",
+                text,
+                f"Before you add the first `connect` rule, {advice[0].lower()}{advice[1:]}",
             )
         ]
     whose = "all tenants" if "*" in sandboxed_tenants else f"tenant {abbreviate_list(sandboxed_tenants)}"
     if not any(loads) and len(loads) >= len(up):  # `http` steps need no sandbox.
         return [
             HealthFinding(
-                "walls", "unknown", f"Python steps of {whose} would have no node: walls are {text}", advice
+                "walls", "unknown", f"Python steps of {whose} could not run: the sandbox is {text}", advice
             )
         ]
-    return [HealthFinding("walls", "fail", f"Python steps of {whose} have no node: walls are {text}", advice)]
+    return [
+        HealthFinding("walls", "fail", f"Python steps of {whose} cannot run: the sandbox is {text}", advice)
+    ]
 
 
 def check_resource_limits(members: Sequence[Member]) -> list[HealthFinding]:
@@ -132,7 +137,7 @@ def check_denials(egress_log: EgressLogResponse | None) -> list[HealthFinding]:
             "refused steps",
             "warn",
             "; ".join(texts) + more,
-            f"`thaiyyal-node why {one_line(uses[0]['execution_id'])}` says what would change the first; all of them, "
-            "each with what would permit it: `thaiyyal-node access egress-log --since 1d`.",
+            f"`thaiyyal-node why {one_line(uses[0]['execution_id'])}` explains how to permit the first. "
+            "`thaiyyal-node access egress-log --since 1d` lists all denials, with rules that would permit them.",
         )
     ]

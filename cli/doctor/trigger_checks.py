@@ -11,7 +11,7 @@ from cli.ui.output import abbreviate_list
 from thaiyyal.api.triggers.message_triggers import MessageTriggerStatus
 from thaiyyal.client import ApiError, Client
 
-_UNHEALTHY_STATES: Final = {"failing": "fails", "no_node": "has no node", "held_back": "is held back"}
+_UNHEALTHY_STATES: Final = {"failing": "is failing", "no_node": "has no node", "held_back": "is throttled"}
 
 
 async def gather(client: Client) -> dict[str, MessageTriggerStatus]:
@@ -33,7 +33,7 @@ def findings(triggers: Mapping[str, MessageTriggerStatus]) -> list[HealthFinding
     for state, words in _UNHEALTHY_STATES.items():
         if names := [name for name, each in triggers.items() if each.state == state]:
             others = f" (also {abbreviate_list(names[1:])})" if names[1:] else ""
-            advice = f"It goes on by itself when that is over: `thaiyyal-node schedules show {names[0]}`."
+            advice = f"It resumes automatically once this is resolved. See `thaiyyal-node schedules show {names[0]}`."
             found.append(
                 HealthFinding(
                     "triggers", "warn", f"{names[0]} {words}: {triggers[names[0]].why}{others}", advice

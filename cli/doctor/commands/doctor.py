@@ -1,6 +1,11 @@
 """Check a live cluster: leader, fault tolerance, blocked starts, nodes, versions, clocks, disk.
 
-Each finding says what to do. Exit status 1 when a check fails.
+Each finding says what to do. The exit status is 1 if a check fails.
+
+\b
+Examples:
+  thaiyyal-node doctor
+  thaiyyal-node doctor --strict --json
 """
 
 from __future__ import annotations
@@ -32,11 +37,11 @@ _VERDICT_SYMBOLS: Final = {
 
 
 @click.command()
-@click.option("--strict", is_flag=True, help="Exit status 1 for warnings too.")
+@click.option("--strict", is_flag=True, help="Exit with status 1 for warnings too.")
 @click.option(
     "--chaos",
     is_flag=True,
-    help="Instead: start a throw-away cluster here, break it in four ways, and count what was lost or done twice.",
+    help="Start a temporary local cluster instead, inject four kinds of fault, and count lost or duplicated work.",
 )
 @node_option
 @json_option
@@ -62,15 +67,15 @@ def _print(findings: Sequence[HealthFinding]) -> None:
     console.print(
         plain_table(
             ("", "CHECK", "DETAIL"),
-            [(Text(*_VERDICT_SYMBOLS[found.verdict]), found.check, found.text) for found in findings],
+            [(Text(*_VERDICT_SYMBOLS[found.verdict]), found.label, found.text) for found in findings],
         )
     )
     if all(found.verdict in ("ok", "unknown") for found in findings):
-        console.print(Text("the cluster is well", style="green"))
+        console.print(Text("the cluster is healthy", style="green"))
     advice = [found for found in findings if found.what_to_do and found.verdict != "ok"]
     for found in advice:
         console.print(
             Text.assemble(
-                (f"{found.check}: ", _VERDICT_SYMBOLS[found.verdict][1]), with_program_name(found.what_to_do)
+                (f"{found.label}: ", _VERDICT_SYMBOLS[found.verdict][1]), with_program_name(found.what_to_do)
             )
         )
