@@ -9,6 +9,7 @@ import sys
 import tempfile
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
+from difflib import get_close_matches
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -42,13 +43,20 @@ class LocalPackages:
             return NO_PACKAGES
         if not needed:
             return NO_PACKAGES
+        # Unrelated integrations are left out. Otherwise, `redis.query` would be suggested for `acme.query`.
+        prefixes = {each.partition(".")[0] for each in needed}
+        related = {
+            each.pin: each.description
+            for name, each in bundled.integrations().items()
+            if each.package in workflow or get_close_matches(name, prefixes, cutoff=0.8)
+        }
         if all(map(bundled.for_step_type, needed)) or self._steps is None:
-            return bundled.descriptions()
+            return related
         from cli.project.steps_package import describe
 
         with _reporting_invalid_steps():
             own = describe(self._steps, _PROJECT_VERSION)
-        return {own.pin: own, **bundled.descriptions()}
+        return {own.pin: own, **related}
 
     @contextmanager
     def installed(self, pins: Collection[str]) -> Iterator[dict[str, Path]]:

@@ -84,11 +84,6 @@ def integrations() -> Mapping[str, BundledIntegration]:
     }
 
 
-def descriptions() -> dict[str, PackageDescription]:
-    """Return the descriptions of all bundled integrations by pin, as the workflow loader takes them."""
-    return {each.pin: each.description for each in integrations().values()}
-
-
 def for_package(package: str) -> BundledIntegration | None:
     """Return the integration with this package name or pin, such as `thaiyyal-postgres==2.0.0`."""
     return next((each for each in integrations().values() if package in (each.package, each.pin)), None)

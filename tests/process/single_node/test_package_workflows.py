@@ -152,7 +152,7 @@ def test_children_and_forks_keep_their_version_and_history_outlives_its_removal(
         client.delete_workflow("parent")
         cli_output(bench, *removal)
         assert client.run(workflow_id="desk").final_output == "2"
-        assert "packages add desk==1" in cli_output(bench, "fork", first, "a", status=4)
+        assert "integrations add desk==1" in cli_output(bench, "fork", first, "a", status=4)
         marks = {"inputs": {"mail": {"class": "personal"}}, "subject": "inputs.mail"}
         client.register_workflow(flow | marks, workflow_id="desk")
     reencrypted = run_cli("data", "reseal", "desk", node=bench.node)
@@ -166,7 +166,7 @@ def test_children_and_forks_keep_their_version_and_history_outlives_its_removal(
 def test_a_language_v1_workflow_cannot_be_registered_before_its_package(bench: EditorClient) -> None:
     flow = {"packages": {"later": "1"}, "nodes": [{"id": "a", "type": "later.query", "data": {}}]}
     with bench.node.client() as client:
-        with pytest.raises(ApiError, match="packages add later==1"):
+        with pytest.raises(ApiError, match="integrations add later==1"):
             client.register_workflow(flow, workflow_id="early")
         flow["nodes"] = [{"id": "a", "type": "loaded.elsewhere", "data": {}}]
         client.register_workflow(flow, workflow_id="early")

@@ -120,7 +120,7 @@ def test_the_node_can_name_the_integration_of_every_bundled_step() -> None:
     ("language", "node"), [(1, QUERY), (2, QUERY), (2, step("task", step="sqlite.query"))]
 )
 def test_a_cluster_names_the_missing_integration(language: int, node: dict[str, Any]) -> None:
-    others = {pin: each for pin, each in bundled.descriptions().items() if "sqlite" not in pin}
+    others = {each.pin: each.description for each in bundled.integrations().values() if each.name != "sqlite"}
     report = check_payload(Path(workflow(node, language=language)).read_text(), packages=others)
     assert "integrations add sqlite" in report.error
 
@@ -163,6 +163,8 @@ async def test_validate_names_the_integration_to_add(command: Command) -> None:
     ("node", "more", "path", "word"),
     [
         (step("sqlite.qery"), {}, "nodes[0].type", "sqlite.query"),
+        (step("sqllite.query"), {}, "nodes[0].type", "'sqlite.query'"),
+        (step("acme.query"), {}, "nodes[0].type", "integrations list"),
         (step("sqlite.query", connection="db", sql="x", limt=1), {}, "nodes[0].data.limt", "limit"),
         (step("sqlite.query", sql="x"), {}, "nodes[0].data", "connection"),
         (QUERY, {"packages": {"thaiyyal-sqlite": "0.1"}}, "packages.thaiyyal-sqlite", "not bundled"),
