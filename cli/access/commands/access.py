@@ -255,7 +255,7 @@ def whoami_command(addresses: list[str], as_json: bool) -> None:
     login = EndpointResolver(None, None, None).to(addresses[0]).login
     if login is not None and login.subject == who["subject"]:
         how = "renewed automatically" if login.refresh_token else "not renewed when it expires"
-        click.echo(f"login: SSO, {how}; log out with: thaiyyal-node access logout")
+        click.echo(f"logged in with `thaiyyal-node access login`, {how}; log out with `access logout`")
 
 
 @command.command("header")

@@ -91,6 +91,7 @@ def test_erase_now_ends_children_forks_and_batches_and_leaves_a_receipt(admin, d
     for encoding in "utf-8-sig", "utf-16":  # PowerShell's `>` writes these encodings.
         (tmp_path / "r").write_text(record["receipt"], encoding)
         data(verify)
+    assert json.loads(data(f"{verify} --json"))["receipt"]["id"] == done["id"]
 
 
 def test_executions_under_legal_hold_stay_masked_in_the_history_until_it_is_released(admin, data):

@@ -282,7 +282,7 @@ def test_pending_change_requests_are_found_and_exported(
         for workflow, inputs in calls.items():
             with pytest.raises(ApprovalRequired) as held:
                 other.start(workflow_id=workflow, inputs=inputs)
-    assert command("data", "find", gil)[1].startswith("2 waiting calls; since 20")
+    assert command("data", "find", gil)[1].startswith("2 change requests; since 20")
     client.people.export(gil, tmp_path / "a.zip")
     data, files = unpacked(tmp_path / "a.zip")
     own, batch = data["entries"]
