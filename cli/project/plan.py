@@ -1,6 +1,7 @@
 """Plans the changes that make a cluster match a project. This module only reads; each item has its own `send`.
 
-Only workflows are ever deleted, with `--prune`. Any other resource that has no file stays as it is.
+Only `--prune` deletes anything: workflows that have no file, and old versions of the steps.
+Any other resource that has no file stays as it is.
 """
 
 from __future__ import annotations
@@ -86,7 +87,8 @@ class _ProjectPlanner:
         if self._files.rules is not None:
             await self._plan_rules(self._files.rules)
         await self._plan_budgets()
-        plan.after += packages.cleanup
+        if options.prune or options.prune_steps:
+            plan.after += packages.cleanup
         return plan
 
     def _reject(self, title: str, problems: Sequence[str]) -> bool:

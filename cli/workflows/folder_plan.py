@@ -48,6 +48,7 @@ class FolderSyncOptions(NamedTuple):
 
     hold: bool
     prune: bool
+    prune_steps: bool = False  # Delete old versions of a project's steps, even without `prune`.
 
 
 @dataclass(slots=True)

@@ -200,7 +200,11 @@ def _plan_options(command: Command) -> Command:
     for option in (
         on_option,
         click.option("--stage", "hold", is_flag=True, help="Register new versions without making them live."),
-        click.option("--prune", is_flag=True, help="Delete the workflows that have no file."),
+        click.option(
+            "--prune",
+            is_flag=True,
+            help="Delete the workflows that have no file, and old versions of the steps.",
+        ),
         click.argument(
             "folder", required=False, type=click.Path(exists=True, file_okay=False, path_type=Path)
         ),

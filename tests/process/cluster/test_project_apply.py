@@ -142,7 +142,10 @@ def test_old_versions_are_deleted_unless_another_tenant_may_roll_back_to_them(
     production = {"THAIYYAL_TENANT": "production"}
     for rate, env in enumerate([production, production, {}, {}, {}, {}], 1):
         write({"steps/_rates.py": f"RATE = {rate}"})
-        ok(node.cli("apply", env=env))
+        ok(node.cli("apply", *["--prune"] * (rate == 6), env=env))
+        if rate == 5:
+            with node.client() as client:
+                assert len(client.packages.list()) == 5, "Only --prune deletes old versions."
     with node.client() as client:
         assert [each.version[0] for each in client.packages.list()] == ["6", "5", "2", "1"]
         write({"steps/_rates.py": "RATE = 2"})
