@@ -1,4 +1,4 @@
-"""Tests that Git applies the output of `workflows optimizations show --patch` and leaves the rest of the file unchanged."""
+"""Tests that Git applies the patch of a suggestion, and leaves the rest of the file unchanged."""
 
 from __future__ import annotations
 

@@ -195,7 +195,7 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
             "compared_executions_max": "Executions per version that are sampled to evaluate a tested suggestion"
         },
         "node.features.optimizer.experiments.delegation": {
-            "absent_s_max": "Time for which `workflows optimizations auto` acts for an SSO, certificate or anonymous login"
+            "absent_s_max": "Time for which automatic optimization acts for an SSO, certificate or anonymous login"
         },
     },
     "suggestion_analysis": {

@@ -169,12 +169,13 @@ def test_every_command_and_option_that_a_document_shows_exists(name: str) -> Non
     for text in shown_commands(TEXTS[name]):
         words = [word for word in shlex.split(text.replace("…", "")) if word]
         words = words[: words.index("--")] if "--" in words else words  # the rest is another command's
-        if words[:2] == ["python", "-m"]:  # likewise
-            words = words[:1]
+        if words[:3] == ["self", "python", "-m"]:  # likewise
+            words = words[:2]
         command: click.Command = commands
         while isinstance(command, click.Group) and words and not words[0].startswith("-"):
             if words[0] == "COMMAND":
                 break
+            assert words[0] in command.list_commands(_CONTEXT), f"Use the current name in: {text}"
             found = command_of(command, words.pop(0))
             assert found is not None, text
             command = found
@@ -183,8 +184,8 @@ def test_every_command_and_option_that_a_document_shows_exists(name: str) -> Non
 
 
 def test_commands_are_found_in_spans_and_blocks() -> None:
-    text = "`thaiyyal-node cluster top` and\n```\nhostA$ thaiyyal-node cluster drain b --wait    # or c\nx thaiyyal-node y\n```\n"
-    assert shown_commands(text) == ["top", "drain b --wait"]
+    text = "`thaiyyal-node status` and\n```\nhostA$ thaiyyal-node run b --wait    # or c\nx thaiyyal-node y\n```\n"
+    assert shown_commands(text) == ["status", "run b --wait"]
     assert len(shown_commands(OPERATIONS)) > 25
 
 

@@ -23,6 +23,7 @@ _ADVICE_BY_PROBLEM: Final = {
     "localhost addresses are blocked": "start the nodes with --allow-localhost",
     "private IP addresses are blocked": "start the nodes with --allow-private",
     "is no public address": "ask an admin to allow it for the connection",
+    "is not a public address": "ask an admin to allow it for the connection",
     "(limit: node_": "run fewer attempts on each node",
     "(limit: ": "reduce the work that one attempt does",
 }

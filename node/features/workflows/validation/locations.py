@@ -129,7 +129,7 @@ class PartialWorkflow:
         for problem in problems:
             found = _ITEM.match(problem.path)
             if self._has_lost_ports and re.search(
-                r"\bloop|\bbody\b|no step stands behind|watches", problem.message
+                r"\bloop|\bbody\b|no step is connected to|that it wraps", problem.message
             ):
                 continue  # Without the ports, loop membership is unknown.
             if found and found[1] == "edges":
