@@ -87,7 +87,7 @@ def test_the_commands_lead_from_a_new_connection_to_one_that_works(cluster, echo
     failed = json.loads(cli(worker, "test", "first", "--json").stdout)["nodes"]
     assert [each["field"] for each in failed] == ["token"] * 2
     assert cli(worker, "test", "first", "-f", "token=@-", input="right-one").exit_code == 0
-    assert "answered 401" in cli(worker, "show", "first").output, "what is only tried changes nothing"
+    assert "returned 401" in cli(worker, "show", "first").output, "what is only tried changes nothing"
     (tmp_path / "token").write_text("right-two\n")
     cli(worker, "set", "first", "-f", f"token=@{tmp_path}/token")
     cli(worker, "set", "first", "-f", 'headers={"X-Team": "shop"}')
