@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -57,6 +58,10 @@ from thaiyyal.models import Execution, ExecutionError, parse_execution
 from thaiyyal.step_types import StepFailed
 
 _NO_PACKAGES = "A local run has only the bundled integrations. For other packages, run without --local."
+_NO_SECRET = re.compile(
+    r"secrets\.(\w+): secrets are stored on nodes.* here|there is no secret '(\w+)'; create it with `.*`"
+)
+"""The errors of a template whose secret is missing. Their advice applies only to a node."""
 
 
 def load_user_types(modules: Sequence[str]) -> Mapping[str, StepType]:
@@ -204,6 +209,10 @@ async def _run_v2(
         x = await engine.run(new_execution_id(), inputs)
     _print_metered(metered)
     raw = files.from_json(execution_json(view_of(x, compiled.control, nobody_runs, steps=True)))
+    if error := raw.get("error"):
+        error["message"] = _NO_SECRET.sub(
+            lambda found: missing_secret_message(found[1] or found[2]), error["message"]
+        )
     shown = {name: value for name, value in raw.items() if name not in ("steps", "usage")}
     return replace(parse_execution(raw), usage=None, raw=shown)
 

@@ -35,6 +35,7 @@ class DeclaredConnection:
     type: str
     fields: Mapping[str, Any] = field(repr=False)
     allow: tuple[str, ...] | None = None
+    has_relative_path: bool = False  # `fields` has the path as it resolves on this machine.
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,7 +216,10 @@ def _read_connection(config: ProjectConfig, project: Project, name: str, table: 
             config.reject((*path, "allow"), str(error))
     if len(config.problems) == problems_before:
         config.connections[name] = DeclaredConnection(
-            table["type"], fields, None if allow is None else tuple(sorted(places))
+            table["type"],
+            fields,
+            None if allow is None else tuple(sorted(places)),
+            fields.get("path") != file,
         )
 
 

@@ -72,6 +72,8 @@ class ProjectPackages(WorkflowValidator):
                 self._provider("steps", name) for name in _step_types(file)
             ):
                 files.workflows.invalid.add(id)  # The real error is already reported.
+            elif not self._own_version and not files.has_invalid_steps:
+                self._reject_deleted_steps(id, file)
             files.workflows.files[id] = self._with_own_version(file)
 
     def titles_for(self, kind: Kind, names: Collection[str]) -> set[str]:
@@ -109,7 +111,9 @@ class ProjectPackages(WorkflowValidator):
         stored = (
             each
             for each in self._stored
-            if each.name != self._own_name or self._own_version in ("", each.version)
+            if each.name != self._own_name
+            or self._files.has_invalid_steps
+            or self._own_version == each.version
         )
         packages: list[Package | PackageDescription] = [*self._planned.values(), *stored]
         return next((each for each in packages if name in getattr(each, kind)), None)
@@ -145,6 +149,7 @@ class ProjectPackages(WorkflowValidator):
         )
         item.changes = [f"+ {name}" for name in sorted(names - before)]
         item.changes += [f"- {name}" for name in sorted(before - names)]
+        item.changes += [f"includes the file {path}" for path in steps.files if not path.endswith(".py")]
         self._own_version, self._planned[item.title] = described.version, described
         tenant = (await self.client.access.whoami())["tenant"]
         if surplus := await steps_package.surplus_versions(self.client, stored, tenant):
@@ -188,6 +193,18 @@ class ProjectPackages(WorkflowValidator):
                     f"{location}: the name {taken[0]} belongs to the package {other.name}; {advice}"
                 )
 
+    def _reject_deleted_steps(self, id: str, file: WorkflowFile) -> None:
+        """Report the uses of old steps in a project that has none left, and so has no version to pin."""
+        workflows, nodes = self._files.workflows, file.tree.get("nodes")
+        old = {name for each in self._stored if each.name == self._own_name for name in each.steps}
+        for index, node in enumerate(nodes if isinstance(nodes, list) else ()):
+            for name in sorted(custom_step_types_in({"nodes": [node]}) & old):
+                text = f"no file in steps/ declares {name} any more; restore the file, or remove this step"
+                workflows.problems.append(
+                    describe_problem(file.path, file.source, f"nodes[{index}].type", text)
+                )
+                workflows.invalid.add(id)
+
     def _with_own_version(self, file: WorkflowFile) -> WorkflowFile:
         """Pin the project's steps. The cluster would otherwise fall back to an old version for a deleted step."""
         packages: list[Package | PackageDescription] = [*self._stored, *self._planned.values()]
@@ -202,7 +219,8 @@ class ProjectPackages(WorkflowValidator):
         return _added_lines("steps", await steps_package.upload(self.client, steps, version))
 
     async def _delete(self, pins: Sequence[str]) -> list[str]:
-        return [f"steps {pin} are deleted" for pin in await steps_package.delete_unused(self.client, pins)]
+        deleted = await steps_package.delete_unused(self.client, pins)
+        return [f"steps {pin} are deleted, with the old workflow versions that used them" for pin in deleted]
 
     # --- integrations
 

@@ -76,7 +76,7 @@ class _ProjectPlanner:
         await packages.plan()
         await self._find_missing_secrets()
         plan.before += packages.items
-        await self._plan_connections()
+        await self._plan_connections(options)
         await self._plan_calendars()
         plan.workflows = await plan_valid_workflows(packages, self._files.workflows, options)
         for item in plan.workflows:
@@ -87,7 +87,7 @@ class _ProjectPlanner:
         if self._files.rules is not None:
             await self._plan_rules(self._files.rules)
         await self._plan_budgets()
-        if options.prune or options.prune_steps:
+        if options.prune or options.is_dev:
             plan.after += packages.cleanup
         return plan
 
@@ -131,7 +131,7 @@ class _ProjectPlanner:
 
     # --- connections
 
-    async def _plan_connections(self) -> None:
+    async def _plan_connections(self, options: FolderSyncOptions) -> None:
         declared = self._config.connections
         has_triggers = any(file.content.definition.subscription for file in self._files.schedules.values())
         found = await self._client.connections.list() if declared or has_triggers else ()
@@ -139,10 +139,14 @@ class _ProjectPlanner:
         self._connection_types = {name: each.type for name, each in existing.items()}
         for name, connection in declared.items():
             self._connection_types[name] = connection.type
-            await self._plan_connection(name, connection, existing.get(name))
+            await self._plan_connection(name, connection, existing.get(name), options)
 
     async def _plan_connection(
-        self, name: str, declared: DeclaredConnection, existing: ExistingConnection | None
+        self,
+        name: str,
+        declared: DeclaredConnection,
+        existing: ExistingConnection | None,
+        options: FolderSyncOptions,
     ) -> None:
         item = ResourceItem("connection", name, self._config.location("connections", name))
         item.needs = self._packages.titles_for("connections", [declared.type])
@@ -156,6 +160,16 @@ class _ProjectPlanner:
         if self._reject(item.title, problems):
             return
         self._plan.before.append(item)
+        old_path, path = before.get("path"), declared.fields.get("path")
+        if existing is not None and not is_same_type:
+            item.needs_force.append(
+                f"its type would change from {existing.type} to {declared.type}, so its stored secrets would be lost"
+            )
+        elif declared.has_relative_path and old_path not in (None, path) and not options.is_dev:
+            item.needs_force.append(
+                f"it uses the database {old_path}, but its relative path resolves to {path} here. "
+                f"To keep the database, write its absolute path in {self._config.file}, and `allow` its folder"
+            )
         allowed = set(existing.allowed if existing is not None else ())
         wanted = allowed if declared.allow is None else set(declared.allow)
         has_new_fields = not is_same_type or before != declared.fields
@@ -247,13 +261,19 @@ class _ProjectPlanner:
                 del after[names[0]]
         for name in order:
             await self._plan_schedule(name, files[name], existing, options)
-        if spare := [
-            name for name in existing if name not in files and f"schedule {name}" not in self._files.invalid
-        ]:
+        if spare := self._without_file(existing):
             self._plan.notes.append(
                 f"schedules without a file stay active: {abbreviate_list(spare)}; "
                 "delete one with: thaiyyal-node schedules delete NAME"
             )
+
+    def _without_file(self, schedules: Mapping[str, Schedule]) -> list[str]:
+        files = self._files
+        return [
+            name
+            for name in schedules
+            if name not in files.schedules and f"schedule {name}" not in files.invalid
+        ]
 
     async def _plan_schedule(
         self,
@@ -276,10 +296,13 @@ class _ProjectPlanner:
         if item.needs & (self._files.invalid | self._files.workflows.invalid):
             self._files.invalid.add(item.title)  # The real error is already reported.
             return
-        known = json.encode({"when": old.definition["when"]}) if old else None
-        wanted = json.decode(with_interval_start(file.content.text, clocks.wall(), known))
-        if "inputs" in file.source.value:
-            wanted["inputs"] = file.source.value["inputs"]
+        wanted = _stored_definition(file, old)
+        for other in self._without_file(existing) if old is None else ():
+            if not (twin := existing[other]).paused and twin.definition == _stored_definition(file, twin):
+                item.needs_force.append(
+                    f"the schedule {other} has the same definition and no file, so {body.workflow} would run twice. "
+                    f"If you renamed the file, first run: thaiyyal-node schedules delete {other}"
+                )
         package = subscription and await self._packages.description_for("triggers", subscription.type)
         has_new_code = bool(
             old
@@ -454,6 +477,15 @@ def _set_change(
                 for sign, value in (("-", before), ("+", after))
                 if value is not None
             ]
+
+
+def _stored_definition(file: ResourceFile[ScheduleContent], old: Schedule | None) -> dict[str, Any]:
+    """Return the definition that the cluster would store if the file replaced `old`."""
+    known = json.encode({"when": old.definition["when"]}) if old else None
+    definition: dict[str, Any] = json.decode(with_interval_start(file.content.text, clocks.wall(), known))
+    if "inputs" in file.source.value:
+        definition["inputs"] = file.source.value["inputs"]
+    return definition
 
 
 def _by_closure(calendar: Mapping[str, Any]) -> dict[str, Any]:

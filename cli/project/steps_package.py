@@ -35,6 +35,11 @@ versions_max: Final = 10
 """The number of versions that are retained for rollbacks: overall, and for each tenant that uses the package."""
 import_s_max: Final = 60.0
 _DESCRIBE_PROGRAM: Final = str(Path(__file__).with_name("describe_steps.py"))
+_SECRET_FILE: Final = re.compile(
+    r".*\.(env|env\.\w+|key|pem|p12|pfx|jks|keystore)|id_(rsa|dsa|ecdsa|ed25519)"
+    r"|(credentials|secrets?)(\.(json|ya?ml|toml|ini|txt))?",
+    re.IGNORECASE,
+)
 
 
 class StepsInvalid(Exception):
@@ -73,8 +78,15 @@ def read_steps(project: Project, project_name: str) -> ProjectSteps | None:
     if misnamed := [path for path in modules if not path.stem.isidentifier()]:
         advice = "rename the file, because a Python module name has only letters, digits and underscores"
         raise StepsInvalid(*(f"{path}:1: {advice}" for path in misnamed))
+    paths = source_files(project.steps)
+    if secret := [path for path in paths if _SECRET_FILE.fullmatch(path.name)]:
+        advice = (
+            "files with this name usually hold secrets, and steps/ is uploaded unencrypted. Move the file out of "
+            'steps/, store each value with `thaiyyal-node secrets set NAME`, and read it with ctx.secret("NAME")'
+        )
+        raise StepsInvalid(*(f"{path}: {advice}" for path in secret))
     files, size = {"steps/__init__.py": b""}, 0
-    for path in source_files(project.steps):
+    for path in paths:
         try:
             content = read_bytes(str(path), value_bytes_max)
         except exits.Stop as error:

@@ -30,7 +30,7 @@ async def sync_project(client: Client, project: Project) -> list[str]:
     Raises `ClientError` if the node cannot be used.
     """
     files = await asyncio.to_thread(_read, project)
-    plan = await plan_project(client, files, FolderSyncOptions(hold=False, prune=False, prune_steps=True))
+    plan = await plan_project(client, files, FolderSyncOptions(hold=False, prune=False, is_dev=True))
     changes: list[str] = []
     problems = files.problems
     applier = PlanApplier(client, hold=False, reason="", report=changes.append)

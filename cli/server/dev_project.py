@@ -21,6 +21,8 @@ from cli.server.dev_cluster import DevCluster
 from cli.server.dev_options import Values, project_values
 from cli.ui.hints import with_program_name
 from cli.ui.output import note, out_console, strip_control_chars
+from cli.workflows.definition_files import form_of
+from cli.workflows.folder_files import declared_id, id_of, source_in
 from thaiyyal._transport.credentials import find_local_access
 from thaiyyal.client import Client, ClientError
 
@@ -30,7 +32,7 @@ RETRY_S: Final = 2.0
 """The interval between attempts to register files that failed, for example because a secret is missing."""
 
 _REMOVALS: Final = {
-    "workflows": "apply --prune",
+    "workflows": "workflows delete {name}",
     "schedules": "schedules delete {name}",
     "calendars": "schedules calendars delete {name}",
 }
@@ -65,6 +67,7 @@ class ProjectWatcher:
         self._client = client
         self._report = report
         self._synced = self._scanned = self._scan()
+        self._removals = self._find_removals({})
         self._settings = settings
         self._errors: list[str] = []
         self._retry_at = 0.0
@@ -99,14 +102,30 @@ class ProjectWatcher:
         saved = tuple(f"{self._name(path)}:" for path, now in self._synced.items() if now != before.get(path))
         self._errors = [line for line in self._errors if not line.startswith(saved)]
         project = self._project
-        for path in sorted(before.keys() - self._synced.keys()):
-            if removal := _REMOVALS.get(path.relative_to(project.root).parts[0]):
-                command = removal.format(name=shlex.quote(path.stem))
+        removals, self._removals = self._removals, self._find_removals(self._removals)
+        for path, command in removals.items():
+            if path not in self._synced and command not in self._removals.values():
                 self._report(
                     f"{self._name(path)} was deleted. To remove it from the node: thaiyyal-node {command}"
                 )
         if before.get(project.config) != self._synced.get(project.config):
             self._check_settings()
+
+    def _find_removals(self, previous: dict[Path, str]) -> dict[Path, str]:
+        """Return the command that removes each file's resource. A workflow that cannot be parsed retains its ID."""
+        removals = {}
+        for path in filter(form_of, self._synced):
+            folder = path.relative_to(self._project.root).parts[0]
+            if removal := _REMOVALS.get(folder):
+                try:
+                    name = (
+                        (declared_id(source_in(path)) or id_of(path)) if folder == "workflows" else path.stem
+                    )
+                    removals[path] = removal.format(name=shlex.quote(name))
+                except exits.Stop:
+                    if path in previous:
+                        removals[path] = previous[path]
+        return removals
 
     def _check_settings(self) -> None:
         """Report an error in the `[dev]` table, or that it differs from the one that the node started with."""

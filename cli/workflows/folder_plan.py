@@ -48,7 +48,9 @@ class FolderSyncOptions(NamedTuple):
 
     hold: bool
     prune: bool
-    prune_steps: bool = False  # Delete old versions of a project's steps, even without `prune`.
+    is_dev: bool = (
+        False  # `dev` always deletes old versions of the steps, and follows a project that has moved.
+    )
 
 
 @dataclass(slots=True)

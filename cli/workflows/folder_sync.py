@@ -249,8 +249,8 @@ def plan_command(
 @click.option(
     "--force",
     is_flag=True,
-    help="Apply even if that overwrites a manual change, breaks a caller, deletes a workflow that is in use, or "
-    "removes an access rule.",
+    help="Apply even if that overwrites a manual change, breaks a caller, deletes a workflow that is in use, "
+    "removes an access rule, changes a connection's type or database file, or duplicates a schedule.",
 )
 @click.option(
     "--reason", default="", help="A note for the history of each workflow, such as the commit hash."

@@ -84,6 +84,7 @@ def _project_files(project: Project) -> dict[Path, str]:
     files = {}
     for source in sorted(_TEMPLATE.rglob("*.in"), key=lambda each: (each.stem == PROJECT_FILE, each)):
         path = str(source.relative_to(_TEMPLATE).with_suffix("")).replace("gitignore", ".gitignore")
+        path = path.replace("schedules/", f"schedules/{name}-")  # Projects can share a cluster.
         files[project.root / path] = Template(source.read_text("utf-8")).substitute(values)
     return files
 

@@ -1,5 +1,7 @@
 """Check workflow files, and list each problem with its line.
 
+Without a file, all workflows of the current project are checked.
+
 No workflow is run, and no node is needed. The steps of the bundled integrations are known, and so are the Python steps
 of the current project. With --cluster, a node also checks whether it could run the workflows now. The exit status is 1
 if a file has a problem other than a warning.
@@ -11,6 +13,7 @@ Example:
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Mapping
 from dataclasses import asdict
 from functools import partial
@@ -21,6 +24,7 @@ import click
 from cli.common import exits
 from cli.common.files import InvalidDocumentFile, read_workflow_file
 from cli.common.options import complete_file_path, json_option, node_option
+from cli.project.layout import find_project, source_files
 from cli.ui.hints import with_program_name
 from cli.ui.output import err_console, out_console, print_json
 from node.language.loading.json_positions import TextPosition
@@ -36,9 +40,7 @@ _CLUSTER_ADVICE = {"advice": "Use --cluster to check it against the packages of 
 
 
 @click.command()
-@click.argument(
-    "files", metavar="WORKFLOW.json...", nargs=-1, required=True, shell_complete=complete_file_path
-)
+@click.argument("files", metavar="[WORKFLOW.json]...", nargs=-1, shell_complete=complete_file_path)
 @click.option(
     "--load",
     "modules",
@@ -60,6 +62,7 @@ def command(
         raise click.UsageError(
             "--load cannot be combined with --cluster, which uses the modules that the nodes have loaded"
         )
+    is_single, files = len(files) == 1, files or _project_workflows()
     check = partial(_validate_on_cluster, addresses) if cluster else _local_validator(modules)
     reports: list[dict[str, Any]] = []
     for file in files:
@@ -74,7 +77,7 @@ def command(
         if not as_json:
             _show(reports[-1], is_workflow="nodes" in source.value)
     if as_json:
-        print_json(reports if len(reports) > 1 else reports[0])
+        print_json(reports[0] if is_single else reports)
     wrong = sum(1 for report in reports if not report.get("runs", report["valid"]))
     if wrong:
         if not as_json:
@@ -85,12 +88,22 @@ def command(
         raise SystemExit(exits.NOT_OK)
 
 
+def _project_workflows() -> tuple[str, ...]:
+    from cli.workflows.definition_files import form_of
+
+    project = find_project()
+    if paths := list(filter(form_of, source_files(project.workflows) if project else ())):
+        return tuple(map(os.path.relpath, paths))
+    raise click.UsageError(
+        "name a workflow file, or run this command in a project that has files in workflows/"
+    )
+
+
 def _local_validator(modules: tuple[str, ...]) -> Callable[[str], Mapping[str, Any]]:
     """Return a function that validates a workflow in this process, and responds in the same format as a node."""
     from cli.executions.local_packages import LocalPackages, unavailable_pin_message
     from cli.executions.local_run import load_user_types
     from cli.integrations import bundled
-    from cli.project.layout import find_project
     from node.coordinator.payload_validation import check_payload
     from node.language.packages.pins import PACKAGE_STEP_HINT
 

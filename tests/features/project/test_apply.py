@@ -5,6 +5,7 @@ tests/process/cluster/test_project_apply.py covers Python steps, integrations an
 
 from __future__ import annotations
 
+import asyncio
 import json
 from pathlib import Path
 
@@ -153,6 +154,34 @@ def test_an_access_rule_is_removed_only_with_force(tenant: Tenant) -> None:
         assert run(tenant, "apply", status=1) == {"access rules": "not_done"}
         assert run(tenant, "apply", "--force") == {"access rules": "applied"}
         assert [each["id"] for each in client.access.rules()["rules"]] == ["support"]
+
+
+async def test_a_renamed_schedule_is_not_duplicated(tenant: Tenant, project: Project) -> None:
+    write({"schedules/old.yaml": NIGHTLY + "inputs: {count: 2}\n"})
+    async with tenant.async_client() as client:
+        await sync_project(client, project)
+        Path("schedules/old.yaml").rename("schedules/new.yaml")
+        assert await asyncio.to_thread(run, tenant, "apply", status=1) == {"schedule new": "not_done"}
+        [problem] = await sync_project(client, project)
+        assert (type(problem), "thaiyyal-node schedules delete old" in problem) == (ProblemLine, True)
+        await client.schedules.pause("old")
+        assert await sync_project(client, project) == ["schedule new: created"]
+        for name in ("old", "new"):
+            await client.schedules.delete(name)
+
+
+@pytest.mark.parametrize(
+    "name", ["prod.env", "prod.env.local", "tls/server.KEY", "a.pem", "credentials.json"]
+)
+def test_a_file_of_secrets_is_not_uploaded_with_the_steps(tenant: Tenant, name: str) -> None:
+    write({"steps/secrets.py": "", f"steps/{name}": "hush"})
+    done = tenant.cli("apply")
+    assert (done.returncode, f"steps/{name}: " in done.stderr, "secrets set" in done.stderr) == (
+        1,
+        True,
+        True,
+    )
+    assert "secrets.py" not in done.stderr
 
 
 def test_prune_deletes_only_workflows(tenant: Tenant) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import subprocess
 from collections.abc import Iterator
@@ -114,6 +115,32 @@ def test_a_workflow_is_checked_against_steps_that_the_cluster_lacks(node: Embedd
     ok(node.cli("apply"))
     write({"steps/tax.py": STEP.replace("shop.tax", "shop.vat")})
     assert node.cli("apply").returncode == 1  # The old version, which has the step, must not be used.
+    write({"steps/tax.py": ""})
+    assert "workflows/tax.json:6:" in node.cli("plan").stderr
+    Path("steps/tax.py").unlink()
+    done = node.cli("plan", "--check")
+    assert (done.returncode, "workflows/tax.json:6:" in done.stderr) == (1, True)
+
+
+def test_a_connection_changes_its_database_or_type_only_with_force(
+    node: EmbeddedNode, project: Project
+) -> None:
+    async def sync() -> list[str]:
+        async with node.async_client() as client:
+            return await sync_project(client, moved)
+
+    write({"thaiyyal.toml": 'name = "shop"\n[connections.api]\ntype = "sqlite"\npath = "shop.db"\n'})
+    write({"steps/rates.csv": ""})
+    assert "includes the file steps/rates.csv" in ok(node.cli("plan"))
+    ok(node.cli("apply"))
+    moved = Project(project.root.rename(project.root.with_name("moved")))
+    done = node.cli("apply")
+    assert (done.returncode, str(moved.root / "shop.db") in done.stderr) == (1, True)
+    assert asyncio.run(sync()) == ["connection api: updated"]
+    write({"thaiyyal.toml": api_connection("https://api.example.com", "api.example.com:443")})
+    assert "stored secrets would be lost" in node.cli("plan").stderr
+    assert node.cli("apply").returncode == 1
+    ok(node.cli("apply", "--force"))
 
 
 async def test_a_broken_step_is_reported_and_the_last_good_version_runs(

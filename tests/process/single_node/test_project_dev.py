@@ -103,20 +103,20 @@ def test_a_saved_step_is_reloaded_and_a_broken_one_leaves_the_last_good_version(
     step = project / "steps" / "orders.py"
     with dev(project) as node:
         assert "12.50 EUR" in cli(project, *node.wait_for(r"terminal: \S+ (run .*)")[1].split())
-        assert "daily-order" in cli(project / "steps", "schedules", "list")
+        assert "shop-daily-order" in cli(project / "steps", "schedules", "list")
         step.write_text(good := step.read_text().replace('currency: str = "EUR"', 'currency: str = "USD"'))
-        eventually(lambda: "12.50 USD" in str(node.result("order")))
+        eventually(lambda: "12.50 USD" in str(node.result("shop-order")))
         line = len(good.splitlines()) + 1
         step.write_text(good + "def broken(:\n")
         node.wait_for(rf"steps/orders\.py:{line}: ")
         step.write_text(good + "\nimport no_such_module\n")
         node.wait_for(rf"steps/orders\.py:{line + 1}: .*no_such_module")
-        assert "12.50 USD" in str(node.result("order"))
+        assert "12.50 USD" in str(node.result("shop-order"))
         port = int(node.address.rpartition(":")[2])
     # After a restart, new processes run the last good version. Commands follow the node to another port.
     with socket.create_server(("127.0.0.1", port)), dev(project) as node:
         assert not node.address.endswith(f":{port}")
-        assert "12.50 USD" in cli(project, "run", "--id", "order")
+        assert "12.50 USD" in cli(project, "run", "--id", "shop-order")
         assert node.text().count("no_such_module") == 1
 
 

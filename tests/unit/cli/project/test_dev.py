@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import socket
 from pathlib import Path
@@ -230,6 +231,35 @@ async def test_new_and_deleted_files_are_noticed(project: Project, watched: Watc
     await watched.settle()
     assert watched.syncs == 2
     assert [line.split()[0] for line in watched.printed] == ["workflows/a.json"]
+
+
+async def test_deleting_a_workflow_is_advised_only_if_its_id_has_no_file(
+    project: Project, watched: Watched
+) -> None:
+    old, new = project.workflows / "a.json", project.workflows / "b.json"
+    old.write_text('{"workflow_id": "order"}')
+    await watched.settle()
+    old.rename(new)
+    await watched.settle()
+    new.write_text("{")
+    await watched.settle()
+    assert watched.printed == []
+    new.unlink()
+    await watched.settle()
+    assert [line.rpartition(": ")[2] for line in watched.printed] == ["thaiyyal-node workflows delete order"]
+
+
+@pytest.mark.parametrize("other", ["", "is-set-0123"])
+async def test_a_local_run_names_the_variable_of_a_missing_secret(
+    command: Command, project: Project, monkeypatch: pytest.MonkeyPatch, other: str
+) -> None:
+    monkeypatch.setenv("THAIYYAL_SECRET_OTHER", other)
+    data = {"url": "http://127.0.0.1/{{ secrets.ABSENT }}/{{ secrets.OTHER }}"}
+    Path("a.json").write_text(
+        json.dumps({"language": 2, "nodes": [{"id": "a", "type": "http", "data": data}]})
+    )
+    result = await command("run", "a.json", "--local", "--json")
+    assert "THAIYYAL_SECRET_ABSENT" in json.loads(result.out)["error"]["message"]
 
 
 async def test_a_problem_is_retried_and_repeated_only_when_its_file_is_saved(

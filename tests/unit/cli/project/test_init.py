@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from cli.project.files import read_project
 from cli.project.layout import Project, find_project
 from node.identity.master_keys import parse_keys
 from tests.unit.cli.conftest import Command
@@ -31,6 +32,28 @@ async def test_init_creates_a_project_with_a_private_key(command: Command, tmp_p
     assert stat.S_IMODE(project.master_key.stat().st_mode) == 0o600
     assert len(parse_keys(project.master_key.read_text()).ids()) == 1
     assert len((project.root / "README.md").read_text().splitlines()) == 5
+
+
+async def test_the_workflow_and_the_schedule_have_the_name_of_the_project(command: Command) -> None:
+    await command("init", "My Shop")
+    files = read_project(Project(Path("My Shop")), {})
+    assert (files.problems, list(files.workflows.files)) == ([], ["my-shop-order"])
+    assert files.schedules["my-shop-daily-order"].content.definition.body.workflow == "my-shop-order"
+
+
+async def test_validate_without_a_file_checks_the_project(
+    command: Command, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert (await command("validate")).status == 2
+    await command("init", "shop")
+    monkeypatch.chdir("shop/steps")
+    result = await command("validate", "--json")
+    assert (result.status, [each["file"] for each in json.loads(result.out)]) == (
+        0,
+        ["../workflows/order.json"],
+    )
+    Path("../workflows/broken.yaml").write_text("nodes: [")
+    assert (await command("validate")).status == 1
 
 
 async def test_the_test_command_in_the_readme_passes(command: Command) -> None:
