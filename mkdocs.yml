@@ -219,6 +219,7 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/editor.md
           - reference/workflow-validation.md
           - reference/project.md
+          - reference/package-indexes.md
           - reference/git.md
           - reference/template-format.md
           - reference/importers.md

@@ -46,7 +46,7 @@ def test_the_commands_of_the_report_lead_to_a_workflow_with_its_schedule(tmp_pat
 def test_the_package_that_the_report_names_comes_with_the_program(tmp_path):
     done = run_import(tmp_path, HEAD + 'do: [{sum: {set: {all: "${ .n | add }"}}}]')
     words = shlex.split(done.stdout.partition("Next\n")[2].splitlines()[0], comments=True)
-    assert words[1:] == ["packages", "add", "thaiyyal-jq"]
+    assert words[1:] == ["integrations", "add", "thaiyyal-jq"]
     index = PackageIndex(tmp_path, is_off=True)
     assert WheelCollector(words[-1], index, folders=(), lock=None).name == words[-1]
     with pytest.raises(Stop, check=transcribed()):

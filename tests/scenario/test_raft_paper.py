@@ -518,7 +518,7 @@ def test_a_learner_is_promoted_only_when_it_has_caught_up() -> None:
     for number in range(5):
         leader.propose(f"x{number}")
     lab.settle("a", "b", "c")
-    with pytest.raises(MembershipRefused, match="lacks"):
+    with pytest.raises(MembershipRefused, match="lags by"):
         leader.core.propose_config(Config({**voters, "d": ""}, {}))
     for _ in range(3):
         lab.later(0.1)

@@ -56,7 +56,7 @@ def test_a_change_after_the_fork_point_is_found_and_an_earlier_one_refers_to_the
     ]
     for other in (with_step(ORDER, calc("a", "2")), flow([calc("a", "inputs.n")])):
         verdict = replay_execution(world.reading, fork, other).verdict
-        assert (verdict.outcome, verdict.why.endswith(f"replay {origin}")) == ("not_replayed", True)
+        assert (verdict.outcome, verdict.why.endswith(f"replay {origin} instead")) == ("not_replayed", True)
 
 
 def test_a_fork_is_not_replayed_if_a_default_or_port_would_change_its_inherited_part():

@@ -1,1 +1,1 @@
-"""The `thaiyyal-node approvals list` command, in decisions.py."""
+"""The `thaiyyal-node approvals` commands, in approvals.py."""

@@ -1,1 +1,1 @@
-"""The commands of cli/integrations, one module for each `thaiyyal-node` command. Start with packages.py."""
+"""The commands of cli/integrations, one module for each `thaiyyal-node` command. Start with integrations.py."""

@@ -80,9 +80,11 @@ def set_command(
 
     \b
     Example:
-      thaiyyal-node connections set shop --type postgres -f host=db.example.com -f user=etl --ask password
+      thaiyyal-node connections set shop --type postgres \\
+          -f host=db.example.com -f user=etl --ask password
       thaiyyal-node connections set shop -f password=@password.txt
-      thaiyyal-node connections set billing --type http -f base_url=https://example.com/v1 --ask token
+      thaiyyal-node connections set billing --type http \\
+          -f base_url=https://example.com/v1 --ask token
     """
     fields = read_connection_fields(_type_for(addresses, name, type), **given)
     saved = call_node(addresses, lambda client: client.connections.set(name, fields, type=type))

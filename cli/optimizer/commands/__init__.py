@@ -1,1 +1,1 @@
-"""The `thaiyyal-node workflows optimizations` command, in optimize.py."""
+"""The `thaiyyal-node workflows optimizations` command, in optimizations.py."""

@@ -1,1 +1,1 @@
-"""The `thaiyyal-node privacy` command, in data.py."""
+"""The `thaiyyal-node privacy` command, in privacy.py."""

@@ -1,1 +1,1 @@
-"""The commands of cli/secrets, one module for each `thaiyyal-node` command. Start with secret.py."""
+"""The commands of cli/secrets, one module for each `thaiyyal-node` command. Start with secrets.py."""

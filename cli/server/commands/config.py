@@ -41,7 +41,7 @@ def show_command(changed: bool, as_json: bool, arguments: tuple[str, ...]) -> No
 
     \b
     Example:
-      thaiyyal-node cluster config show --changed --config production.toml --slots 4
+      thaiyyal-node cluster config show --changed --slots 4
     """
     context = _parsed(list(arguments))
     settings = [each for each in settings_of(context) if not changed or each.origin != "default"]

@@ -16,7 +16,9 @@ from node.language.catalogue.entry import (
 
 _ONLY_WAITS: Final = "Nothing. It only waits, and does not occupy a worker while it does."
 _HOLDS_OTHERS: Final = "It can delay other executions that use the same key."
-_LIMIT_KEY: Final = FieldDoc("Steps with the same key share the limit. By default, steps with the same ID share it.")
+_LIMIT_KEY: Final = FieldDoc(
+    "Steps with the same key share the limit. By default, steps with the same ID share it."
+)
 _TIMEOUT: Final = FieldDoc(
     "How long to wait before continuing at the `timeout` port. By default, there is no limit.", example="3d"
 )

@@ -165,7 +165,10 @@ def test_a_fact_that_reads_classified_data_gets_a_warning_unless_a_step_declassi
     inputs = {"amount": {"class": "payment"}, "land": {}}
     facts = {"a": "inputs.amount", "b": "node.double", "c": "output.total", "d": "inputs.land"}
     problems, warnings = validation_messages(workflow(facts, inputs=inputs))
-    assert (problems, [each[:22] for each in warnings]) == ([], [f"facts.{n}: reads payment" for n in "abc"])
+    assert (problems, [each.partition(",")[0] for each in warnings]) == (
+        [],
+        [f"facts.{n}: reads data classified as payment" for n in "abc"],
+    )
     free = workflow({"b": "node.double"}, inputs=inputs, nodes=[NODES[0] | {"class": "none"}], edges=[])
     assert validation_messages(free) == ([], [])
 

@@ -189,9 +189,9 @@ async def test_a_workflow_may_share_a_subcommand_name_and_usage_errors_are_expla
     for words, status, says in (
         ("list show", 0, transcribed("show@1")),
         ("-- show", 0, transcribed("show@1")),
-        ("show", 2, transcribed("optimize list show")),
+        ("show", 2, transcribed("optimizations list show")),
         ("shwo order 1", 2, transcribed("'show'")),
-        ("order try 1", 2, transcribed("optimize try order 1")),
+        ("order try 1", 2, transcribed("optimizations try order 1")),
         ("order@1", 2, transcribed("order")),
         ("none", 4, transcribed("workflows list")),
         ("show order 9", 4, transcribed(9)),

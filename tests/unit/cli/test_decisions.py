@@ -97,7 +97,7 @@ async def test_a_change_request_is_listed_and_approved(asked_by: CommandAsUser, 
     assert (status, err) == (0, f"{request}: done\n")
     assert (await asked_by("art/authors", "decisions", "wait", request))[0] == 0
     _, out, _ = await asked_by("art/authors", "decisions", "show", request)
-    assert "agreed    jwt:fay, 0 s ago: as discussed\n" in out
+    assert "approved  jwt:fay, 0 s ago: as discussed\n" in out
     assert (await asked_by("fay/finance", "decisions")).err == transcribed()
     _, out, _ = await asked_by("fay/finance", "decisions", "--all", "--json")
     assert [each["status"] for each in json.loads(out)["decisions"]] == ["done"]
@@ -303,7 +303,7 @@ async def test_a_command_is_urgent_where_the_rule_permits_it(asked_by: CommandAs
     assert (await asked_by("fay/finance", "decisions")).out.rpartition("\t")[2] == transcribed()
     assert '"expression": "3"' in (await asked_by("fay/finance", "decisions", "show", "rq-1")).out
     status, _, err = await asked_by(*register, "--urgent", "INC-812")
-    assert (status, err) == (7, transcribed("decisions wait rq-2"))
+    assert (status, err) == (7, transcribed("approvals wait rq-2"))
     for reason in (" ", "--wait", "x" * 1001):
         assert (await asked_by(*register, "--urgent", reason)).status == 2
 
@@ -494,7 +494,7 @@ async def test_an_approval_form_is_shown_and_submitted(
         "          scan (file)",
         "choices   refund, voucher",
     ]
-    assert f"decisions answer {id}/boss refund|voucher" in err
+    assert f"approvals answer {id}/boss refund|voucher" in err
 
     answer = ("ann/operators", "decisions", "answer", f"{id}/boss")
     status, _, err = await asked_by(*answer, "voucher")

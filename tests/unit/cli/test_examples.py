@@ -65,7 +65,7 @@ async def test_a_modified_copy_is_overwritten_only_with_force(command: Command) 
 
 async def test_an_unknown_name_gets_the_known_ones(command: Command) -> None:
     status, _, err = await command("examples", "write", "ordr")
-    assert (status, "there are crawl, digest, etl" in err) == (2, True)
+    assert (status, "the examples are crawl, digest, etl" in err) == (2, True)
 
 
 async def test_write_lists_its_files_as_json(

@@ -237,6 +237,6 @@ async def test_a_value_that_is_neither_json_nor_a_file_is_a_string(
 async def test_an_out_of_range_number_prints_a_one_line_error(command: Command, workflow: str) -> None:
     Path("big.json").write_text('{"nodes": [{"id": "a", "type": "number", "data": {"value": 1e999}}]}')
     status, _, err = await command("run", "big.json")
-    assert (status, "beyond 1.8e308" in err) == (1, True)
+    assert (status, "maximum of 1.8e308" in err) == (1, True)
     status, _, err = await command("signal", "e", "go", "--payload", "1e999")
     assert (status, err) == (2, transcribed("1e999"))

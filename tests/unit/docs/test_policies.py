@@ -104,7 +104,7 @@ async def test_the_four_eyes_guide_matches_the_real_output(
         write(0.02)
         for who, arguments, printed in typed:
             monkeypatch.setenv("THAIYYAL_API_TOKEN", token(who, PEOPLE[who]))
-            if "urgent" in arguments:
+            if "break-glass" in arguments:
                 write(0.03)
                 assert (await command("workflows", "register", "payout.json")).status == 7
             words = [word.strip('"') for word in re.findall(r'"[^"]*"|\S+', arguments)]

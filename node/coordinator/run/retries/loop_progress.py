@@ -60,6 +60,7 @@ def changed_items(step: str) -> StepError:
 def _cannot_continue(step: str, reason: str) -> StepError:
     text = (
         f"step {step} cannot continue its loop without the risk of repeating writes, because {reason}. Fork the "
-        "execution at the step that failed (`thaiyyal-node fork ID STEP --path INDEX`), or supply the loop's result"
+        "execution at the step that failed (`thaiyyal-node executions fork ID STEP --path INDEX`), or supply the "
+        "loop's result"
     )
     return StepError(CANNOT_CONTINUE, text, step, retryable=False)
