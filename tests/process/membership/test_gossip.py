@@ -432,7 +432,7 @@ async def test_a_passed_in_transport_that_is_down_is_an_error_in_the_status() ->
     async with members(1) as one:
         seeds = [str(one.running["n0"].address)]
         async with make("n1", seeds, streams=NoStreams()) as member:
-            assert "no stream to" in member.status().join_error
+            assert "cannot open a stream to" in member.status().join_error
             assert member.status().phase == "searching"
 
 

@@ -75,7 +75,7 @@ def test_a_condition_sees_only_what_its_author_may_read_and_its_error_reveals_no
     assert node.request("GET", whole)["problem"] is None
     for _ in range(3):
         run(node, "probed", total=1, iban=IBAN)
-    assert (IBAN.encode() in stored(node), stored(node).count(b"the values are sealed")) == (False, 1)
+    assert (IBAN.encode() in stored(node), stored(node).count(b"the values are encrypted")) == (False, 1)
 
     plain = add(operator, "probed", "send", "inputs.total > 1000 && node.order > 1000")
     run(node, "probed", 0, total=1200, iban=IBAN)
