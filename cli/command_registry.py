@@ -92,7 +92,7 @@ class CommandGroup(click.Group):
         return f"{self.path} {name.replace(' ', '_') or '_'}".strip()
 
     def _summaries(self) -> dict[str, str]:
-        commands = self.commands | {name: placeholder for _, name, placeholder in _children(self.path)}
+        commands = {**self.commands, **{name: placeholder for _, name, placeholder in _children(self.path)}}
         return {name: command.get_short_help_str(200) for name, command in commands.items()}
 
     def _suggestion(self, ctx: click.Context, typed: str) -> str:

@@ -37,9 +37,10 @@ def to_day(context: click.Context, parameter: click.Parameter, value: str | None
     """Return the UTC day of `--since`, or the last day before `--before`, for a report that covers whole days."""
     if value is None or isinstance(value, OldValue):
         return value
-    moment = _time_ago(value)
+    ago = _time_ago(value)
     try:
-        if moment is None and (moment := parse_absolute_time(value).astimezone(UTC)).timestamp() % 86400:
+        moment = ago or parse_absolute_time(value).astimezone(UTC)
+        if not ago and moment.timestamp() % 86400:
             raise ValueError(value)
         return (moment.date() - timedelta(days="--before" in parameter.opts)).isoformat()
     except (ValueError, OverflowError):

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-import getpass
+import os
+import pwd
 import shutil
 import subprocess
 from collections.abc import Iterable
@@ -31,7 +32,7 @@ class Mosquitto(Broker):
         (self.folder / "rights").write_text(f"topic #\nuser {self.user}\ntopic deny closed/#\ntopic #\n")
         tls = ["certfile certificate.pem", "keyfile key.pem", "cafile ca.pem"]
         lines = [
-            *(f"user {getpass.getuser()}", "persistence true", "set_tcp_nodelay true"),
+            *(f"user {pwd.getpwuid(os.getuid()).pw_name}", "persistence true", "set_tcp_nodelay true"),
             *("allow_anonymous true", "password_file users", "acl_file rights", "max_packet_size 1000000"),
             *(f"listener {self.port} 127.0.0.1", *self._settings),
             *(f"listener {self.tls_port} 127.0.0.1", *tls),

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from cli.backup.commands import restore as restoring
+from cli.main import commands
 from node.coordinator.state.store.sqlite import open_reader
 from node.features.backup.format import BACKUP_MAGIC, KEY_FILE_MAGIC, BackupDecoder
 from node.values.key_row_format import KeyRow, decode_row
@@ -73,7 +73,7 @@ def command(*arguments: object, **more):
 
 
 def restore(*arguments: object):
-    done = CliRunner().invoke(restoring.command, list(map(str, arguments)))
+    done = CliRunner().invoke(commands, ["cluster", "restore", *map(str, arguments)])
     assert done.exit_code == 0, done.output
     return done
 
