@@ -86,7 +86,7 @@ def test_the_form_previews_scheduled_times_and_shows_errors_beside_their_fields(
     stranger.get_by_label("Time zone").fill("Europe/Berlin")
     expression = stranger.get_by_label("Cron expression")
     expression.fill("30 25 * * *")
-    expect(expression).to_have_accessible_description(re.compile("hour is 0 to 23"))
+    expect(expression).to_have_accessible_description(re.compile("hour must be 0 to 23"))
     expression.fill("30 2 29 2 *")
     following = stranger.get_by_label("Next due times")
     expect(following).to_contain_text(re.compile(r"29 Feb( \d+)? 02:30"))
