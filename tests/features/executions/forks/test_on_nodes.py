@@ -112,7 +112,7 @@ def test_a_fork_is_reencrypted_with_its_origin_and_leaves_no_plaintext(admin, tm
     admin.post(at(held, "/terminate"))
     with admin.node.client() as client:
         client.marks.put("plain", inputs={"all": "health"})
-        with pytest.raises(Refused, match=r"409.*reseal"):
+        with pytest.raises(Refused, match=r"409.*reclassify"):
             admin.post(at(origin, "/fork"), at=5, inputs={"all": [who]})
     assert run_cli("data", "reseal", "plain", node=admin.node).stdout == "3 executions sealed\n"
     assert found_in_files(admin.node.data_dir, who) == []
