@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-SECTION = "Run workflows"
+SECTION = "Operate"
 ORDER = 55
 
 
