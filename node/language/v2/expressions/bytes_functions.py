@@ -20,7 +20,7 @@ def raw_bytes_of(value: Value) -> bytes:
         return value.data
     if type(value) is str:
         return value.encode("utf-8", "surrogatepass")
-    raise ExpressionError(f"needs bytes or a text, got {kind_name(value)}")
+    raise ExpressionError(f"needs bytes or a string, got {kind_name(value)}")
 
 
 def decode_bytes(value: Bytes, encoding: Value = None) -> str:
@@ -31,7 +31,7 @@ def decode_bytes(value: Bytes, encoding: Value = None) -> str:
         text = value.data.decode(codec)
     except UnicodeError:
         hint = 'name its encoding, as in text(file, "windows-1252"), or write base64(file)'
-        raise ExpressionError(f"these bytes are no text in {encoding or 'UTF-8'}: {hint}") from None
+        raise ExpressionError(f"the bytes are not valid {encoding or 'UTF-8'}: {hint}") from None
     if len(text) > TEXT_LENGTH_MAX:
         raise ExpressionError(f"the text grows past {TEXT_LENGTH_MAX} characters")
     return text.removeprefix("\ufeff")
@@ -41,11 +41,11 @@ def to_bytes(value: Value, encoding: Value = None, type: Value = None, name: Val
     """Convert a string to bytes with a charset, base64 or hex, or give existing bytes a new type and name."""
     for label in (type, name):
         if label is not None and not isinstance(label, str):
-            raise ExpressionError(f"a type and a name are texts, got {kind_name(label)}")
+            raise ExpressionError(f"the type and the name must be strings, got {kind_name(label)}")
     if isinstance(value, Bytes):
         return Bytes(value.data, value.type if type is None else type, value.name if name is None else name)
     if not isinstance(value, str):
-        raise ExpressionError(f"needs a text or bytes, got {kind_name(value)}")
+        raise ExpressionError(f"needs a string or bytes, got {kind_name(value)}")
     try:
         if encoding == "base64":
             data = base64.b64decode(value, validate=True)
@@ -55,7 +55,7 @@ def to_bytes(value: Value, encoding: Value = None, type: Value = None, name: Val
             data = value.encode(_codec(encoding))
     except ValueError as error:
         what = (
-            f"is no {encoding}"
+            f"is not valid {encoding}"
             if encoding in ("base64", "hex")
             else f"cannot be written in {encoding or 'UTF-8'}"
         )
@@ -67,11 +67,11 @@ def _codec(encoding: Value) -> str:
     if encoding is None:
         return "utf-8"
     if type(encoding) is not str:
-        raise ExpressionError(f"an encoding is a text, got {kind_name(encoding)}")
+        raise ExpressionError(f"the encoding must be a string, got {kind_name(encoding)}")
     codec = "utf-8" if encoding.strip().lower() in _UTF8 else codec_for_charset(encoding)
     if not codec:
         raise ExpressionError(
-            f"unknown encoding {encoding[:40]!r}; known are utf-8, utf-16, windows-1252 and others"
+            f"unknown encoding {encoding[:40]!r}; use a name such as utf-8, utf-16 or windows-1252"
         )
     return codec
 

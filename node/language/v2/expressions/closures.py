@@ -176,7 +176,7 @@ def element(target: Closure, index: Closure, position: int) -> Closure:
         if type(value) is dict:
             if type(key) is not str:
                 raise ExpressionError(
-                    f"a key of an object is a text, got {operators.kind_name(key)}", position
+                    f"an object key must be a string, got {operators.kind_name(key)}", position
                 )
             if key in value:
                 return value[key]
@@ -190,7 +190,7 @@ def _index(key: Value, position: int) -> int:
     if type(key) in (float, int, Int64) and key == key and abs(key) < 1e15 and key == int(key):
         return int(key)
     raise ExpressionError(
-        f"an index is a whole number, got {operators.scalar_text(key) or operators.kind_name(key)}", position
+        f"an index must be an integer, got {operators.scalar_text(key) or operators.kind_name(key)}", position
     )
 
 

@@ -38,7 +38,7 @@ def pattern_problem(pattern: str) -> str | None:
     shown = repr(pattern[:PATTERN_CHARS_MAX])
     if suggestion:
         return f'{shown} is a pattern of another library; write "{suggestion}"'
-    return f'{shown} names no part of a date; write "%d.%m.%Y", "%H:%M" or the like'
+    return f'{shown} contains no date directive; use a pattern such as "%d.%m.%Y" or "%H:%M"'
 
 
 def _translate_go_layout(pattern: str) -> str:

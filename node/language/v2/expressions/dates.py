@@ -43,7 +43,7 @@ def to_date(value: Value, *zone: Value) -> datetime:
         return from_local_time(instant, tz) if instant.tzinfo is None else with_offset(instant, tz)
     except OverflowError:
         raise ExpressionError(
-            f"{instant.isoformat()} is at the end of time, and has none in a zone"
+            f"{instant.isoformat()} is outside the range of dates in this time zone"
         ) from None
 
 
@@ -57,7 +57,9 @@ def _zone(names: tuple[Value, ...]) -> ZoneInfo | None:
     if not names:
         return None
     if type(names[0]) is not str:
-        raise ExpressionError(f'a time zone is a text such as "Asia/Bangkok", got {kind_name(names[0])}')
+        raise ExpressionError(
+            f'the time zone must be a string such as "Asia/Bangkok", got {kind_name(names[0])}'
+        )
     return zone_of(names[0])
 
 
@@ -115,7 +117,7 @@ def epoch(value: Value) -> float:
 def unit_of(name: Value) -> str:
     """Return the singular form of a unit name. Raises `ExpressionError` for an unknown unit."""
     if type(name) is not str:
-        raise ExpressionError(f'a unit is a text such as "day", got {kind_name(name)}')
+        raise ExpressionError(f'the unit must be a string such as "day", got {kind_name(name)}')
     unit = name.removesuffix("s")
     if unit not in _SECONDS and unit not in _MONTHS:
         raise ExpressionError(f"unknown unit {name!r}: use second, minute, hour, day, week, month or year")
@@ -166,7 +168,7 @@ def _require_integer(total: float, count: float, unit: str) -> int:
     rounded = round(total, 9)  # 0.1 * 3 * 10 is a little more than 3
     if not rounded.is_integer():
         whole, smaller = ("months", "days") if unit in _MONTHS else ("days in a time zone", "hours")
-        raise ExpressionError(f"{count:g} {unit}s are no whole {whole}; use {smaller}")
+        raise ExpressionError(f"{count:g} {unit}s is not a whole number of {whole}; use {smaller}")
     return int(rounded)
 
 

@@ -173,7 +173,7 @@ def number(value: Value, what: str) -> float:
             return float(value)
         except OverflowError:
             raise ExpressionError(
-                f"{what} cannot calculate with {len(str(abs(value)))} digits here"
+                f"a number with {len(str(abs(value)))} digits is too large for {what}"
             ) from None
     raise ExpressionError(f"{what} needs a number, got {kind_name(value)}")
 
@@ -266,7 +266,9 @@ def add(left: Value, right: Value) -> Value:
         return [*left, *right]
     if left_kind in _NUMBERS and right_kind in _NUMBERS:
         return _apply_arithmetic(operator.add, left, right, "+")
-    raise ExpressionError(f"+ adds two numbers, two arrays, or something to a text; got {_pair(left, right)}")
+    raise ExpressionError(
+        f"+ needs two numbers, two arrays, or at least one string; got {_pair(left, right)}"
+    )
 
 
 _NUMBERS = frozenset({float, int, Int64})
@@ -374,7 +376,7 @@ def _comparable_pair(left: Value, right: Value) -> tuple[Value, Value]:
         return left, right
     if left_kind in _NUMBERS and right_kind in _NUMBERS:
         return (left, right) if left_kind is right_kind else _coerce_numbers(left, right)
-    raise ExpressionError(f"< and > compare two numbers, two texts or two dates; got {_pair(left, right)}")
+    raise ExpressionError(f"< and > compare two numbers, two strings or two dates; got {_pair(left, right)}")
 
 
 def contains(needle: Value, haystack: Value) -> bool:
@@ -386,5 +388,5 @@ def contains(needle: Value, haystack: Value) -> bool:
     if type(haystack) is dict and type(needle) is str:
         return needle in haystack
     raise ExpressionError(
-        f"in looks into an array, an object (for a key) or a text (for a text); got {_pair(needle, haystack)}"
+        f"`in` searches an array, the keys of an object, or a string for a substring; got {_pair(needle, haystack)}"
     )
