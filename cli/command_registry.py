@@ -87,6 +87,15 @@ class CommandGroup(click.Group):
         ]
         return found + click.Command.shell_complete(self, ctx, incomplete)
 
+    def is_argument(self, name: str) -> bool:
+        """Return whether a verb's name, with no argument after it, is the argument of the default verb.
+
+        For example, `cost budgets set` lists the budgets of the tenant `set`, because the verb would need a tenant.
+        """
+        params = self.commands[name].params if name in self.commands else []
+        needs_argument = any(isinstance(each, click.Argument) and each.required for each in params)
+        return needs_argument and name != DEFAULT_VERBS[self.path]
+
     def _path_of(self, name: str) -> str:
         # A name with a space or no letters must not reach another group's commands.
         return f"{self.path} {name.replace(' ', '_') or '_'}".strip()
@@ -119,11 +128,26 @@ class CommandGroup(click.Group):
                 return [args[at]]
             at += 2 if args[at] in takes_value else 1
         takes_arguments = any(isinstance(each, click.Argument) for each in self.params)
-        if at < len(args) and args[at] != "--" and (not takes_arguments or self.get_command(ctx, args[at])):
+        if not takes_arguments and args[at : at + 1] == ["--"]:
+            args = [*args[:at], *args[at + 1 :]]
+        if at < len(args) and (not takes_arguments or self._names_verb(ctx, args[at], args)):
             return [args[at], *args[:at], *args[at + 1 :]]
         if not args and any(each.required for each in self.params):
             return args
         return [DEFAULT_VERBS[self.path], *args]
+
+    def _names_verb(self, ctx: click.Context, name: str, args: list[str]) -> bool:
+        """Return whether `name`, the first argument in `args`, is a verb and not the default verb's argument."""
+        if self.get_command(ctx, name) is None:
+            return False
+        if not self.is_argument(name) or {*args} & {*ctx.help_option_names}:
+            return True
+        default = self.commands[DEFAULT_VERBS[self.path]]
+        try:
+            _, extra, _ = default.make_parser(click.Context(default)).parse_args(list(args))
+        except click.UsageError:  # The default verb does not have one of the options.
+            return True
+        return bool(extra)
 
 
 class _OldOption(click.Option):

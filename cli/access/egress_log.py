@@ -13,12 +13,24 @@ from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.common.time_options import period_option, to_unix_time
 from cli.ui.output import age_text, note, one_line, print_json, print_table
+from node.request_times import duration_s
 from thaiyyal.client import ApiError, Client
+
+
+def _seconds_ago(context: click.Context, parameter: click.Parameter, text: str) -> float:
+    """Parse `--since` as an age in seconds. A number is always seconds here, even if it has eight digits."""
+    try:
+        seconds = duration_s(text)
+    except ValueError:
+        seconds = round(time.time() - (to_unix_time(context, parameter, text) or 0))
+    if not 1 <= seconds <= 366 * 86400:
+        raise click.BadParameter("must be between one second and 366 days ago")
+    return seconds
 
 
 @click.command()
 @click.argument("workflow", required=False)
-@period_option("--since", "since", to_unix_time, default="30d", show_default=True)
+@period_option("--since", "since", _seconds_ago, default="30d", show_default=True)
 @click.option("--by-step", is_flag=True, help="Write connection rules per step, not per workflow.")
 @node_option
 @json_option
@@ -32,11 +44,8 @@ def reach(workflow: str | None, since: float, by_step: bool, addresses: list[str
       thaiyyal-node access egress-log refund --since 7d >> shop.cedar
       thaiyyal-node access rules plan shop.cedar
     """
-    since_s = round(time.time() - since)
-    if not 1 <= since_s <= 366 * 86400:
-        raise click.BadParameter("must be between one second and 366 days ago", param_hint="--since")
     found = call_node(
-        addresses, lambda client: client.access.egress_log(workflow, since_s=since_s, by_step=by_step)
+        addresses, lambda client: client.access.egress_log(workflow, since_s=since, by_step=by_step)
     )
     if as_json:
         print_json(dict(found))

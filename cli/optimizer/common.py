@@ -10,6 +10,7 @@ from typing import Any, Final, TypeVar
 
 import click
 
+from cli.aliases import COMMAND_ALIASES, OLD_NAME_KEY
 from cli.command_registry import CommandGroup
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option, parse_workflow_ref
@@ -47,6 +48,9 @@ class _OptimizeGroup(CommandGroup):
                 raise click.UsageError(self._usage_hint([args[at] for at in positions]), ctx)
             return super().parse_args(ctx, [_LIST, *args])
         if len(positions) == 1 and not {*args} & {*ctx.help_option_names}:
+            if ctx.meta.get(OLD_NAME_KEY) and f"{self.path} {first}" in COMMAND_ALIASES.values():
+                # The old command had no verb of this name, so `optimize decline` names a workflow.
+                return super().parse_args(ctx, [_LIST, *args])
             raise click.UsageError(
                 f"`{first}` needs a workflow. For a workflow with that name: workflows optimizations {_LIST} {first}",
                 click.Context(verb, ctx, first),
@@ -111,6 +115,7 @@ def call_optimizer(addresses: list[str], request: Callable[[Client], Coroutine[A
 
 def command_line(command: str, workflow: str, *more: object) -> str:
     """Return an `optimize` command that the user can paste into a shell."""
-    is_short = command == _LIST and workflow not in group.commands
+    is_verb = workflow in group.commands or f"workflows optimizations {workflow}" in COMMAND_ALIASES
+    is_short = command == _LIST and not is_verb
     words = [*([] if is_short else [command]), *(["--"] if workflow.startswith("-") else []), workflow]
     return " ".join(["thaiyyal-node workflows optimizations", shlex.join(words), *map(str, more)])

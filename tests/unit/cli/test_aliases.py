@@ -13,6 +13,7 @@ from cli.aliases import OldValue
 from cli.common.files import json_named_after_file, read_workflow_file
 from cli.common.time_options import last_moment_before
 from cli.main import commands
+from cli.optimizer.common import command_line
 from tests.support.command_tree import leaves
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
@@ -44,6 +45,13 @@ def parsed(line: str) -> tuple[str, dict]:
         ("debug -- replay", "debug inspect replay"),
         ("cost --by day --until=2027-01-31", "cost report --by day --before 2027-02-01"),
         ("cost budgets shop", "cost budgets list shop"),
+        ("cost budgets set", "cost budgets list set"),
+        ("cost budgets --node 7420 delete --json", "cost budgets list delete --node 7420 --json"),
+        ("cost budgets -- list", "cost budgets list list"),
+        ("cost budgets --json delete shop", "cost budgets delete shop --json"),
+        ("cost -- budgets", "cost budgets list"),
+        ("optimize decline --json", "workflows optimizations list decline --json"),
+        ("access reach --since 15552000", "access egress-log --since 180d"),
         ("cost budget shop --month 5", "cost budgets set shop --month 5"),
         ("usage --until 2026-12-31", "cost usage --before 2027-01-01"),
         ("audit list --until 2027-01-01", "audit list --before 2027-01-01"),
@@ -58,6 +66,28 @@ def test_an_old_command_line_means_the_same_as_the_new_one(old: str, new: str) -
     path, values = parsed(old)
     assert new.startswith(path)
     assert (path, values) == parsed(new)
+
+
+def test_a_debug_bundle_may_have_the_name_of_a_verb(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert parsed("debug replay")[0] == "debug replay"
+    for name in ("replay", "inspect", "breakpoints", "dap"):
+        (tmp_path / name).touch()
+    for name in ("replay", "inspect", "breakpoints"):
+        assert parsed(f"debug {name} --at 3") == parsed(f"debug inspect {name} --at 3")
+    for line in ("debug replay abcdef", "debug replay --workflow order", "debug dap"):
+        assert line.startswith(parsed(line)[0])
+
+
+def test_a_verb_with_its_own_options_still_asks_for_its_argument() -> None:
+    with pytest.raises(click.MissingParameter):
+        parsed("cost budgets set --month 5")
+
+
+@pytest.mark.parametrize("workflow", ["no", "decline", "order"])
+def test_a_suggested_command_lists_a_workflow_that_is_named_like_a_verb(workflow: str) -> None:
+    line = command_line("list", workflow).removeprefix("thaiyyal-node ")
+    assert parsed(line) == parsed(f"workflows optimizations list {workflow}")
 
 
 def test_a_period_of_days_accepts_a_duration_ago() -> None:

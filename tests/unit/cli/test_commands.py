@@ -257,7 +257,7 @@ async def test_usage_is_shown_per_workflow_and_in_total(served: Served, command:
     assert (status, line.split()[:4]) == (0, [served.tenant.name, "w", "2", "2"])
     assert total.split()[:3] == ["total", "2", "2"]
     status, _, err = await command("usage", "--since", "yesterday", "--node", served.address)
-    assert (status != 0, err) == (True, transcribed())
+    assert (status, err) == (4, transcribed("invalid_query"))
 
 
 async def test_breakers_are_shown_and_forced(served: Served, command: Command) -> None:
