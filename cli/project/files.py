@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from cli.common import exits
 from cli.common.files import print_source_warnings, read_object, read_text
 from cli.project.config import ProjectConfig, read_config, unknown_key_message
-from cli.project.layout import Project, source_files
+from cli.project.layout import Project, document_files
 from cli.project.steps_package import ProjectSteps, StepsInvalid, read_steps
 from cli.triggers.calendar_builder import make_calendar
 from cli.workflows.definition_files import form_of
@@ -45,7 +45,6 @@ T = TypeVar("T")
 
 RULES_FILE: Final = "access.cedar"
 _NAME: Final = re.compile(r"[A-Za-z0-9._~-]{1,100}")
-_WRONG_ENDINGS: Final = (".toml", ".json5", ".jsonc", ".json.txt", ".yaml.txt", ".yml.txt")
 _CALENDAR_KEYS: Final = ("open", "country", "ics", "closed", "last_day", "zone")
 
 
@@ -121,11 +120,6 @@ def read_project(project: Project, on: dict[str, str]) -> ProjectFiles:
     files.calendars = dict(_read_resources(files, "calendar", project.calendars, _parse_calendar))
     files.schedules = dict(_read_resources(files, "schedule", project.schedules, _parse_schedule))
     _read_rules(files, project.root / RULES_FILE)
-    for folder in (project.workflows, project.calendars, project.schedules):
-        misnamed = [path for path in source_files(folder) if path.name.lower().endswith(_WRONG_ENDINGS)]
-        files.other_problems += [
-            f"{path}: only .json, .yaml and .yml files are read here" for path in misnamed
-        ]
     return files
 
 
@@ -133,7 +127,7 @@ def _read_resources(
     files: ProjectFiles, kind: str, folder: Path, parse: Callable[[Path, WorkflowSource], T]
 ) -> Iterator[tuple[str, ResourceFile[T]]]:
     """Yield the valid files of a folder by name."""
-    paths = list(filter(form_of, source_files(folder)))
+    paths = list(filter(form_of, document_files(folder, files.other_problems.append)))
     for path in paths:
         name = path.stem
         try:

@@ -6,11 +6,13 @@ Most commands import this module, so it uses only the standard library.
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 PROJECT_FILE: Final = "thaiyyal.toml"
+_WRONG_ENDINGS: Final = (".toml", ".json5", ".jsonc", ".json.txt", ".yaml.txt", ".yml.txt")
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,13 +79,45 @@ def find_project(start: Path | None = None) -> Project | None:
     return None
 
 
-def source_files(folder: Path) -> list[Path]:
-    """Return the files below `folder`, sorted, without hidden files, caches and editors' swap and backup files."""
+def source_files(folder: Path, report: Callable[[str], None] = lambda problem: None) -> list[Path]:
+    """Return the files below `folder`, sorted, without hidden files, caches and editors' swap and backup files.
+
+    Symlinks are followed. `report` gets a message for each broken symlink and each folder that cannot be read,
+    because their files would otherwise look deleted.
+    """
+
+    def report_error(error: OSError) -> None:
+        if os.path.lexists(error.filename):
+            report(f"{error.filename}: {error.strerror}")
+
     found = []
-    for parent, folders, names in os.walk(folder):
-        folders[:] = [name for name in folders if _is_source(name)]
-        found += [Path(parent, name) for name in names if _is_source(name)]
+    for parent, folders, names in os.walk(folder, onerror=report_error, followlinks=True):
+        folders[:] = [
+            name for name in folders if _is_source(name) and not _is_cycle(folder, Path(parent, name))
+        ]
+        for path in (Path(parent, name) for name in sorted(names) if _is_source(name)):
+            if not path.suffix and os.path.islink(path) and not os.path.exists(path):
+                report(f"{path}: the target of this symlink does not exist")
+            else:  # A broken symlink to a file is reported when it is read.
+                found.append(path)
     return sorted(found)
+
+
+def document_files(folder: Path, report: Callable[[str], None]) -> list[Path]:
+    """Return the `source_files` of a folder of JSON and YAML files, and also report those with a wrong extension."""
+    paths = source_files(folder, report)
+    for path in paths:
+        if path.name.lower().endswith(_WRONG_ENDINGS):
+            report(f"{path}: only .json, .yaml and .yml files are read here")
+    return paths
+
+
+def _is_cycle(top: Path, folder: Path) -> bool:
+    """Return whether `folder` is a symlink to a folder that contains it."""
+    if not os.path.islink(folder):
+        return False
+    above = folder.parents[: len(folder.relative_to(top).parts)]
+    return any(each.resolve().is_relative_to(folder.resolve()) for each in above)
 
 
 def _is_source(name: str) -> bool:

@@ -49,7 +49,7 @@ from node.language.versions.layout import as_json
 from thaiyyal.api.integrations.connections import StoredConnection as ExistingConnection
 from thaiyyal.api.triggers.schedules import Schedule
 from thaiyyal.api.workflows.names import split_name
-from thaiyyal.client import Client
+from thaiyyal.client import ApiError, Client
 
 _TEMPLATE: Final = re.compile(r"\{\{.*?\}\}", re.DOTALL)
 _SECRET_IN_TEMPLATE: Final = re.compile(r"(?<![\w.])secrets\.([A-Za-z_]\w*)")
@@ -370,9 +370,13 @@ class _ProjectPlanner:
                 )
             ]
         else:
-            tree = payload_tree(
-                (await self._client.get_workflow(workflow.id, version=definition.body.version)).payload
-            )
+            try:
+                pinned = await self._client.get_workflow(workflow.id, version=definition.body.version)
+            except ApiError as refusal:
+                if refusal.status != 404:
+                    raise
+                return [("version", refusal.detail)]
+            tree = payload_tree(pinned.payload)
         return list(_input_problems(tree, codec.decode(encoded) if encoded else {}))
 
     async def _schedule_obstacles(

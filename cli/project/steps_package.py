@@ -72,13 +72,22 @@ def package_name(project_name: str) -> str:
 
 def read_steps(project: Project, project_name: str) -> ProjectSteps | None:
     """Read steps/, or return None if it has no step modules. Raises `StepsInvalid`."""
+    problems: list[str] = []
+    paths = source_files(project.steps, problems.append)
+    if problems:
+        raise StepsInvalid(*problems)
     modules = project.step_modules()
     if not modules:
         return None
     if misnamed := [path for path in modules if not path.stem.isidentifier()]:
         advice = "rename the file, because a Python module name has only letters, digits and underscores"
         raise StepsInvalid(*(f"{path}:1: {advice}" for path in misnamed))
-    paths = source_files(project.steps)
+    for path in paths:
+        name = os.fsencode(path.relative_to(project.steps))
+        if (readable := name.decode(errors="replace")).encode() != name:
+            raise StepsInvalid(
+                f"{project.steps / readable}: rename the file, because its name is not valid UTF-8"
+            )
     if secret := [path for path in paths if _SECRET_FILE.fullmatch(path.name)]:
         advice = (
             "files with this name usually hold secrets, and steps/ is uploaded unencrypted. Move the file out of "

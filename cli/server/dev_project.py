@@ -79,6 +79,8 @@ class ProjectWatcher:
             errors: list[str] = [line for line in lines if isinstance(line, ProblemLine)]
         except (ClientError, OSError, exits.Stop) as error:
             lines = errors = [f"Cannot register the project, and will try again: {error}"]
+        except Exception as error:  # No content of a file may stop the node.
+            lines = errors = [f"Cannot register the project, and will try again: {error!r}"]
         for line in dict.fromkeys(lines):
             if line not in self._errors:
                 self._report(line)
@@ -174,7 +176,7 @@ class ProjectCluster(DevCluster):
         url = f"http://{self._children[0].api}"
         access = find_local_access(url)
         _print_line(f"Console: {access.url}/#/login?token={access.token}" if access else f"Console: {url}/")
-        workflows = [path for path in source_files(self._project.workflows) if path.suffix == ".json"]
+        workflows = list(filter(form_of, source_files(self._project.workflows)))
         if workflows:
             _print_line(
                 f"Try, in another terminal: thaiyyal-node run {shlex.quote(os.path.relpath(workflows[0]))}"
@@ -185,4 +187,5 @@ class ProjectCluster(DevCluster):
 
 
 def _print_line(line: str) -> None:
+    line = line.encode(errors="replace").decode()  # A file name may not be valid UTF-8.
     out_console().print(with_program_name(strip_control_chars(line)), soft_wrap=True)

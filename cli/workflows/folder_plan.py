@@ -417,6 +417,7 @@ async def _guard_deletions(
         if refusal.status != 403:
             raise
     unread = unread_files(folder.path)
+    ids = {file.path: id for id, file in folder.files.items()}
     is_foreign = not any(item.file and item.registered for item in items)
     for item in items:
         if item.action != "delete" or item.registered is None:
@@ -428,10 +429,13 @@ async def _guard_deletions(
         if item.id in starters:
             item.needs_force.append(f"it has no file, but is started by {abbreviate_list(starters[item.id])}")
         if item.id in unread:
-            item.needs_force.append(
-                f"it would be deleted, because {unread[item.id]} is ignored: "
-                "that file is in a subfolder, or has an unsupported extension"
+            path = unread[item.id]
+            reason = (
+                f"has the workflow_id {ids[path]}"
+                if path in ids
+                else "is ignored: that file is in a subfolder, or has an unsupported extension"
             )
+            item.needs_force.append(f"it would be deleted, because {path} {reason}")
         if item.registered.releasing_version:
             item.needs_force.append(
                 f"it has no file, but {item.id}@{item.registered.releasing_version} is being released"

@@ -194,6 +194,49 @@ def test_prune_deletes_only_workflows(tenant: Tenant) -> None:
     assert tenant.request("GET", "/v1/calendars/office")["name"] == "office"
 
 
+@pytest.mark.parametrize("folder", [".", "workflows"])
+def test_prune_does_not_delete_a_workflow_whose_file_was_not_read(tenant: Tenant, folder: str) -> None:
+    def prune() -> tuple[int, int]:
+        status = tenant.cli("apply", folder, "--prune").returncode
+        return status, len(tenant.request("GET", "/v1/workflows")["workflows"])
+
+    write({"workflows/eu/second.json": ORDER | {"workflow_id": "refund"}})
+    run(tenant, "apply")
+    Path("workflows/eu").rename("shared")
+    Path("workflows/eu").symlink_to("../shared")
+    Path("shared/cycle").symlink_to("../workflows")
+    assert prune() == (0, 2)
+    Path("shared/second.json").rename("shared/second.json.txt")
+    assert prune() == (1, 2)
+    Path("shared").rename("moved")
+    assert prune() == (1, 2)
+
+
+def test_prune_says_that_a_file_now_has_another_id(tenant: Tenant) -> None:
+    write({"workflows/second.json": ORDER | {"workflow_id": ""}})
+    run(tenant, "apply")
+    write({"workflows/second.json": ORDER | {"workflow_id": "refund"}})
+    done = tenant.cli("apply", "--prune")
+    assert (done.returncode, "second.json has the workflow_id refund" in done.stderr) == (1, True)
+
+
+@pytest.mark.parametrize(
+    ("files", "place"),
+    [
+        ({"schedules/a.yaml": NIGHTLY + "version: 9\n"}, "schedules/a.yaml:4:"),
+        ({"steps/a.py": "", "steps/caf\udce9.csv": ""}, "steps/caf\ufffd.csv: "),
+    ],
+)
+async def test_sync_names_a_problem_and_applies_the_other_files(
+    tenant: Tenant, project: Project, files: dict[str, object], place: str
+) -> None:
+    async with tenant.async_client() as client:
+        await sync_project(client, project)
+        write(files | {"workflows/second.json": ORDER | {"workflow_id": "refund"}})
+        change, problem = await sync_project(client, project)
+    assert (change, problem.startswith(place)) == ("refund@1 is live", True)
+
+
 def test_an_author_applies_a_project_and_an_approval_blocks_only_its_dependents(tenant: Tenant) -> None:
     author = as_author(tenant)
     with tenant.client() as client:

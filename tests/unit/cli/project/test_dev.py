@@ -277,8 +277,9 @@ async def test_a_problem_is_retried_and_repeated_only_when_its_file_is_saved(
     assert watched.printed == [problem, problem, "registered a"]
 
 
-async def test_an_unreachable_node_is_reported_once_and_retried(watched: Watched) -> None:
-    watched.result = Unreachable("down")
+@pytest.mark.parametrize("error", [Unreachable("down"), ValueError("unexpected")])
+async def test_a_failed_sync_is_reported_once_and_retried(watched: Watched, error: Exception) -> None:
+    watched.result = error
     await watched.watcher.sync()
     await watched.settle()
     watched.result = ["registered a"]
