@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
 from typing import Any, Final
 
 import click
@@ -35,15 +36,37 @@ def run_sample_locally(text: str, sample: Mapping[str, Any], modules: Sequence[s
     """Run a workflow on a sample without a node. An invalid workflow or sample ends the command."""
     from msgspec import json
 
+    from cli.executions.local_access import LocalAccess
+    from cli.executions.local_hosts import LocalHosts
+    from cli.executions.local_packages import LocalPackages
     from cli.executions.local_run import begin_attempt, load_user_types
+    from cli.project.layout import find_project
     from node.api.responses.render import to_json_data
     from node.features.editor.test_runs.sample_runs.local import run_sample
-    from node.language.definition import LoadError
+    from node.language.definition import Definition, LoadError
+    from node.language.steps.base import Settings
 
-    types = load_user_types(modules)
+    types, local_packages = load_user_types(modules), LocalPackages(find_project())
+    packages = local_packages.descriptions_for(text, types)
+
+    @asynccontextmanager
+    async def hosts_for(definition: Definition) -> AsyncIterator[LocalHosts]:
+        with local_packages.installed(definition.packages) as folders:
+            hosts = LocalHosts(definition, packages, folders, LocalAccess(None, Settings()))
+            try:
+                await hosts.start()
+                yield hosts
+            finally:
+                await hosts.close()
+
     try:
         outcome = run_sample(
-            text, json.decode(files.to_json(sample)), step_types=types, before_task=begin_attempt
+            text,
+            json.decode(files.to_json(sample)),
+            step_types=types,
+            before_task=begin_attempt,
+            packages=packages,
+            hosts_for=hosts_for,
         )
     except LoadError as error:
         more = [f"  {each.path}: {each.message}" for each in error.problems[1:]]

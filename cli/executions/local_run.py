@@ -246,7 +246,7 @@ async def _run_v1(
 
 
 def begin_attempt(task: Task) -> None:
-    """Provide `ctx` to the Python steps of a task. Their metered usage is discarded."""
+    """Provide `ctx` to the Python steps of a task. They get no secrets, and their metered usage is discarded."""
     current_attempt.set(_LocalAttempt(task, []))
 
 
@@ -324,6 +324,7 @@ class _LocalAttempt:
     ) -> None:
         """Create the attempt. Each step's meter totals are appended to `metered`, which the whole run shares."""
         self.task = task
+        self._has_secrets = access is not None
         self._access = access or LocalAccess(None, Settings())
         self._metered = metered
         self._by_step: dict[str, dict[str, float]] = {}  # In version 1, one object serves all steps.
@@ -337,6 +338,8 @@ class _LocalAttempt:
         return self.ask(step, what, thing)
 
     def secret(self, step: str, name: str) -> Any:
+        if not self._has_secrets:  # The results of a test run are not redacted.
+            return self.ask(step, "secret", name)
         if (value := self._access.secret(name)) is None:
             raise StepFailed(missing_secret_message(name), code="needs_node", retryable=False)
         return value

@@ -234,6 +234,25 @@ async def test_the_steps_of_a_project_are_validated_and_run(command: Command) ->
     assert (status, "shop.py:2" in err) == (1, True)
 
 
+async def test_a_test_run_runs_the_pure_steps_of_packages_and_mocks_the_others(command: Command) -> None:
+    project(steps=STEPS)
+    Path("sample.json").write_text('{"results": {"s0": {"rows": [{"n": 21}]}, "s1": null}}')
+    path = workflow(QUERY, step("shop.crash"), step("shop.double", n="{{ node.s0.rows[0].n }}"))
+    assert (await run(command, path, "--samples", "sample.json"))["final_output"] == 42
+    assert not Path("../cache").exists()
+    workflow(step("sqlite.query", connection="db"), step("shop.crash"))
+    status, _, err = await command("run", "--local", path, "--samples", "sample.json")
+    assert (status, "sql" in err) == (1, True)
+
+
+async def test_a_test_run_gets_no_secrets(command: Command, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("THAIYYAL_SECRET_TOKEN", SECRET)
+    project(steps=STEPS.replace('"read"', '"pure"'))
+    Path("sample.json").write_text("{}")
+    verdict = await run(command, workflow(step("shop.leak")), "--samples", "sample.json")
+    assert verdict["error"]["code"] == "needs_node"
+
+
 async def test_a_step_that_crashes_or_hangs_fails_the_run(command: Command) -> None:
     project(steps=STEPS)
     assert (await run(command, workflow(step("shop.crash"))))["error"]["code"] == "runner_died"

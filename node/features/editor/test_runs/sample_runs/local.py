@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -22,18 +23,23 @@ from node.features.editor.test_runs.planning.samples import read_sample
 from node.features.editor.test_runs.planning.verdicts import FinishedSampleRun, SampleVerdict, build_verdict
 from node.features.editor.test_runs.sample_runs.finished_run import read_finished_run
 from node.language import codec
-from node.language.definition import LoadError
+from node.language.definition import Definition, LoadError
 from node.language.loading import loader
 from node.language.messages import SegmentResult, Task
 from node.language.mocks.provided_results import PREFIX
 from node.language.mocks.sample_steps import SAMPLE, SAMPLE_ID
+from node.language.packages.pins import NO_PACKAGES, Packages
 from node.language.plan import Plan, compile_plan
 from node.language.runtime.executor import run_segment
-from node.language.steps.base import Services, StepType
+from node.language.steps.base import Services, Step, StepType
 from node.language.steps.registry import LEVEL1
+from node.language.values import Value
 
 sample_run_s_max: Final = 300.0
 """The time after which the run fails with `timeout`. It is checked between steps."""
+
+PackageHosts = AbstractAsyncContextManager[Callable[[Step, Sequence[Value]], Awaitable[Value]] | None]
+"""Starts and stops the processes that run the steps of packages, and provides `Services.call_package`."""
 
 
 def run_sample(
@@ -42,25 +48,34 @@ def run_sample(
     *,
     step_types: Mapping[str, StepType] = NO_TYPES,
     before_task: Callable[[Task], None] = lambda task: None,
+    packages: Packages = NO_PACKAGES,
+    hosts_for: Callable[[Definition], PackageHosts] = lambda definition: nullcontext(),
 ) -> SampleVerdict:
     """Run the workflow on the sample and return the verdict. Blocks, using its own event loop.
 
     `workflow` is JSON text or parsed JSON. `step_types` holds the Python steps, of which only the pure ones run.
-    `before_task` is called before each task, in the context where its steps run.
+    `before_task` is called before each task, in the context where its steps run. The pure steps of `packages` run
+    too, in the hosts that `hosts_for` provides.
 
     Raises `LoadError` if the workflow or the sample is invalid.
     """
     text = json.dumps(workflow) if isinstance(workflow, Mapping) else workflow
     tree = parse_workflow_json(text.encode("utf-8", "replace") if isinstance(text, str) else text)
-    test_run = build_sample_run(tree, read_sample(sample), step_types)
-    plan = compile_plan(loader.load(test_run.definition, registry={**LEVEL1, **step_types}))
+    test_run = build_sample_run(tree, read_sample(sample), step_types, packages)
+    plan = compile_plan(
+        loader.load(test_run.definition, registry={**LEVEL1, **step_types}, packages=packages)
+    )
     try:
         inputs = codec.encode(test_run.inputs)
     except codec.CodecError as error:
         raise LoadError(f"the values of the sample cannot be serialized: {error}", code="too_large") from None
     services = Services(now=lambda: datetime.now(UTC), step_types=step_types)
-    ended = asyncio.run(_run(plan, inputs, services, before_task))
-    return build_verdict(plan, test_run.inputs[PREFIX + SAMPLE], ended)
+
+    async def run_with_hosts() -> FinishedSampleRun:
+        async with hosts_for(plan.definition) as call_package:
+            return await _run(plan, inputs, replace(services, call_package=call_package), before_task)
+
+    return build_verdict(plan, test_run.inputs[PREFIX + SAMPLE], asyncio.run(run_with_hosts()))
 
 
 async def _run(
@@ -75,6 +90,9 @@ async def _run(
         return result
 
     control = replace(plan, max_execution_time_s=sample_run_s_max).control()
+    control = msgspec.structs.replace(
+        control, packages=()
+    )  # No node needs them, because every step runs here.
     compiled = CompiledDefinition(
         plan.hash, plan.definition.canonical, control, msgspec.msgpack.encode(control), "", None
     )
