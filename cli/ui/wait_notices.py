@@ -150,11 +150,11 @@ async def explain_execution(client: Client, execution_id: str, notices: WaitNoti
         return
     id, prefix = why["execution_id"], f"{why['execution_id']} waits: "
     reasons = [each for each in why["reasons"] if each["code"] not in _INDIRECT]
-    blocked = [each for each in reasons if each["code"] not in _PROGRESSING]
+    blocked = [each for each in reasons if each["code"] not in _PROGRESSING or each["to_change"]]
     if not reasons:  # It has not reached its first step. The text changes with the clock and the queue.
         notices.show((id, re.split(r"[:;\d]", why["text"])[0]), prefix + why["text"], why["to_change"])
     elif not blocked:  # One notice is enough for all steps that make progress.
-        notices.show((id, "running"), f"{prefix}step {reasons[0]['step']}: {reasons[0]['text']}")
+        notices.show((id, "running"), f"{id} is running step {reasons[0]['step']}")
     distinct = {(each["code"], each["step"]): each for each in reversed(blocked)}
     for key, reason in list(reversed(distinct.items()))[:_REASONS_SHOWN]:
         if reason["code"] == "breakpoint":

@@ -6,6 +6,7 @@ import asyncio
 import io
 import runpy
 import socket
+from types import SimpleNamespace
 
 import pytest
 from rich.console import Console
@@ -54,6 +55,18 @@ async def test_the_reason_of_a_child_is_printed_and_no_reason_is_repeated(tenant
         await until(names_the_step_of_the_child)
         await explain_execution(client, id, notices)
     assert capsys.readouterr().err == ""
+
+
+@pytest.mark.parametrize(
+    ("to_change", "line"), [("", "x is running step a"), ("add a node", "x waits: step a: no free slot")]
+)
+async def test_a_running_step_is_described_as_waiting_only_if_there_is_a_remedy(capsys, to_change, line):
+    async def why(id):
+        reason = {"code": "running", "step": "a", "text": "no free slot", "to_change": to_change}
+        return {"execution_id": id, "status": "running", "reasons": [reason]}
+
+    await explain_execution(SimpleNamespace(why=why), "x", WaitNotices())
+    assert capsys.readouterr().err.splitlines()[0] == line
 
 
 async def test_a_request_that_is_retried_prints_the_error(capsys):
