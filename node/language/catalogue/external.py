@@ -66,7 +66,7 @@ SERVICES: Final[Mapping[str, StepTypeDoc]] = {
         },
         begins={"url": "https://"},
         outside="It calls the service. Any method except GET, HEAD and OPTIONS may change data there. "
-        "The node needs `--allow-http`.",
+        "A node that you run with `start` needs `--allow-http`.",
         level1=Version1Overrides(
             "Sends an HTTP GET request and returns the response.",
             StepExample(
@@ -80,7 +80,7 @@ SERVICES: Final[Mapping[str, StepTypeDoc]] = {
                 )
             },
             {"url": "https://"},
-            "It reads from the service. The node needs `--allow-http`.",
+            "It reads from the service. A node that you run with `start` needs `--allow-http`.",
         ),
     ),
     "task": StepTypeDoc(
