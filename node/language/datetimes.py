@@ -31,7 +31,7 @@ def parse_iso_datetime(text: str) -> datetime:
     text = text.strip()
     # Python would read the Unix time 1712031112345 (in 2024) as a date in 1712.
     if len(text) > 8 and text[:9].isdigit():
-        raise AmbiguousDatetime("digits alone are no time; Unix seconds are a number, not a text")
+        raise AmbiguousDatetime("pass Unix seconds as a number, not as a string of digits")
     try:
         return datetime.fromisoformat(text)
     except ValueError:

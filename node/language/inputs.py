@@ -195,7 +195,9 @@ def convert_for_language_version(level: int, inputs: dict[str, Value]) -> dict[s
     try:
         return {name: with_floats(value) for name, value in inputs.items()}
     except OverflowError:
-        text = "a number is too big for language level 1, which calculates with float64; send it as a text"
+        text = (
+            "a number is too big for language version 1, which calculates with float64; send it as a string"
+        )
         raise InputsInvalid([ValidationIssue("inputs", text)]) from None
 
 

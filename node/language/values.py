@@ -537,7 +537,7 @@ def normalize_integer(number: int) -> float | int:
     if -_INTEGER_MAX < number < _INTEGER_MAX:
         return number
     raise OverflowError(
-        f"a whole number may have up to {INTEGER_DIGITS_MAX} digits; a longer one can be sent as a text"
+        f"a whole number may have up to {INTEGER_DIGITS_MAX} digits; a longer one can be sent as a string"
     )
 
 

@@ -125,7 +125,7 @@ def _evaluate_key(text: str, scope: ExpressionScope) -> str:
     except Exception as error:  # otherwise every voter would hit it, again after each restart
         raise PolicyKeyInvalid(f"policy key {text!r} fails: {type(error).__name__}: {error}") from error
     if value is None or isinstance(value, dict | list):
-        raise PolicyKeyInvalid(f"policy key {text!r} gives no text, number or truth value")
+        raise PolicyKeyInvalid(f"policy key {text!r} must be a string, number or boolean")
     if len(key) > KEY_CHARS_MAX:
         raise PolicyKeyInvalid(f"policy key {text!r} gives {len(key)} characters (limit: {KEY_CHARS_MAX})")
     return key

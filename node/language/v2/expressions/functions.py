@@ -155,7 +155,7 @@ def _link(arguments: Sequence[Closure | LambdaFunction], position: int) -> Closu
     def text(value: Value, what: str, chars_max: int) -> str:
         if type(value) is not str or not 0 < len(value) <= chars_max:
             shown = f"{len(value)} characters" if type(value) is str else kind_name(value)
-            message = f"link takes {what}, a text of 1 to {chars_max} characters, got {shown}"
+            message = f"link takes {what}, a string of 1 to {chars_max} characters, got {shown}"
             raise ExpressionError(message, position)
         return value
 
@@ -237,7 +237,7 @@ def _object(value: Value) -> dict[str, Value]:
 def _text(value: Value) -> str:
     if type(value) is str:
         return value
-    raise ExpressionError(f"needs a text, got {kind_name(value)}")
+    raise ExpressionError(f"needs a string, got {kind_name(value)}")
 
 
 def _is_exact_integer(value: Value) -> bool:

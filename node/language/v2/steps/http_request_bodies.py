@@ -98,7 +98,7 @@ def _part(name: str, value: Value) -> bytes:
             or type(file_name) not in (str, type(None))
         ):
             raise _invalid(
-                f"http.multipart.{name[:40]}: name and type are texts, as in report.csv and text/csv"
+                f"http.multipart.{name[:40]}: the name and type must be strings, such as report.csv and text/csv"
             )
     if type(value) is Bytes:
         data, file_name = value.data, file_name or value.name or name
