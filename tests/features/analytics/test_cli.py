@@ -243,7 +243,7 @@ def test_a_burning_slo_is_listed_and_doctor_reports_it(analytics, command):
     [found] = checks(command, "goals")
     assert (found["verdict"], mask_numbers(found["text"])) == ("warn", transcribed("order"))
     assert "thaiyyal-node analytics slos show order" in found["what_to_do"]
-    assert analytics("goal", "delete", "order").status == 0
+    assert json.loads(analytics("goal", "delete", "order", "--json").out) == {"deleted": "order"}
     assert analytics("goal", "list").err == transcribed()
 
 
@@ -267,9 +267,8 @@ def test_a_rejected_panel_does_not_affect_the_other_panels_of_a_dashboard(analyt
     assert (status, "refused: Conversion Error" in out) == (1, True)
     assert out.splitlines()[-4:-1] == ["[red]Ends", "status      n", f"completed  {2 * SIDE - 2}  {'━' * 30}"]
     assert analytics("dashboard", "list").out.startswith("week\t2\t")
-    assert [
-        analytics(what, "delete", name).status for what, name in (("dashboard", "week"), ("query", "ends"))
-    ] == [0, 0]
+    assert json.loads(analytics("dashboard", "delete", "week", "--json").out) == {"deleted": "week"}
+    assert analytics("query", "delete", "ends").status == 0
     assert analytics("query", "list").err == transcribed()
 
 

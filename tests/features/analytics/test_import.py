@@ -78,7 +78,8 @@ def test_the_import_and_export_commands_leave_no_partial_file(node, tmp_path):
     assert (unknown.stderr, list(tmp_path.iterdir())) == (transcribed(".xlsx"), [])
     assert re.search(r"\b4\b.*\b12\b", run_cli(*export, node=node).stderr)
     assert file.read_text().count("<event>") == 12
-    assert run_cli("analytics", "logs", "delete", "log/repairs", node=node).returncode == 0
+    deleted = run_cli("analytics", "logs", "delete", "log/repairs", "--json", node=node)
+    assert json.loads(deleted.stdout) == {"deleted": "log/repairs"}
 
 
 def test_an_export_says_how_fresh_it_is_and_is_in_the_audit_log(node):

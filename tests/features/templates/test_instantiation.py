@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shlex
@@ -349,6 +350,7 @@ def test_a_third_party_package_comes_from_the_catalogue_through_its_lock_file(tm
         assert re.sub(r"\S+/pylock", "pylock", refusal) == transcribed("pylock.toml")
         (wheels / "pylock.toml").write_text(lock.format(wheel.name, sha256_of(wheel)))
         here.says(f"catalogues refresh team {here.folder}")
-        here.says("templates add-packages seven")
+        added = run_cli("templates", "add-packages", "seven", "--json", node=process)
+        assert json.loads(added.stdout) == {"template": "team/seven", "added": ["acme"]}
         here.says("templates use seven")
         assert here.gives("seven") == 7

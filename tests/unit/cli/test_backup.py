@@ -121,7 +121,8 @@ async def test_recover_without_a_terminal_needs_yes(
     monkeypatch.setattr("os.isatty", lambda descriptor: False)
     status, _, err = await command("recover", "--single", "--data-dir", str(tmp_path))
     assert (status, "--yes" in err, recovered) == (2, True, [])
-    assert (await command("recover", "--single", "--data-dir", str(tmp_path), "--yes")).status == 0
+    status, out, _ = await command("recover", "--single", "--data-dir", str(tmp_path), "--yes", "--json")
+    assert (status, json.loads(out)) == (0, {"recovered": str(tmp_path), "old_keys": None})
     assert recovered == [tmp_path]
     assert (await command("recover", "--data-dir", str(tmp_path), "--yes")).status == 2
 

@@ -137,7 +137,7 @@ async def test_bulk_actions_support_a_dry_run(served: Served, command: Command) 
 
 async def test_resolve_and_export(served: Served, command: Command) -> None:
     ids = add_dead_letters(served.tenant, 2)
-    status, out, err = await command("dead-letters", "export", "--inputs", "--node", served.address)
+    status, out, err = await command("dead-letters", "export", "--inputs", "--json", "--node", served.address)
     assert status == 0
     assert [json.loads(line)["inputs"] for line in out.splitlines()] == [{"order": {"n": 3}}] * 2
     assert err == transcribed("2")

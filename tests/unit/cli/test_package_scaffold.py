@@ -1,5 +1,6 @@
 """Tests `integrations create`. tests/process/cluster/test_packages.py installs and runs the generated package."""
 
+import json
 import os
 import subprocess
 import sys
@@ -14,7 +15,9 @@ from tests.transcripts import note_command, transcribed
 
 def test_a_new_package_passes_its_own_tests_and_is_not_written_over(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    assert CliRunner().invoke(new_command, ["help-desk"]).exit_code == 0
+    created = json.loads(CliRunner().invoke(new_command, ["help-desk", "--json"]).stdout)
+    assert created["package"] == "help-desk-steps"
+    assert sorted(created["files"]) == sorted(map(str, Path("help-desk").iterdir()))
     environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[3])}
     done = subprocess.run(
         [sys.executable, "-S", "-m", "unittest"],

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import shlex
 import socket
@@ -81,3 +82,15 @@ def test_export_counts_its_records(node: EmbeddedNode, tmp_path: Path) -> None:
     exported, verified = run(node, f"audit export {file}"), run(node, f"audit verify {file} --chain-only")
     assert exported == {"file": str(file), "records": verified["last"]}
     assert run(node, "audit prove 1")["segment"]
+
+
+def test_the_header_the_sbom_and_a_new_key_are_json(node: EmbeddedNode) -> None:
+    assert run(node, "access header") == {"Authorization": f"Bearer {node.token}"}
+    assert run(node, "cluster sbom")["bomFormat"] == "CycloneDX"
+    assert len(base64.b64decode(run(node, "cluster encryption create-key")["master_key"])) == 32
+
+
+def test_deleting_a_workflow_names_it(node: EmbeddedNode) -> None:
+    workflow = {"nodes": [{"id": "one", "type": "number", "data": {"value": 1}}], "edges": []}
+    node.request("POST", "/v1/workflows", {"id": "old", "workflow": workflow})
+    assert run(node, "workflows delete old --yes") == {"id": "old", "deleted": True}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fcntl
+import json
 import os
 import subprocess
 import sys
@@ -83,6 +84,12 @@ def test_it_is_installed_only_into_a_folder_of_its_own(tmp_path, monkeypatch, fa
     done = CliRunner().invoke(commands, ["install", str(folder)])
     note_command(["install"], done.output)
     assert (done.exit_code, done.output, (folder / "versions").exists()) == (2, transcribed(), False)
+
+
+def test_install_prints_the_installed_command_as_json(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr("cli.server.commands.install.single_file", lambda: version(tmp_path, "1"))
+    done = CliRunner().invoke(commands, ["self", "install", str(tmp_path / "to"), "--json"])
+    assert json.loads(done.stdout) == {"installed": str(tmp_path / "to/bin/thaiyyal-node")}
 
 
 def test_scripts_never_fall_back_to_a_file_that_anybody_could_put_there(tmp_path: Path) -> None:

@@ -56,15 +56,16 @@ class Terminal:
 
     def log_in(self, person: Person, *options: str) -> tuple[int, str]:
         with self.begin("login", *options, self.node.address) as process:
-            assert process.stdout is not None
+            prompts = process.stderr if "--json" in options else process.stdout
+            assert prompts is not None
             shown = ""
             while not (found := re.search(r"http\S+user_code=\S+", shown)):
-                line = process.stdout.readline()
+                line = prompts.readline()
                 assert line, process.communicate()
                 shown += line
             person.visit(found[0])
             out, err = process.communicate(timeout=60)
-            return process.returncode, shown + out + err
+            return process.returncode, out if "--json" in options else shown + out + err
 
     def kept(self) -> dict[str, Any]:
         [login] = json.loads((self.home / "thaiyyal-node/logins.json").read_text())["logins"]
@@ -139,8 +140,11 @@ def test_an_expired_login_is_reported_and_a_login_survives_an_issuer_outage(term
         for _ in range(2):
             status, told = terminal.run("access", "whoami")
             assert (status, told) == (4, transcribed("jwt:ann", "thaiyyal-node access login"))
-        assert terminal.log_in(Person("ann"))[0] == 0
+        status, out = terminal.log_in(Person("ann"), "--json")
+        assert (status, json.loads(out)) == (0, {"logged_in": "jwt:ann", "nodes": [terminal.node.address]})
     assert terminal.run("access", "whoami")[0] == 0
+    status, out = terminal.run("access", "logout", "--json")  # The issuer is down, so it revokes nothing.
+    assert (status, json.loads(out)) == (0, {"logged_out": True, "revoked": False})
 
 
 def test_only_a_fresh_login_satisfies_a_policy_on_login_age(terminal: Terminal) -> None:

@@ -169,5 +169,5 @@ def test_a_large_draft_is_encrypted_on_disk_and_survives_a_crash(served: NodePro
     listed = run_cli("drafts", "list", node=served).stdout.splitlines()
     assert [line.split("\t")[1] for line in listed if line.startswith("big\t")] == [transcribed()]
     assert json.loads(run_cli("drafts", "show", "big", node=served).stdout) == drawn
-    assert run_cli("drafts", "discard", "big", node=served).returncode == 0
+    assert json.loads(run_cli("drafts", "discard", "big", "--json", node=served).stdout) == {"deleted": "big"}
     assert served.request("GET", "/v1/drafts")["drafts"] == []

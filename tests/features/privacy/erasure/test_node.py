@@ -83,7 +83,7 @@ def test_erase_now_ends_children_forks_and_batches_and_leaves_a_receipt(admin, d
     check(admin, admin.get("/v1/data/erasures"), "ErasurePage")
     check(admin, admin.get("/v1/data:scrub"), "Scrub")
     [record] = admin.get("/v1/audit?action=finishErasure")["records"]
-    assert json.loads(record["receipt"]) == json.loads(data(f"erasures receipt {done['id']}"))
+    assert json.loads(record["receipt"]) == json.loads(data(f"erasures receipt {done['id']} --json"))
     verify = f"erasures verify {tmp_path}/r --ca {admin.node.data_dir}/security/ca.crt"
     for text, status in (record["receipt"], 0), (record["receipt"].replace('"items":1', '"items":2'), 1):
         (tmp_path / "r").write_text(text)

@@ -276,7 +276,8 @@ async def test_tokens_are_listed_without_their_text_and_revoked(
         leader.admin.tokens = AsyncMock(return_value=[structs.replace(made, **gone)])
         _, out, err = await command("token", "list", "--node", leader.address)
         assert (out, err) == ("", transcribed())
-    assert (await command("token", "revoke", token_id, "--node", leader.address)).status == 0
+    status, out, _ = await command("token", "revoke", token_id, "--json", "--node", leader.address)
+    assert (status, json.loads(out)) == (0, {"deleted": token_id})
     status, _, err = await command("token", "revoke", token_id, "--node", leader.address)
     assert (status, "not_found" in err) == (4, True)
 
@@ -373,6 +374,9 @@ async def test_top_once_prints_one_screen(rig: Rig, leader: Served, command: Com
     assert "w4aa" in out
     queue = next(line.split() for line in out.splitlines() if line.startswith("default"))
     assert queue == ["default", "30", "1.5", "s", "4.0", "6.0/6"]
+    status, out, _ = await command("cluster", "top", "--json", "--node", leader.address)
+    top = json.loads(out)
+    assert (status, set(top), top["cluster"]["commit_index"]) == (0, {"cluster", "members", "autoscale"}, 120)
 
 
 async def test_top_shows_rates_and_stuck_executions(cluster: Cluster, members: tuple[Member, ...]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
 from pathlib import Path
 
@@ -144,6 +145,9 @@ async def test_a_witness_requests_a_voter_certificate(command: Command) -> None:
     assert (status, err, "--region REGION" in err) == (0, transcribed("--role"), True)
     request = x509.load_pem_x509_csr(Path("node.csr").read_bytes())
     assert "voter" in str(request.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
+    Path("second").mkdir()
+    _, out, _ = await command("cluster", "certificates", "request", "--output", "second", "--json")
+    assert json.loads(out) == {"key": "second/node.key", "request": "second/node.csr"}
 
 
 def test_dev_distributes_nodes_over_regions_and_remembers_them(tmp_path: Path) -> None:
