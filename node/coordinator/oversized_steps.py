@@ -79,7 +79,7 @@ def _why_oversized(
     if len(sizes) < len(matching):
         return None
     if not sizes:
-        return "resources", f"there is no node{which}. The step waits until one joins"
+        return "resources", f"cannot run yet: there is no node{which}. The step waits until one joins"
     fitting = [size for size in sizes if fits(requested.size, size)]
     if not fitting:
         place, lacks = _describe_shortfall(requested.size, sizes, which)

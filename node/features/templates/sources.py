@@ -53,7 +53,7 @@ def _validate_url(body: CatalogueBody) -> Kind:
         raise invalid_value(
             "source",
             "must start with https:// or http://, even for Git; a folder must be uploaded, as "
-            "`thaiyyal-node templates catalogues add` does",
+            "`thaiyyal-node templates catalogues create` does",
         )
     if "@" in parts.netloc or not set("?#").isdisjoint(body.source):
         text = (

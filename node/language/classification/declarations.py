@@ -93,7 +93,7 @@ def _item_subjects(reader: ClassificationReader, step: Step, given: Any) -> tupl
     if step.type != "for_each":
         if given is not None:
             reader.add_problem(
-                path, f"belongs on the workflow or on a for_each step, not on a {step.type} step"
+                path, f"belongs on the workflow or on a for_each step, not on this {step.type} step"
             )
         return ()
     if "subject" in data:

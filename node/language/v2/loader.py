@@ -202,7 +202,7 @@ class _Loader:
         fields = self.data(path, shape, data, None if own is None else schema_with_code(own, type_name))
         if fields.secrets and type_name not in ("http", "task") and shape is not _OPEN:
             named = ", ".join(f"secrets.{name}" for name in sorted(fields.secrets))
-            text = f"{named}: only http steps and Python steps may read a secret; a {type_name} step would expose it"
+            text = f"{named}: only http steps and Python steps may read a secret; this {type_name} step would expose it"
             self.problem(f"{path}.data", text)
         return Step(step_id, type_name, fields, raw, self.policy(path, node), index, is_users)
 

@@ -219,7 +219,8 @@ def _closed_reply(call: Call, view: ApprovalRequestView) -> Reply:
         text = "the approval timed out without a decision"
     if not pages.is_for_browser(call):
         raise ApiError("gone", text)
-    sentence = f"{text[0].upper()}{text[1:]}." if text.startswith(("nobody", "somebody")) else f"{text}."
+    is_name = heading == "Already decided" and not text.startswith("somebody, by link,")
+    sentence = f"{text}." if is_name else f"{text[0].upper()}{text[1:]}."
     when = f'<p class="hint">{_format_time(view.closed_at)}</p>' if view.closed_at else ""
     return pages.page(heading, pages.paragraph(_title(view)) + pages.paragraph(sentence) + when, status=410)
 

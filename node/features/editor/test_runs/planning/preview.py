@@ -275,7 +275,7 @@ def _check_names(
                 raise PreviewError(f"node.{name}: {why}", start + reference.start)
         if compiled.secrets and editor_step.type in SHAPES and editor_step.type not in ("http", "task"):
             text = (
-                f"only http steps and Python steps may read a secret; a {editor_step.type} step would "
+                f"only http steps and Python steps may read a secret; this {editor_step.type} step would "
                 "expose it"
             )
             raise PreviewError(text, start + compiled.text.find("secrets"))
