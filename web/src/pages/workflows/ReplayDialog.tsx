@@ -12,7 +12,7 @@ export function ReplayDialog({ id, onClose }: { id: string; onClose: () => void 
   const { tenant } = useSession().who
   const [file, setFile] = useState("")
   const defaultFile = `${id}.json`
-  const words = ["replay", "--workflow", id, "--last", "1000", "--with", file.trim() || defaultFile]
+  const words = ["debug", "replay", "--workflow", id, "--last", "1000", "--with", file.trim() || defaultFile]
   const before = tenant === "default" ? "" : `THAIYYAL_TENANT=${shellQuote(tenant)} `
   return (
     <Dialog title="Try on recent executions" onClose={onClose} wide>
