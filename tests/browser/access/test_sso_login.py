@@ -178,7 +178,7 @@ def test_who_needs_a_fresh_login_keeps_the_old_one_and_what_they_have_typed(
     asked: list[str] = []
     guest.on("request", lambda request: asked.append(request.url))
     note = guest.locator("main").get_by_role("alert")
-    expect(note).to_contain_text("A fresh login is required")
+    expect(note).to_contain_text("This needs a fresh login")
     expect(guest.get_by_role("dialog")).to_have_count(0)
     guest.get_by_role("link", name="Workflows").click()
     expect(guest.get_by_role("heading", name="Workflows")).to_be_visible()

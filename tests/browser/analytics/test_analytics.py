@@ -149,7 +149,7 @@ def test_an_imported_log_is_shown_as_a_graph_and_its_anomaly_links_to_its_hour(v
     page.goto(f"/#/analytics?{ANOMALY}")
     card = page.get_by_role("article")
     expect(card).to_contain_text(f"{HOSTILE} was slower from 2024-03-25 09:00 to 2024-03-25 10:00 UTC")
-    expect(card).to_contain_text("took 10 s, against 2 s")
+    expect(card).to_contain_text("was 10 s, compared with 2 s")
     check_page(page)
     card.get_by_role("link", name="Where the time went").click()
     expect(fact(page, "Executions")).to_have_text("60")

@@ -77,7 +77,7 @@ async def test_values_come_back_as_they_were_stored(run, cache):
         await run(redis.put, key="a b", value=value, ttl_s=600)
         assert await run(redis.get, key="a b", format=kind) == {"found": True, "value": value}
     assert 0 < await cache.ask("TTL", "a b") <= 600
-    assert "no JSON" in (await failure(run(redis.get, key="a b", format="json"))).message
+    assert "is not JSON" in (await failure(run(redis.get, key="a b", format="json"))).message
     assert await run(redis.put, key="a b", value=1, only_if="missing") == {"stored": False}
     assert await run(redis.delete, keys=["a b", "other"]) == {"count": 1}
     assert await run(redis.delete, keys=[]) == {"count": 0}
