@@ -103,8 +103,9 @@ def numbers() -> ImportCoverage:
             f"for at most {WORK_MAX:,} operations.",
             "Airflow strings with names such as `password` or `token` are removed, including from the comments in "
             "stubs. Secrets with other names are not detected.",
-            f"The {len(dags)} imported example DAGs have the same {sum(map(len, dags))} tasks as in Airflow, "
-            f"with the same order, trigger rules and retries. In custom DAGs, {run} tasks downstream of "
-            "branches and trigger rules run, skip or fail as they do in Airflow.",
+            f"The tests import {len(dags)} of Airflow's example DAGs, with {sum(map(len, dags))} tasks in total. They "
+            "check that the tasks, their order, trigger rules and retries are the same as in Airflow. They also run "
+            f"custom DAGs with branches and trigger rules, and check that {run} tasks run, skip or fail as they do in "
+            "Airflow.",
         ],
     )

@@ -95,10 +95,9 @@ NOTES = [
     "the execution earlier or later than in n8n. HTTP requests have Thaiyyal Node's `Accept`, "
     "`User-Agent` and `Idempotency-Key` headers. They run ten at a time, and stop at the first "
     "failure. A response that is a single JSON number or string goes into the `data` field.",
-    "The importer's tests compare each imported workflow with the original in n8n. "
-    "They compare the items that each node outputs outside loops, the result, the failing node, and the"
-    " requests that a server receives. MySQL, email, Slack, AI Agent and schedule times are not compared with "
-    "n8n.",
+    "The tests compare each imported workflow with the original in n8n. They check the result, the failing node, the "
+    "requests that a server receives, and the output of each node outside loops. The MySQL, email, Slack and AI "
+    "Agent nodes are not compared with n8n, and neither are schedule times.",
 ]
 
 

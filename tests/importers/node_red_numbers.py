@@ -73,12 +73,12 @@ def numbers() -> ImportCoverage:
         compared_with="Node-RED's `debug` output or HTTP response",
         table=TABLE,
         notes=[
-            f"The Node-RED examples have {len(workflows)} entry points, of which {whole} import completely. The "
-            f"other {len(workflows) - whole} reach a node that cannot be converted. "
-            "The importer's tests compare the imported flows with Node-RED, except for those incomplete "
-            "flows and anything downstream of `status` and `complete` nodes. Requests go to a local server. "
-            "Message IDs, times and stack traces are not compared, and neither is time-based grouping for "
-            f"{len(cases.TIMING_DEPENDENT)} entry points. Another {len(FLOWS)} custom flows cover subflows, catch "
-            "nodes, context and quoting.",
+            f"The Node-RED examples have {len(workflows)} entry points, and each becomes a workflow. Of these, "
+            f"{whole} import completely. The other {len(workflows) - whole} reach a node that cannot be converted.",
+            "The tests compare the complete workflows with Node-RED, and send their requests to a local server. "
+            f"Another {len(FLOWS)} custom flows test subflows, catch nodes, context and quoting.",
+            "The comparison with Node-RED ignores message IDs, times, stack traces, and everything downstream of "
+            f"`status` and `complete` nodes. For {len(cases.TIMING_DEPENDENT)} entry points, it also ignores how "
+            "messages are grouped by time.",
         ],
     )

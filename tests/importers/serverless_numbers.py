@@ -85,9 +85,8 @@ def numbers() -> ImportCoverage:
             "The importer reads version 1.0 of the Serverless Workflow specification, "
             "and rejects 0.8, which is a different language. The workflow "
             "input must be an object.",
-            "The importer's tests run every scenario of the Serverless Workflow conformance kit. "
-            "A local server replaces the Swagger Petstore and "
-            "httpbin, so the real responses of these services are not compared. "
-            "The specification's example workflows give no expected outputs to compare.",
+            "The tests run every scenario of the Serverless Workflow conformance kit. They use a local server "
+            "instead of the real Swagger Petstore and httpbin services. The results of the specification's example "
+            "workflows are not checked, because the examples have no expected outputs.",
         ],
     )

@@ -74,16 +74,14 @@ def numbers() -> ImportCoverage:
             "In an imported state machine, the `Cause` messages of built-in errors are worded "
             "differently than in AWS Step Functions, and Step Functions quotas do not "
             "apply. As in Step Functions, a definition with an unreachable state is rejected.",
-            f"The importer's tests compare {runs} runs of imported state machines "
-            f"with the AWS emulator `moto`, using {len(paths) - len(CANNOT_RUN)} public "
-            f"definitions and {len(OWN)} custom ones. Nothing is compared with AWS itself. Both sides use the "
-            "same mock for all services, and `moto` uses npm's `jsonata` because it has no evaluator. "
-            "`http:invoke`, nested state machines and time limits are tested without `moto`. These "
-            f"definitions are not run: {not_run}.",
-            f"In {len(CORRECT_RESULTS)} test runs, the AWS emulator `moto` deviates from the "
-            "Amazon States Language specification or the Step Functions manual, so "
-            "the test states the expected result instead of taking it from `moto`. "
-            "`MOTO_DIFFERS` in `tests/importers/states_cases.py` lists these "
-            "cases.",
+            "The Step Functions importer is tested against the AWS emulator `moto`, not against AWS itself. The "
+            f"tests compare {runs} runs of {len(paths) - len(CANNOT_RUN)} public and {len(OWN)} custom state "
+            "machines. The imported workflow and `moto` call the same mock for all services. `moto` cannot evaluate "
+            "JSONata, so the tests give it npm's `jsonata`.",
+            f"In {len(CORRECT_RESULTS)} of these runs, `moto` deviates from the Amazon States Language specification "
+            "or the Step Functions manual. For those runs, the tests state the expected result (`MOTO_DIFFERS` in "
+            "`tests/importers/states_cases.py`). `http:invoke`, nested state machines and time limits are tested "
+            "without `moto`.",
+            f"The tests do not run these public state machines, which use unsupported features: {not_run}.",
         ],
     )
