@@ -70,7 +70,7 @@ def test_suggested_commands_work_when_copied_from_an_80_column_terminal(
         (["why", dead], "dead-letters redrive"),
         (["why", failed], f"retry {failed}"),
         (["access", "create", "a token for a program with a rather long name"], "access revoke"),
-        (["token", "create", "--note", "x" * 70], "token revoke"),
+        (["token", "create", "--note", "x" * 70], "cluster tokens delete"),
         (["backup", str(folder / "the copy")], "restore"),
     ]
     path = f"{Path(COMMAND).parent}:{os.environ['PATH']}"
@@ -257,7 +257,13 @@ def test_python_m_cli_main_is_the_same_command() -> None:
 
 
 @pytest.mark.parametrize(
-    ("typed", "found"), [("wa", "plain,watch"), ("run exa", "file,exa"), ("validate a.json exa", "file,exa")]
+    ("typed", "found"),
+    [
+        ("wh", "plain,why"),
+        ("executions wa", "plain,watch"),
+        ("run exa", "file,exa"),
+        ("validate a.json exa", "file,exa"),
+    ],
 )
 def test_shell_completion_offers_commands_and_files(typed: str, found: str) -> None:
     environment = {**os.environ, "_THAIYYAL_NODE_COMPLETE": "bash_complete"}
