@@ -535,9 +535,7 @@ async def test_a_documents_only_token_runs_only_the_trusted_documents_of_its_ten
                 async with me.http.request(
                     method, me.node.address + path, headers=wallboard.headers
                 ) as response:
-                    assert (response.status, b"trusted documents" in await response.read()) == (403, True), (
-                        path
-                    )
+                    assert (response.status, b"trusted GraphQL" in await response.read()) == (403, True), path
     async with wallboard.stream({"documentId": id, "operationName": "Wall"}) as stream:
         await stream.next()
         me.node.request("DELETE", f"/v1/access/documents/{id}")
