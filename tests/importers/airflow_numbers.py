@@ -91,21 +91,19 @@ def numbers() -> ImportCoverage:
         compared_with="Airflow's `DagBag`",
         table=_TABLE,
         notes=[
-            "In Airflow 2, the logical date is the start of the interval that has just ended, so `ds` of a daily run "
-            "is the day before. In Airflow 3, it is the scheduled time. The importer recognizes Airflow 2 by removed "
-            "options and modules, such as `schedule_interval` or `DummyOperator`, and Airflow 3 by `airflow.sdk`. "
-            "If the file fits both, the importer follows Airflow 3 and reports the schedule as different. "
-            "It assumes Airflow's default configuration.",
-            "An Airflow task that is written in Python becomes a stub function, which fails until you "
-            "implement it. The function cannot mark its task as skipped. "
-            "The importer does not read modules that the file imports, and reports calls into them. "
-            "A DAG file can be up to 1 MiB, and the importer evaluates its Python code "
-            f"for at most {WORK_MAX:,} operations.",
-            "Airflow strings with names such as `password` or `token` are removed, including from the comments in "
-            "stubs. Secrets with other names are not detected.",
-            f"The tests import {len(dags)} of Airflow's example DAGs, with {sum(map(len, dags))} tasks in total. They "
-            "check that the tasks, their order, trigger rules and retries are the same as in Airflow. They also run "
-            f"custom DAGs with branches and trigger rules, and check that {run} tasks run, skip or fail as they do in "
-            "Airflow.",
+            "In Airflow 2, a run's logical date is the start of the schedule interval that has just ended, so a "
+            "daily run's `ds` is the previous day. In Airflow 3, the logical date is the scheduled time.",
+            "The importer recognizes Airflow 2 by names that Airflow 3 removed, such as `schedule_interval` or "
+            "`DummyOperator`, and Airflow 3 by `airflow.sdk`. If the version is unclear, it assumes Airflow 3 and "
+            "reports the schedule as *different*. It always assumes Airflow's default configuration.",
+            "An Airflow Python task becomes a stub function, which fails until you implement it. Your "
+            "implementation cannot mark the task as skipped.",
+            "The importer reports calls into modules that a DAG file imports, but does not read those modules. A "
+            f"DAG file can be up to 1 MiB, and evaluating it can take up to {WORK_MAX:,} operations.",
+            "The Airflow importer removes strings assigned to names such as `password` or `token`, even in stub "
+            "comments. It does not detect secrets with other names.",
+            f"The tests import {len(dags)} of Airflow's example DAGs ({sum(map(len, dags))} tasks), and compare the "
+            f"tasks, their order, trigger rules and retries with Airflow. They also check that {run} tasks in custom "
+            "DAGs with branches and trigger rules run, skip or fail as in Airflow.",
         ],
     )

@@ -67,37 +67,37 @@ TABLE = [
     Row("Other node types and options, newer major versions, other backward edges", "not_carried_over"),
 ]
 NOTES = [
-    "Each n8n trigger becomes a workflow. A step's result is a list of `{json}` items, which is empty if "
-    "n8n would not run the node. The "
-    "workflow's result is the `json` of the items from the last node that ran. Pinned data is not "
-    "imported.",
-    "When you [replace an unsupported node](../guides/importing.md#replace-a-placeholder), your step receives and "
-    "returns a list of items. For a node with several inputs, `input` has one list for each. To send an item to "
-    'the second output, return `{"json": {…}, "output": 1}`.',
-    "n8n's `$('Node').item` finds the earlier item from which the current item was derived. It still works after "
-    "a step that you wrote if that step returns its input items, receives only one item, or returns one item for "
-    "each input item in the same order.",
-    "If an n8n connection loops back to an unsupported node, the execution fails when an item takes that "
-    "connection. Rebuild the loop with [`for_each` or `while_loop`](language/loops.md).",
-    "A node that uses `$now` reads the time once, in a step of its own, so all its items and retries see the same "
-    "time. Dates have their calendar fields, such as `year` and `weekday`, and the methods `plus`, `minus`, "
+    "Each n8n trigger becomes a workflow. Each step returns a list of n8n items (objects with a `json` field), or "
+    "an empty list if n8n would skip the node. The workflow returns the `json` values from the last node that ran. "
+    "n8n's pinned data is not imported.",
+    "A step that [replaces an unsupported n8n node](../guides/importing.md#replace-a-placeholder) receives and "
+    "returns a list of items. If the node has several inputs, `input` has one list per input. To send an item to "
+    'the second output, return it as `{"json": {…}, "output": 1}`.',
+    "n8n's `$('Node').item` finds the earlier item that produced the current item. It works downstream of your own "
+    "step if that step does any of these: returns its input items, receives only one item, or returns one item per "
+    "input item, in order.",
+    "If an n8n edge loops back to an unsupported node, the execution fails when an item follows that edge. Rebuild "
+    "the loop with [`for_each` or `while_loop`](language/loops.md).",
+    "If an n8n node uses `$now`, an extra step reads the time once for all of the node's items and retries.",
+    "Imported n8n dates support calendar fields, such as `year` and `weekday`, and the methods `plus`, `minus`, "
     "`startOf`, `endOf`, `setZone`, `toUTC`, `toFormat`, `format`, `toISO`, `toISODate`, `toMillis`, `toSeconds`, "
-    "`toUnixInteger` and `toJSDate`. Formats and zones must be literals, and names of months and days are English.",
-    "In n8n nodes, literal fields and comparisons of a field with a value become native expressions. "
-    "Everything else runs as JavaScript, with `$json`, `$itemIndex`, `$input`, `$node`, `$items` and "
-    "`$('Node')`, including its paired `item`. Unlike in n8n, an undefined name fails the step. The "
-    "limits of `javascript.run` apply to all items of a step together: 10 s unless you raise "
-    "`time_limit`, and a result of 8 MiB.",
+    "`toUnixInteger` and `toJSDate`. Formats and time zones must be string literals. Month and day names are "
+    "English.",
+    "The n8n importer uses native expressions for constant fields, and for comparing a field with a constant. "
+    "Everything else runs as JavaScript, which can use `$json`, `$itemIndex`, `$input`, `$node`, `$items`, "
+    "`$('Node')` and `$('Node').item`. Unlike in n8n, an undefined variable fails the step. All items of a step "
+    "share the limits of `javascript.run`: 10 s unless you raise `time_limit`, and a result of 8 MiB.",
     "An imported SQL query fails with `value_refused` if it returns a decimal with too many digits, such as the "
     "result of `avg(x)`. Write `round(avg(x), 2)`, or cast the value to a string. See the "
     "[postgres](../../packages/postgres/README.md#values) and [mysql](../../packages/mysql/README.md#values) packages.",
-    "Nodes with side effects run in n8n's order. Other nodes run in parallel, so a failure can end "
-    "the execution earlier or later than in n8n. HTTP requests have Thaiyyal Node's `Accept`, "
-    "`User-Agent` and `Idempotency-Key` headers. They run ten at a time, and stop at the first "
-    "failure. A response that is a single JSON number or string goes into the `data` field.",
-    "The tests compare each imported workflow with the original in n8n. They check the result, the failing node, the "
-    "requests that a server receives, and the output of each node outside loops. The MySQL, email, Slack and AI "
-    "Agent nodes are not compared with n8n, and neither are schedule times.",
+    "Imported nodes with side effects run in the same order as in n8n. Other nodes run in parallel, so a failure "
+    "can end the execution earlier or later than in n8n.",
+    "An imported HTTP Request node sends up to ten requests at a time, with Thaiyyal Node's `Accept`, `User-Agent` and "
+    "`Idempotency-Key` headers. If a response is a single JSON number or string, it becomes the item's `data` "
+    "field.",
+    "The tests compare each imported workflow with its n8n original: the result, which node fails, the requests "
+    "sent, and the output of each node outside loops. They do not compare schedule times or the MySQL, email, Slack "
+    "and AI Agent nodes.",
 ]
 
 

@@ -73,12 +73,12 @@ def numbers() -> ImportCoverage:
         compared_with="Node-RED's `debug` output or HTTP response",
         table=TABLE,
         notes=[
-            f"The Node-RED examples have {len(workflows)} entry points, and each becomes a workflow. Of these, "
-            f"{whole} import completely. The other {len(workflows) - whole} reach a node that cannot be converted.",
-            "The tests compare the complete workflows with Node-RED, and send their requests to a local server. "
-            f"Another {len(FLOWS)} custom flows test subflows, catch nodes, context and quoting.",
+            f"Node-RED's example flows become {len(workflows)} workflows, one per start node. Of these, {whole} "
+            f"import completely, and {len(workflows) - whole} contain a node that cannot be converted.",
+            "The tests compare each completely imported workflow with its Node-RED original, using a local HTTP "
+            f"server. Another {len(FLOWS)} custom flows test subflows, catch nodes, context and quoting.",
             "The comparison with Node-RED ignores message IDs, times, stack traces, and everything downstream of "
-            f"`status` and `complete` nodes. For {len(cases.TIMING_DEPENDENT)} entry points, it also ignores how "
-            "messages are grouped by time.",
+            f"`status` and `complete` nodes. For {len(cases.TIMING_DEPENDENT)} timing-dependent workflows, it also "
+            "ignores how messages are grouped.",
         ],
     )

@@ -45,9 +45,9 @@ def _summary(engines: list[ImportCoverage]) -> Iterator[str]:
     yield from ("", "## Test coverage", "")
     yield _wrapped(
         "The tests in `tests/importers` import the files below and compare the results with the original engines. "
-        "A file is *complete* if all its constructs (nodes, states, tasks and settings) can be converted. "
-        "The next three columns count constructs, and "
-        "*Matching* counts the runs or files whose result agrees with the source in the *Reference* column."
+        "A file is *complete* if all its constructs can be converted. "
+        "*Same*, *Different* and *Not carried over* count constructs. "
+        "*Matching* counts the runs or files whose result agrees with the *Reference*."
     )
     yield ""
     yield _row("Engine", "Files", "Complete", *_VERDICTS.values(), "Matching", "Reference")

@@ -82,11 +82,10 @@ def numbers() -> ImportCoverage:
         compared_with="The expected outputs of the scenarios",
         table=TABLE,
         notes=[
-            "The importer reads version 1.0 of the Serverless Workflow specification, "
-            "and rejects 0.8, which is a different language. The workflow "
-            "input must be an object.",
-            "The tests run every scenario of the Serverless Workflow conformance kit. They use a local server "
-            "instead of the real Swagger Petstore and httpbin services. The results of the specification's example "
-            "workflows are not checked, because the examples have no expected outputs.",
+            "The importer reads Serverless Workflow 1.0. It rejects version 0.8, which is a different language. An "
+            "imported workflow's input must be an object.",
+            "The tests run every scenario of the Serverless Workflow conformance kit, with a local server replacing "
+            "Swagger Petstore and httpbin. The specification's examples have no expected outputs, so their results "
+            "are not checked.",
         ],
     )

@@ -65,23 +65,20 @@ def numbers() -> ImportCoverage:
         compared_with="The interpreter in `moto`",
         table=_TABLE,
         notes=[
-            "An imported state machine receives the execution's inputs as its input. "
-            "If that input is not an object, pass it as the only"
-            " input, named `$`: `-i '$=[1, 2]'`. In a Choice rule, a comparison with "
-            "a value of the wrong type does not match, "
-            "and a missing `Variable` is an error. A failing path or function raises `States.Runtime`, which "
-            "Retry and Catch do not handle.",
-            "In an imported state machine, the `Cause` messages of built-in errors are worded "
-            "differently than in AWS Step Functions, and Step Functions quotas do not "
-            "apply. As in Step Functions, a definition with an unreachable state is rejected.",
-            "The Step Functions importer is tested against the AWS emulator `moto`, not against AWS itself. The "
-            f"tests compare {runs} runs of {len(paths) - len(CANNOT_RUN)} public and {len(OWN)} custom state "
-            "machines. The imported workflow and `moto` call the same mock for all services. `moto` cannot evaluate "
-            "JSONata, so the tests give it npm's `jsonata`.",
-            f"In {len(CORRECT_RESULTS)} of these runs, `moto` deviates from the Amazon States Language specification "
-            "or the Step Functions manual. For those runs, the tests state the expected result (`MOTO_DIFFERS` in "
-            "`tests/importers/states_cases.py`). `http:invoke`, nested state machines and time limits are tested "
-            "without `moto`.",
-            f"The tests do not run these public state machines, which use unsupported features: {not_run}.",
+            "An imported state machine receives the execution's inputs as one object. To pass another type, such as "
+            "an array, give a single input named `$`: `-i '$=[1, 2]'`.",
+            "A Choice rule does not match a value of the wrong type, and fails if its `Variable` is missing. A "
+            "failing path or intrinsic function raises `States.Runtime`, which Retry and Catch do not handle.",
+            "Imported state machines are not subject to Step Functions quotas, and their built-in errors have "
+            "different `Cause` messages. Like Step Functions, the importer rejects a definition with an unreachable "
+            "state.",
+            "The Step Functions importer is tested against the emulator `moto`, not AWS itself. The tests compare "
+            f"{runs} runs of {len(paths) - len(CANNOT_RUN)} public and {len(OWN)} custom state machines. Both "
+            "engines call the same mock for all services. `moto` lacks JSONata, so the tests add npm's `jsonata` to "
+            "it.",
+            f"In {len(CORRECT_RESULTS)} test runs, `moto` deviates from the Amazon States Language specification or "
+            "the Step Functions manual. `MOTO_DIFFERS` in `tests/importers/states_cases.py` lists their correct "
+            "results. `http:invoke`, nested state machines and time limits are tested without `moto`.",
+            f"The tests skip these state machines from `asl-validator`, which use unsupported features: {not_run}.",
         ],
     )
