@@ -418,7 +418,10 @@ def test_a_login_gets_its_own_audit_records(
         ) as other:
             other.values.put(f"by-{name}", 1)
     client.people.export_login("eve", tmp_path / "a.zip")
-    assert [each["target"] for each in unpacked(tmp_path / "a.zip")[0]["records"]] == ["by-eve"]
+    records = unpacked(tmp_path / "a.zip")[0]["records"]
+    assert all(each["who"].endswith("(eve)") for each in records)
+    # The `useLogin` record is written in the background, so the export may or may not include it yet.
+    assert [each["target"] for each in records if each["action"] != "useLogin"] == ["by-eve"]
     with pytest.raises(ApiError, match="audit:read"):
         clerk('forbid (principal, action == Action::"audit:read", resource)').people.export_login(
             "eve", tmp_path / "b"
