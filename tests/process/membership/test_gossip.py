@@ -268,7 +268,7 @@ async def test_a_lookup_that_times_out_is_reported_with_a_reason() -> None:
         raise TimeoutError
 
     async with make("n1", ["nowhere.example:1"], resolve=resolve) as member:
-        assert member.status().join_error.endswith("in time")
+        assert member.status().join_error.endswith("timed out")
 
 
 async def test_a_name_that_does_not_resolve_is_an_error_in_the_status_only() -> None:
@@ -432,7 +432,7 @@ async def test_a_passed_in_transport_that_is_down_is_an_error_in_the_status() ->
     async with members(1) as one:
         seeds = [str(one.running["n0"].address)]
         async with make("n1", seeds, streams=NoStreams()) as member:
-            assert "cannot open a stream to" in member.status().join_error
+            assert "no stream to" in member.status().join_error
             assert member.status().phase == "searching"
 
 
