@@ -44,10 +44,8 @@ def to_day(context: click.Context, parameter: click.Parameter, value: str | None
             raise ValueError(value)
         return (moment.date() - timedelta(days="--before" in parameter.opts)).isoformat()
     except (ValueError, OverflowError):
-        if (
-            "--since" in parameter.opts
-        ):  # The node rejects the value, with the exit status that scripts expect.
-            return value
+        if "--since" in parameter.opts:
+            return value  # The node rejects it, with the exit status that scripts expect.
         text = f"{value!r} is not a day; give a date (2026-12-17) or a duration ago (7d)"
         raise click.BadParameter(text, context, parameter) from None
 

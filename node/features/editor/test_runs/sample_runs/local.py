@@ -90,9 +90,8 @@ async def _run(
         return result
 
     control = replace(plan, max_execution_time_s=sample_run_s_max).control()
-    control = msgspec.structs.replace(
-        control, packages=()
-    )  # No node needs them, because every step runs here.
+    # No node needs the packages, because every step runs here.
+    control = msgspec.structs.replace(control, packages=())
     compiled = CompiledDefinition(
         plan.hash, plan.definition.canonical, control, msgspec.msgpack.encode(control), "", None
     )
