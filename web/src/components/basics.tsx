@@ -33,7 +33,7 @@ export { renderInlineCode }
 /** Return the link to a pending change request. */
 const linkOf = ({ request }: ApprovalRequired): Link => ({
   title: `Request ${request}`,
-  target: href(["decisions", request]),
+  target: href(["approvals", request]),
 })
 
 /** Prompts the user to re-authenticate. Inside a form or dialog, the issuer opens in a new tab to preserve the input. */

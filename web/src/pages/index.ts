@@ -2,7 +2,7 @@
  * The registry of console pages.
  *
  * Each folder with a `Page.tsx` is a page, at any depth. The folder's own name is the route, unless the page sets
- * `route`: `triggers/schedules/` handles all URLs that start with `#/schedules`.
+ * `route`: `integrations/connections/` handles all URLs that start with `#/connections`.
  *
  * `Page.tsx` exports `page` and, as its default, the component. The component's `id` is the part of the URL after the
  * route.
@@ -14,7 +14,10 @@ import type { Permission } from "../session"
 
 export interface Page {
   place: number // sort order, lowest first
+  section?: "Build" | "Operate" | "Insights" | "Admin" // the page's group in the navigation
   title: string
+  keywords?: string // other names under which the command palette finds the page
+  formerRoute?: string // URLs that start with this segment redirect to the page
   route?: string // The first segment of the page's URL. The default is the name of its folder.
   key?: string // keyboard shortcut, pressed after "g"
   icon?: LucideIcon // a page without an icon appears in the command palette, but not in the navigation

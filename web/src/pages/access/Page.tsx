@@ -12,7 +12,15 @@ import { Policies } from "./Policies"
 import { TokenDialog, Tokens } from "./Tokens"
 import "./page.css"
 
-export const page: Page = { place: 55, title: "Access", key: "r", icon: KeyRound, may: "look" }
+export const page: Page = {
+  place: 41,
+  section: "Admin",
+  title: "Access",
+  keywords: "users roles permissions API tokens RBAC SSO",
+  key: "r",
+  icon: KeyRound,
+  may: "look",
+}
 
 const TABS = [
   ["tokens", "API tokens"],

@@ -5,8 +5,10 @@ import { lazy, Suspense } from "react"
 import type { Page } from ".."
 
 export const page: Page = {
-  place: 28,
+  place: 30,
+  section: "Insights",
   title: "Analytics",
+  keywords: "metrics dashboards SQL SLO reports",
   key: "y",
   icon: ChartColumn,
   may: "executions:read",

@@ -51,7 +51,7 @@ function ApprovalContent({ execution, step }: ApprovalPageProps) {
   if (!data || error?.status === 404)
     return error?.status === 404 ? (
       <Empty title={data ? "This question waits for you no more" : "There is no such question"}>
-        {renderInlineCode(error.message)}. <a href={href(["decisions"])}>All decisions</a>
+        {renderInlineCode(error.message)}. <a href={href(["approvals"])}>All decisions</a>
       </Empty>
     ) : (
       <ProblemNote problem={error} />
@@ -105,7 +105,7 @@ function Heading({ approval }: { approval: ApprovalDetails }) {
   return (
     <header>
       <div className="line">
-        <a className="crumb" href={href(["decisions"])}>
+        <a className="crumb" href={href(["approvals"])}>
           Decisions
         </a>
         {status === "waiting" && (
@@ -207,7 +207,7 @@ function NextApprovalLinks({ approval }: { approval: ApprovalDetails }) {
   const next = usePendingApprovals()?.approvals.findLast((one) => approvalId(one) !== own)
   return (
     <footer className="choices">
-      <a className="button" href={href(["decisions"])}>
+      <a className="button" href={href(["approvals"])}>
         All decisions
       </a>
       {next && (

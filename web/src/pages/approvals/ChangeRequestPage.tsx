@@ -47,7 +47,7 @@ export function ChangeRequestPage({ id }: { id: string }) {
   if (!request)
     return error?.status === 404 ? (
       <Empty title={`There is no request ${id}`}>
-        <a href={href(["decisions"])}>All decisions</a>
+        <a href={href(["approvals"])}>All decisions</a>
       </Empty>
     ) : (
       <ProblemNote problem={error} />
@@ -60,7 +60,7 @@ export function ChangeRequestPage({ id }: { id: string }) {
     <div className="page">
       <header className="top">
         <div>
-          <a className="crumb" href={href(["decisions"])}>
+          <a className="crumb" href={href(["approvals"])}>
             Decisions
           </a>
           <h1>{titleOf(request)}</h1>

@@ -29,9 +29,11 @@ import {
 import "./page.css"
 
 export const page: Page = {
-  place: 42,
-  route: "decisions",
-  title: "Decisions",
+  place: 21,
+  section: "Operate",
+  formerRoute: "decisions",
+  title: "Approvals",
+  keywords: "inbox forms change requests decisions",
   key: "i",
   icon: Scale,
   may: "look",
@@ -47,7 +49,7 @@ export default function Content({ id }: { id?: string }) {
 
 const idOf = ({ id }: ApprovalRow) => id
 const rowRoute = (row: ApprovalRow): Parameters<typeof href> =>
-  isApproval(row) ? approvalRoute(row) : [["decisions", row.id]]
+  isApproval(row) ? approvalRoute(row) : [["approvals", row.id]]
 
 const NARROW = "(max-width: 760px)"
 function onResize(changed: () => void) {
@@ -116,7 +118,7 @@ function ApprovalList() {
       {data && !rows.length ? (
         <Empty title={whose || isAll ? "Nothing fits" : "Nothing waits for a decision"}>
           {whose ? (
-            <a href={href(["decisions"])}>Show all that wait</a>
+            <a href={href(["approvals"])}>Show all that wait</a>
           ) : (
             "Questions of executions wait here for you, and changes that others have to agree to, as rules of access say."
           )}

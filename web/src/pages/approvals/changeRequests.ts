@@ -79,7 +79,7 @@ export const approvalRoute = ({
   step,
   path,
 }: ApprovalRef): [string[], Record<string, string>] => [
-  ["decisions", execution_id, step],
+  ["approvals", execution_id, step],
   { path: path.join(",") },
 ]
 

@@ -59,8 +59,8 @@ function Alarm() {
         <strong>Done without an agreement:</strong> {titleOf(first)}, by {nameOf(first.by)}: “{first.urgent}”.
         It still needs that of {joinApprovers(first.waits_for)}, until {formatTime(first.until)}.
       </span>{" "}
-      <a href={href(["decisions", first.id])}>Request {first.id}</a>
-      {found.length > 1 && <a href={href(["decisions"])}>{count(found.length - 1)} more</a>}
+      <a href={href(["approvals", first.id])}>Request {first.id}</a>
+      {found.length > 1 && <a href={href(["approvals"])}>{count(found.length - 1)} more</a>}
     </p>
   )
 }

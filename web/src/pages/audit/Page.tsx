@@ -15,7 +15,15 @@ import { type AuditStream, Streams } from "./Streams"
 const Reports = lazy(() => import("./Reports").then((module) => ({ default: module.Reports })))
 import "./page.css"
 
-export const page: Page = { place: 60, title: "Audit", key: "a", icon: ScrollText, may: "audit:read" }
+export const page: Page = {
+  place: 44,
+  section: "Admin",
+  title: "Audit",
+  keywords: "audit log compliance",
+  key: "a",
+  icon: ScrollText,
+  may: "audit:read",
+}
 
 const POLL_MS = 3000
 

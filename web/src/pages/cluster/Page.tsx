@@ -4,7 +4,15 @@ import { Network } from "lucide-react"
 import { lazy, Suspense } from "react"
 import type { Page } from ".."
 
-export const page: Page = { place: 50, title: "Cluster", key: "c", icon: Network, may: "cluster:read" }
+export const page: Page = {
+  place: 40,
+  section: "Admin",
+  title: "Cluster",
+  keywords: "nodes health regions members",
+  key: "c",
+  icon: Network,
+  may: "cluster:read",
+}
 
 const Cluster = lazy(() => import("./Cluster"))
 

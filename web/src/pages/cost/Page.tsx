@@ -4,7 +4,15 @@ import { Coins } from "lucide-react"
 import { lazy, Suspense } from "react"
 import type { Page } from ".."
 
-export const page: Page = { place: 29, title: "Cost", key: "m", icon: Coins, may: "executions:read" }
+export const page: Page = {
+  place: 31,
+  section: "Insights",
+  title: "Cost",
+  keywords: "budgets spending billing",
+  key: "m",
+  icon: Coins,
+  may: "executions:read",
+}
 
 const Cost = lazy(() => import("./Cost"))
 

@@ -30,7 +30,15 @@ import { IfPermitted } from "../../session"
 import { Writes } from "../executions/Writes"
 import "./page.css"
 
-export const page: Page = { place: 40, title: "Dead letters", key: "d", icon: Inbox, may: "executions:read" }
+export const page: Page = {
+  place: 22,
+  section: "Operate",
+  title: "Dead letters",
+  keywords: "DLQ failed steps redrive",
+  key: "d",
+  icon: Inbox,
+  may: "executions:read",
+}
 
 interface DeadLetter {
   id: string

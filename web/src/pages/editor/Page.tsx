@@ -3,7 +3,12 @@
 import { lazy, Suspense } from "react"
 import type { Page } from ".."
 
-export const page: Page = { place: 70, title: "New workflow", may: "workflows:write" }
+export const page: Page = {
+  place: 11,
+  title: "New workflow",
+  keywords: "create editor canvas import",
+  may: "workflows:write",
+}
 
 const EditorLoader = lazy(() => import("./EditorLoader"))
 

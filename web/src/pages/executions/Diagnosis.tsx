@@ -238,7 +238,7 @@ function Remedy({
       if (agreed?.includes(who.subject)) return <em>You have approved.</em>
       const decide = () => {
         const from = location.hash.startsWith("#/editor") ? location.hash : "execution"
-        go(["decisions", execution, reason.step], { path: reason.path.join(","), from })
+        go(["approvals", execution, reason.step], { path: reason.path.join(","), from })
       }
       return (
         <IfPermitted may="executions:operate">
@@ -299,7 +299,7 @@ function Remedy({
     case "no_package": {
       const [name, version] = `${detail.package}`.split("==")
       return (
-        <a className="button" href={href(["packages", name], { version })}>
+        <a className="button" href={href(["integrations", name], { version })}>
           See the package
         </a>
       )

@@ -256,7 +256,7 @@ export function ExecutionPage({ id }: { id: string }) {
         {execution.parent && <RelatedExecution name="Started by" id={execution.parent} />}
         {execution.started_by && (
           <Fact name="Schedule">
-            <a href={href(["schedules", execution.started_by.name])}>{execution.started_by.name}</a>
+            <a href={href(["triggers", execution.started_by.name])}>{execution.started_by.name}</a>
           </Fact>
         )}
         {execution.origin && <RelatedExecution name="Forked from" id={execution.origin} />}

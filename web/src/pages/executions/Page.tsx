@@ -28,7 +28,15 @@ import { ExecutionPage } from "./Execution"
 import { saveFilter, savedFilters } from "./savedFilters"
 import "./page.css"
 
-export const page: Page = { place: 10, title: "Executions", key: "e", icon: Gauge, may: "executions:read" }
+export const page: Page = {
+  place: 20,
+  section: "Operate",
+  title: "Executions",
+  keywords: "runs history logs failures",
+  key: "e",
+  icon: Gauge,
+  may: "executions:read",
+}
 
 export default ({ id }: { id?: string }) => (
   <RevealScope key={id}>{id ? <ExecutionPage id={id} /> : <ExecutionsPage />}</RevealScope>
@@ -336,7 +344,7 @@ function BulkActions({ rows, onDone }: { rows: ExecutionSummary[]; onDone: () =>
     else if (chosen.length > waits) showToast(`${chosen.length - waits} done`)
     if (waits)
       showToast(`${waits} of ${chosen.length} are not done yet: others have to agree first.`, {
-        link: { title: "Decisions", target: href(["decisions"]) },
+        link: { title: "Decisions", target: href(["approvals"]) },
       })
     onDone()
   }

@@ -4,7 +4,15 @@ import { Braces } from "lucide-react"
 import { lazy, Suspense } from "react"
 import type { Page } from ".."
 
-export const page: Page = { place: 65, route: "api", title: "API", key: "l", icon: Braces, may: "look" }
+export const page: Page = {
+  place: 50,
+  route: "api",
+  title: "GraphQL explorer",
+  keywords: "API query",
+  key: "l",
+  icon: Braces,
+  may: "look",
+}
 
 const GraphQLExplorer = lazy(() => import("./GraphQLExplorer"))
 

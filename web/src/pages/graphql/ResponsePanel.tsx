@@ -157,7 +157,7 @@ function ErrorNote({ error, times, goTo }: { error: ResponseError; times: number
       </strong>
       <p>
         {advice && renderInlineCode(advice)}{" "}
-        {request && <a href={href(["decisions", request])}>Request {request}</a>}
+        {request && <a href={href(["approvals", request])}>Request {request}</a>}
       </p>
       {others.slice(0, ERRORS_MAX).map(({ path, message }, index) => (
         <p key={index}>{message.includes(path) ? message : `${path}: ${message}`}</p>

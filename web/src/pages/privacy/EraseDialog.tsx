@@ -57,7 +57,7 @@ export function EraseDialog({
     })
     const { id } = await response.json()
     onRequested()
-    go(["people"], { tab: "requests", erasure: id })
+    go(["privacy"], { tab: "requests", erasure: id })
     return `Erasure ${id} is asked for`
   }
   return (

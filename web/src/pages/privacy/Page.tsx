@@ -13,9 +13,11 @@ import { SubjectRequests } from "./SubjectRequests"
 import "./page.css"
 
 export const page: Page = {
-  place: 52,
-  route: "people",
-  title: "People",
+  place: 43,
+  section: "Admin",
+  formerRoute: "people",
+  title: "Privacy",
+  keywords: "personal data PII GDPR erasure legal holds",
   key: "p",
   icon: UserSearch,
   may: "data:manage",
@@ -47,7 +49,7 @@ export default function PrivacyPage() {
       <Tabs
         tabs={TABS}
         chosen={tab}
-        onChoose={(next) => go(["people"], { tab: next }, { replace: true })}
+        onChoose={(next) => go(["privacy"], { tab: next }, { replace: true })}
         label="Data about people"
       />
       {tab === "find" && <SubjectSearch key={person} requester={person} />}

@@ -74,7 +74,7 @@ export function SubjectRequests() {
         <ul className="note wait unagreed" aria-label="Requests that wait for people">
           {open.map((one) => (
             <li key={one.id}>
-              <a href={href(["decisions", one.id])}>{one.id}</a> {OPERATION_LABELS[one.operation]}, asked for
+              <a href={href(["approvals", one.id])}>{one.id}</a> {OPERATION_LABELS[one.operation]}, asked for
               by {nameOf(one.by)},{" "}
               {needsResubmit(one)
                 ? "is agreed to, and has to be sent again"
@@ -108,7 +108,7 @@ function Erasures() {
   if (!rows.length && !isLoading && !error)
     return (
       <Empty title="No erasure has begun">
-        <a href={href(["people"])}>Find a person</a> to erase their data.
+        <a href={href(["privacy"])}>Find a person</a> to erase their data.
       </Empty>
     )
   return (
@@ -207,7 +207,7 @@ function ErasureDetails({ erasure }: { erasure: Erasure }) {
       {waits.map((wait) => (
         <p key={wait.kind} className="note wait">
           It waits for {describeBlocker(wait)}.{" "}
-          {wait.kind === "holds" && <a href={href(["people"], { tab: "holds" })}>See the holds</a>}
+          {wait.kind === "holds" && <a href={href(["privacy"], { tab: "holds" })}>See the holds</a>}
         </p>
       ))}
       {!!receipt?.receipt.removed.length && (

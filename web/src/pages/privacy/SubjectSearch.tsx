@@ -235,7 +235,7 @@ function LocationCell({ kind, id, workflow_id }: DataItem) {
         {isKeyValue ? "kept value" : workflow_id || (kind === "call" ? "call" : "unnamed")}
       </span>{" "}
       {kind === "call" ? (
-        <a href={href(["decisions", id])}>{id}</a>
+        <a href={href(["approvals", id])}>{id}</a>
       ) : (
         <DataReference id={id} isKeyValue={isKeyValue} />
       )}

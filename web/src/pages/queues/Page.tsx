@@ -11,7 +11,15 @@ import { href } from "../../route"
 import { IfPermitted, usePermission } from "../../session"
 import { Blockers } from "./Blockers"
 
-export const page: Page = { place: 30, title: "Queues", key: "q", icon: Boxes, may: "cluster:read" }
+export const page: Page = {
+  place: 23,
+  section: "Operate",
+  title: "Queues",
+  keywords: "tasks workers concurrency rate limits",
+  key: "q",
+  icon: Boxes,
+  may: "cluster:read",
+}
 
 interface Queue {
   name: string

@@ -5,8 +5,10 @@ import { lazy, Suspense } from "react"
 import type { Page } from ".."
 
 export const page: Page = {
-  place: 22,
+  place: 14,
+  section: "Build",
   title: "Templates",
+  keywords: "examples gallery",
   key: "t",
   icon: LayoutTemplate,
   may: "workflows:read",

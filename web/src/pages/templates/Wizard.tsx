@@ -272,7 +272,7 @@ const Registered = ({ id, isScheduled, problem }: Registration) => (
         {id} is registered.
       </span>{" "}
       {isScheduled &&
-        (problem ? "Its schedule is not set up:" : <a href={href(["schedules", id])}>Its schedule</a>)}
+        (problem ? "Its schedule is not set up:" : <a href={href(["triggers", id])}>Its schedule</a>)}
       {isScheduled && !problem && " starts it."}
     </p>
     <ProblemNote problem={problem} />

@@ -21,7 +21,15 @@ import { StartDialog } from "../../components/StartDialog"
 import { WorkflowPage } from "./Workflow"
 import "./page.css"
 
-export const page: Page = { place: 20, title: "Workflows", key: "w", icon: Flow, may: "workflows:read" }
+export const page: Page = {
+  place: 10,
+  section: "Build",
+  title: "Workflows",
+  keywords: "definitions versions releases canary",
+  key: "w",
+  icon: Flow,
+  may: "workflows:read",
+}
 
 export default ({ id }: { id?: string }) => (id ? <WorkflowPage key={id} id={id} /> : <WorkflowsPage />)
 

@@ -24,10 +24,10 @@ const ENGINE_NAMES: Record<string, string> = {
   airflow: "Airflow",
 }
 const PAGE_BY_KIND: Record<string, string> = {
-  package: "packages",
+  package: "integrations",
   connection: "connections",
-  schedule: "schedules",
-  trigger: "schedules",
+  schedule: "triggers",
+  trigger: "triggers",
 }
 const VERDICTS: [Construct["verdict"], look: string, words: string][] = [
   ["not_carried_over", "is-failed", "not carried over"],

@@ -28,7 +28,8 @@ export function StepPackageVersion({ name, version }: { name: string; version: s
   const { pinnedVersion, all: [newest] = [], take } = usePackageVersions()(name)
   return (
     <p className="hint">
-      <b>Package:</b> <a href={href(["packages", name], { version })}>{name}</a> {pinnedVersion || version}{" "}
+      <b>Package:</b> <a href={href(["integrations", name], { version })}>{name}</a>{" "}
+      {pinnedVersion || version}{" "}
       {pinnedVersion && newest && pinnedVersion !== newest && (
         <button className="link" title="For all of its steps in this workflow" onClick={() => take(newest)}>
           Use {newest}

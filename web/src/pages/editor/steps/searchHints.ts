@@ -17,9 +17,9 @@ const hint = (words: string, how: string, link?: SearchHint["link"]): SearchHint
   link,
 })
 
-const NEW_SCHEDULE = { title: "New schedule", target: href(["schedules"], { new: "1" }) }
+const NEW_SCHEDULE = { title: "New schedule", target: href(["triggers"], { new: "1" }) }
 
-const PACKAGES = { title: "Packages", target: href(["packages"]) }
+const PACKAGES = { title: "Packages", target: href(["integrations"]) }
 
 const HINTS = [
   hint(

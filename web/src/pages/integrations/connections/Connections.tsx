@@ -69,7 +69,7 @@ function Connections() {
           ) : (
             <>
               A connection has the address and the login of a service, for all steps that name it. Databases,
-              queues and mail come with <a href={href(["packages"])}>packages</a>.
+              queues and mail come with <a href={href(["integrations"])}>packages</a>.
             </>
           )}
         </Empty>

@@ -4,7 +4,15 @@ import { Plug } from "lucide-react"
 import { lazy, Suspense } from "react"
 import type { Page } from "../.."
 
-export const page: Page = { place: 47, title: "Connections", key: "o", icon: Plug, may: "workflows:read" }
+export const page: Page = {
+  place: 16,
+  section: "Build",
+  title: "Connections",
+  keywords: "credentials databases accounts",
+  key: "o",
+  icon: Plug,
+  may: "workflows:read",
+}
 
 const Connections = lazy(() => import("./Connections"))
 

@@ -45,7 +45,7 @@ export function AddPackageDialog({ onClose }: { onClose: () => void }) {
       setProgress("The node tries the package…")
       const added = await post<Package>("/v1/packages", { wheels, name: name.trim() || undefined, partial })
       // unless the user has closed the dialog
-      if (document.getElementById(id)) go(["packages", added.name], { version: added.version })
+      if (document.getElementById(id)) go(["integrations", added.name], { version: added.version })
       return `The cluster has ${added.name} ${added.version}`
     } finally {
       setProgress("")

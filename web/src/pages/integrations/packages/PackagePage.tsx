@@ -50,7 +50,7 @@ export function PackagePage({ name }: { name: string }) {
   if (error?.status === 404)
     return (
       <Empty title={`There is no package ${name} ${requestedVersion ?? ""}`}>
-        <a href={href(["packages"])}>All packages</a>
+        <a href={href(["integrations"])}>All packages</a>
       </Empty>
     )
   if (!data) return <ProblemNote problem={error} />
@@ -59,7 +59,7 @@ export function PackagePage({ name }: { name: string }) {
     <div className="page sheet">
       <header className="top">
         <div>
-          <a className="crumb" href={href(["packages"])}>
+          <a className="crumb" href={href(["integrations"])}>
             Packages
           </a>
           <h1>{data.name}</h1>
@@ -80,7 +80,7 @@ export function PackagePage({ name }: { name: string }) {
                 {one}
               </b>
             ) : (
-              <a key={one} href={href(["packages", data.name], { version: one })}>
+              <a key={one} href={href(["integrations", data.name], { version: one })}>
                 {one}
               </a>
             ),
@@ -131,7 +131,7 @@ export function PackagePage({ name }: { name: string }) {
         all={described.triggers}
         action={(trigger) => (
           <IfPermitted may="workflows:write">
-            <a className="button" href={href(["schedules"], { new: "1", trigger })}>
+            <a className="button" href={href(["triggers"], { new: "1", trigger })}>
               New schedule
             </a>
           </IfPermitted>
@@ -164,7 +164,7 @@ function RemoveDialog({ of, onClose }: { of: PackageDetails; onClose: () => void
   const path = apiPath("packages", of.pin) + (dropsVersions ? "?drop_versions=1" : "")
   return (
     <Dialog title={`Remove ${of.name} ${of.version}`} onClose={onClose}>
-      <Form work={() => send("DELETE", path).then(() => "Removed")} onDone={() => go(["packages"])}>
+      <Form work={() => send("DELETE", path).then(() => "Removed")} onDone={() => go(["integrations"])}>
         <p>
           {of.needed_total
             ? "It stays while these need it. Remove them, or give them another version:"

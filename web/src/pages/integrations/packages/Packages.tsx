@@ -48,7 +48,7 @@ function Packages() {
       {packages && !rows.length ? (
         <Empty title={text ? "No package fits" : "No packages yet"}>
           {text ? (
-            <a href={href(["packages"])}>Show all packages</a>
+            <a href={href(["integrations"])}>Show all packages</a>
           ) : (
             <>
               <p>A package brings the steps and triggers for a database, a queue, files or mail.</p>
@@ -66,7 +66,7 @@ function Packages() {
           className="packages"
           rows={rows}
           id={idOf}
-          onOpen={(row) => go(["packages", row.name], queryOf(row))}
+          onOpen={(row) => go(["integrations", row.name], queryOf(row))}
           head={["Package", "Version", "For", "Has", "Nodes"].map((title) => (
             <span key={title} role="columnheader">
               {title}
@@ -77,7 +77,7 @@ function Packages() {
               <span role="gridcell">
                 <a
                   className={row.newest ? "strong" : "quiet"}
-                  href={href(["packages", row.name], queryOf(row))}
+                  href={href(["integrations", row.name], queryOf(row))}
                 >
                   {row.name}
                 </a>

@@ -4,7 +4,17 @@ import { Package as PackageIcon } from "lucide-react"
 import { lazy, Suspense } from "react"
 import type { Page } from "../.."
 
-export const page: Page = { place: 48, title: "Packages", key: "b", icon: PackageIcon, may: "workflows:read" }
+export const page: Page = {
+  place: 15,
+  section: "Build",
+  route: "integrations",
+  formerRoute: "packages",
+  title: "Integrations",
+  keywords: "packages plugins install apps",
+  key: "b",
+  icon: PackageIcon,
+  may: "workflows:read",
+}
 
 const Packages = lazy(() => import("./Packages"))
 

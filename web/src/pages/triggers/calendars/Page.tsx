@@ -16,7 +16,12 @@ import { dayWithYear, dayOf, plusDays } from "../schedules/dates"
 import { type Closure, parseClosures, upcomingClosures, formatClosure } from "./closures"
 import "./page.css"
 
-export const page: Page = { place: 26, title: "Calendars", may: "executions:read" }
+export const page: Page = {
+  place: 13,
+  title: "Calendars",
+  keywords: "holidays business days",
+  may: "executions:read",
+}
 
 interface Calendar {
   name: string
@@ -95,7 +100,7 @@ function Calendars({ id, shown, error, reload }: CalendarsProps) {
     <div className="page">
       <header className="top">
         <div>
-          <a className="crumb" href={href(["schedules"])}>
+          <a className="crumb" href={href(["triggers"])}>
             Schedules
           </a>
           {id && (
@@ -229,7 +234,7 @@ function CalendarCard({ calendar, isOne, onEdit, onDelete }: CardProps) {
           <>
             <span className="hint">For</span>
             {schedules.map((one) => (
-              <a key={one} href={href(["schedules", one])}>
+              <a key={one} href={href(["triggers", one])}>
                 {one}
               </a>
             ))}

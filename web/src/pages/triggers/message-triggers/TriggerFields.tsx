@@ -75,7 +75,7 @@ export function TriggerFields({ when, saved, onWhen, problemAt }: TriggerFieldsP
       <ProblemNote problem={error ?? details.error} />
       {packages && !types.length && (
         <p className="hint">
-          Triggers for queues, tables and mail come with <a href={href(["packages"])}>packages</a>; the
+          Triggers for queues, tables and mail come with <a href={href(["integrations"])}>packages</a>; the
           cluster has none yet.
         </p>
       )}

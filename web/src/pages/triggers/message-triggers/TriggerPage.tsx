@@ -90,7 +90,7 @@ export function TriggerPage({ schedule, trigger, reload }: TriggerPageProps) {
           </Fact>
         )}
         <Fact name="Package">
-          <a href={href(["packages", packageName], { version })}>
+          <a href={href(["integrations", packageName], { version })}>
             {packageName} {version}
           </a>
         </Fact>

@@ -17,8 +17,12 @@ import { TRIGGER_STATUS_CLASSES, formatRate } from "../message-triggers/types"
 import "./page.css"
 
 export const page: Page = {
-  place: 25,
-  title: "Schedules",
+  place: 12,
+  section: "Build",
+  route: "triggers",
+  formerRoute: "schedules",
+  title: "Triggers",
+  keywords: "webhooks schedules cron events messages queue consumer",
   key: "s",
   icon: CalendarClock,
   may: "executions:read",
@@ -108,7 +112,7 @@ function Schedules() {
             Calendars
           </a>
           <IfPermitted may="workflows:write">
-            <a className="button primary" href={href(["schedules"], { new: "1" })}>
+            <a className="button primary" href={href(["triggers"], { new: "1" })}>
               <Plus size={14} aria-hidden="true" /> New
             </a>
           </IfPermitted>
@@ -142,10 +146,10 @@ function Schedules() {
       {!rows.length && !isLoading && !(isFiltered && hasMore) && !error ? (
         <Empty title={isFiltered ? "No schedule fits" : "Nothing runs on a schedule yet"}>
           {isFiltered ? (
-            <a href={href(["schedules"])}>Show all schedules</a>
+            <a href={href(["triggers"])}>Show all schedules</a>
           ) : (
             <IfPermitted may="workflows:write">
-              <a href={href(["schedules"], { new: "1" })}>Make one</a>: it starts a workflow each night, every
+              <a href={href(["triggers"], { new: "1" })}>Make one</a>: it starts a workflow each night, every
               two weeks, at listed times, or for each message.
             </IfPermitted>
           )}
@@ -156,7 +160,7 @@ function Schedules() {
           className="schedules"
           rows={rows}
           id={idOf}
-          onOpen={({ name }) => go(["schedules", name])}
+          onOpen={({ name }) => go(["triggers", name])}
           onView={isFiltered ? viewAll : onView}
           head={
             <>
@@ -175,7 +179,7 @@ function Schedules() {
             return (
               <>
                 <span role="gridcell">
-                  <a className="strong" href={href(["schedules", name])}>
+                  <a className="strong" href={href(["triggers", name])}>
                     {name}
                   </a>
                 </span>

@@ -45,7 +45,7 @@ export default function ScheduleForm({ name }: { name: string | undefined }) {
   if (name && !data)
     return error?.status === 404 ? (
       <Empty title={`There is no schedule ${name}`}>
-        <a href={href(["schedules"])}>All schedules</a>
+        <a href={href(["triggers"])}>All schedules</a>
       </Empty>
     ) : (
       <ProblemNote problem={error} />
@@ -94,7 +94,7 @@ function Content({ latest, isGone }: { latest: Schedule | undefined; isGone: boo
       const path = `${apiPath("schedules", name)}?if_revision=${isGone ? 0 : (base?.revision ?? 0)}`
       const saved = await send<Schedule>("PUT", positions ? `${path}&positions=${positions}` : path, sent)
       discardDraft(draft)
-      go(["schedules", saved.name])
+      go(["triggers", saved.name])
       return "Saved"
     } catch (error) {
       const problem = error as Problem
@@ -136,11 +136,11 @@ function Content({ latest, isGone }: { latest: Schedule | undefined; isGone: boo
     <div className="page">
       <header className="top">
         <div>
-          <a className="crumb" href={href(["schedules"])}>
+          <a className="crumb" href={href(["triggers"])}>
             Schedules
           </a>
           {base && (
-            <a className="crumb" href={href(["schedules", base.name])}>
+            <a className="crumb" href={href(["triggers", base.name])}>
               {base.name}
             </a>
           )}
@@ -321,7 +321,7 @@ function Content({ latest, isGone }: { latest: Schedule | undefined; isGone: boo
               </div>
             )}
             <footer>
-              <a className="button" href={href(["schedules", ...(base ? [base.name] : [])])}>
+              <a className="button" href={href(["triggers", ...(base ? [base.name] : [])])}>
                 Back
               </a>
               <button className="primary">{base ? "Save" : "Make it"}</button>

@@ -31,7 +31,7 @@ export function ScheduleHeader({ schedule, reload, before, children }: ScheduleH
     <>
       <header className="top">
         <div>
-          <a className="crumb" href={href(["schedules"])}>
+          <a className="crumb" href={href(["triggers"])}>
             Schedules
           </a>
           <h1>{name}</h1>
@@ -42,7 +42,7 @@ export function ScheduleHeader({ schedule, reload, before, children }: ScheduleH
             <button className="quiet" aria-label="Delete this schedule" onClick={() => setDialog("delete")}>
               <Trash2 size={14} aria-hidden="true" />
             </button>
-            <a className="button" href={href(["schedules", name], { edit: "1" })}>
+            <a className="button" href={href(["triggers", name], { edit: "1" })}>
               <Pencil size={13} aria-hidden="true" /> Edit
             </a>
           </IfPermitted>
@@ -63,7 +63,7 @@ export function ScheduleHeader({ schedule, reload, before, children }: ScheduleH
       {dialog === "delete" && (
         <Dialog title={`Delete ${name}`} onClose={close}>
           <Form
-            onDone={() => go(["schedules"])}
+            onDone={() => go(["triggers"])}
             work={async () => {
               await send("DELETE", apiPath("schedules", name))
               return "Deleted"

@@ -29,7 +29,7 @@ export default function SchedulePage({ name }: { name: string }) {
   if (error?.status === 404)
     return (
       <Empty title={`There is no schedule ${name}`}>
-        <a href={href(["schedules"])}>All schedules</a>
+        <a href={href(["triggers"])}>All schedules</a>
       </Empty>
     )
   if (!schedule) return <ProblemNote problem={error} />

@@ -91,7 +91,7 @@ export function ScheduleSummary({
         {!!definition.after?.length && (
           <Fact name="After">
             {definition.after.map((other) => (
-              <a key={other} href={href(["schedules", other])}>
+              <a key={other} href={href(["triggers", other])}>
                 {other}
               </a>
             ))}
