@@ -8,8 +8,15 @@ if TYPE_CHECKING:
     from playwright.sync_api import Page
 
 
-def log_in(page: Page, link: str) -> None:
-    """Open the link, confirm the login, and wait until the confirmation has closed."""
+def log_in(page: Page, link: str, route: str | None = "executions") -> None:
+    """Open the link, confirm the login, and wait until the confirmation has closed.
+
+    The login ends on `route`. With `None`, it ends where the console leads the user, which is the home page.
+    """
     page.goto(link)
+    confirmation = page.get_by_role("heading", name="Log in with this link?")
+    confirmation.wait_for()
+    if route:
+        page.evaluate("(route) => location.replace(`#/${route}`)", route)
     page.get_by_role("button", name="Continue", exact=True).click()
-    page.get_by_role("heading", name="Log in with this link?").wait_for(state="detached")
+    confirmation.wait_for(state="detached")
