@@ -30,7 +30,7 @@ def test_a_token_is_shown_once_works_for_login_and_can_be_revoked(
     page.goto("/#/access")
     page.get_by_role("button", name="New token…").click()
     page.get_by_label("Name").fill("<i>ci</i>")
-    page.get_by_role("button", name="Make it").click()
+    page.get_by_role("button", name="Create token").click()
     text = page.get_by_role("dialog").locator(".command").inner_text()
     page.get_by_role("button", name="Close").click()
     row = page.locator(".tokens .extent .row", has_text="<i>ci</i>")
@@ -40,22 +40,36 @@ def test_a_token_is_shown_once_works_for_login_and_can_be_revoked(
     log_in(stranger, f"/#/login?token={text}")
     expect(stranger.get_by_role("heading", name="Executions")).to_be_visible()
     row.get_by_role("button", name="Revoke").click()
-    page.get_by_role("button", name="Revoke it").click()
+    page.get_by_role("button", name="Revoke token").click()
     expect(row).to_have_count(0)
     expect(stranger.get_by_label("API token")).to_be_visible()
+
+
+def test_a_link_opens_the_token_dialog_only_for_those_who_manage_access(people: TenantUsers) -> None:
+    ann, fay = people.page("ann"), people.page("fay")
+    dialog = ann.get_by_role("dialog", name="Create API token")
+    for _ in range(2):  # the second time, the page is already open
+        ann.goto("/#/access?new=token")
+        dialog.get_by_role("button", name="Close").click()
+        ann.wait_for_url("**/#/access")
+        expect(dialog).to_have_count(0)
+
+    fay.goto("/#/access?new=token")
+    expect(fay.get_by_role("button", name="Request a role…")).to_be_visible()
+    expect(fay.get_by_role("dialog")).to_have_count(0)
 
 
 def test_a_user_requests_a_temporary_role_gets_it_and_loses_it(people: TenantUsers) -> None:
     fay, ann = people.page("fay"), people.page("ann")
     fay.goto("/#/access")
     expect(fay.get_by_role("tab")).to_have_count(0)
-    fay.get_by_role("button", name="Ask for a role…").click()
-    fay.get_by_label("Why").fill("the big day")
-    fay.get_by_role("button", name="Ask", exact=True).last.click()
+    fay.get_by_role("button", name="Request a role…").click()
+    fay.get_by_label("Reason").fill("the big day")
+    fay.get_by_role("button", name="Send request").click()
     fay.get_by_role("link", name="Request rq-").click()
     expect(fay.locator("header.top .status")).to_have_text("waiting")
     request = fay.url.rpartition("/")[2]
-    ann.goto(f"/#/decisions/{request}")
+    ann.goto(f"/#/approvals/{request}")
     expect(ann.get_by_role("region", name="body")).to_contain_text("the big day")
     ann.get_by_role("button", name="Agree…").click()
     ann.get_by_role("button", name="Agree", exact=True).click()
@@ -65,25 +79,25 @@ def test_a_user_requests_a_temporary_role_gets_it_and_loses_it(people: TenantUse
     row = ann.locator(".grants .extent .row")
     expect(row).to_contain_text("the big day")
     fay.goto("/#/access?permission=executions:start")
-    answer = fay.get_by_label("Answer")
-    expect(answer).to_contain_text("Yes")
+    answer = fay.get_by_label("Result")
+    expect(answer).to_contain_text("Allowed")
     expect(answer).to_contain_text("the big day")
-    row.get_by_role("button", name="End the role").click()
+    row.get_by_role("button", name="Revoke the grant").click()
     expect(row).to_have_count(0)
-    expect(answer).to_contain_text("No")
+    expect(answer).to_contain_text("Denied")
 
 
 def test_policy_errors_are_shown_beside_the_text_with_line_numbers(people: TenantUsers) -> None:
     page = people.page("ann")
     page.goto("/#/access?tab=rules")
-    field = page.get_by_label("Rules in Cedar")
+    field = page.get_by_label("Cedar rules")
     expect(field).to_have_value(RULES)
     wrong = 'permit (principal, action == Action::"fly", resource);'
     field.fill(f"{RULES}\n{wrong}\n")
     page.get_by_role("button", name="Save").click()
     problems = page.get_by_label("Problems")
     expect(problems).to_contain_text("fly")
-    problems.get_by_role("button", name="line 8").first.click()
+    problems.get_by_role("button", name="Line 8").first.click()
     chosen = "(field) => field.value.slice(field.selectionStart, field.selectionEnd)"
     assert field.evaluate(chosen) == wrong
 
@@ -92,28 +106,28 @@ def test_policy_errors_are_shown_beside_the_text_with_line_numbers(people: Tenan
     expect(field).to_have_value(f"{RULES}\n{wrong}\n")  # the text survives navigation
     field.fill(f'{RULES}\n@id("start") forbid (principal, action == Action::"executions:start", resource);\n')
     people.client.start(workflow_id="payout")
-    page.get_by_role("button", name="Try them").click()
-    tried = page.get_by_label("What these rules would have changed")
-    expect(tried.get_by_role("row", name="start execution")).to_contain_text("permittedrefused")
+    page.get_by_role("button", name="Test against the last 30 days").click()
+    tried = page.get_by_label("Impact on API calls")
+    expect(tried.get_by_role("row", name="start execution")).to_contain_text("alloweddenied")
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_text("Saved: 3 rules")).to_be_visible()
 
     field.fill("// mine")
     people.client.access.put_rules(f"{RULES}// theirs")
-    expect(page.get_by_text("Somebody else has changed the rules since you began")).to_be_visible()
+    expect(page.get_by_text("Someone else changed the rules while you were editing")).to_be_visible()
     expect(page.get_by_role("button", name="Save")).to_be_disabled()
-    page.get_by_role("button", name="begin from theirs").click()
+    page.get_by_role("button", name="load the latest version").click()
     expect(field).to_have_value(f"{RULES}// theirs")
 
 
 def test_a_permission_check_names_the_deciding_policy(people: TenantUsers) -> None:
     page = people.page("ann")
     page.goto("/#/access?tab=question")
-    page.get_by_label("May", exact=True).fill("art")
-    page.get_by_label("to this workflow").fill("payout")
-    page.get_by_role("button", name="Ask", exact=True).click()
-    answer = page.get_by_label("Answer")
-    expect(answer).to_contain_text("Once others have agreed: 1 of role:viewer, as rule payouts says.")
+    page.get_by_label("User or token").fill("art")
+    page.get_by_label("Workflow", exact=True).fill("payout")
+    page.get_by_role("button", name="Check", exact=True).click()
+    answer = page.get_by_label("Result")
+    expect(answer).to_contain_text("Requires approval from 1 of role:viewer (rule payouts).")
     page.reload()
     expect(answer).to_contain_text("rule payouts")  # the URL holds the query
 

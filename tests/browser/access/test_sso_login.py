@@ -185,7 +185,7 @@ def test_who_needs_a_fresh_login_keeps_the_old_one_and_what_they_have_typed(
     guest.go_back()
     note.get_by_role("button", name="Log in afresh").click()
     enter_credentials(guest, "ada")  # the issuer prompts again despite her session
-    expect(guest.get_by_text("Nobody has a role for a time")).to_be_visible()
+    expect(guest.get_by_text("No temporary grants")).to_be_visible()
     assert guest.url == f"{company[0].address}/#/access?tab=roles"
 
     expect(note).to_be_visible()
@@ -193,14 +193,14 @@ def test_who_needs_a_fresh_login_keeps_the_old_one_and_what_they_have_typed(
     guest.get_by_role("button", name="New token…").click()
     form = guest.get_by_role("dialog")
     form.get_by_label("Name").fill("typed before")
-    form.get_by_role("button", name="Make it").click()
+    form.get_by_role("button", name="Create token").click()
     with guest.expect_popup() as opened:
         form.get_by_role("button", name="Log in afresh").click()
     with opened.value.expect_event("close"):
         enter_credentials(opened.value, "ada")
     expect(form).to_contain_text("You are logged in afresh")
-    form.get_by_role("button", name="Make it").click()
-    expect(form).to_contain_text("This is the token of typed before")
+    form.get_by_role("button", name="Create token").click()
+    expect(form).to_contain_text("Copy the token for typed before")
     assert not [url for url in asked if url.endswith(":renew")]
 
 
@@ -220,7 +220,7 @@ def test_an_approved_token_is_created_when_its_form_is_submitted_again(
         form = guest.get_by_role("dialog")
         form.get_by_label("Name").fill("deploy")
         form.get_by_label("Role").select_option("author")
-        form.get_by_role("button", name="Make it").click()
+        form.get_by_role("button", name="Create token").click()
         expect(form).to_contain_text("Then send the same again, within a day")
         expect(form.get_by_label("Name")).to_have_value("deploy")
         form.get_by_role("link", name="Request rq-").click()
@@ -233,6 +233,6 @@ def test_an_approved_token_is_created_when_its_form_is_submitted_again(
         expect(guest.get_by_role("navigation", name="Pages").locator(".waiting")).to_have_text("1 for you")
         guest.get_by_role("link", name="Send it again…").click()
         expect(form.get_by_label("Role")).to_have_value("author")
-        form.get_by_role("button", name="Make it").click()
-        expect(form).to_contain_text("This is the token of deploy")
+        form.get_by_role("button", name="Create token").click()
+        expect(form).to_contain_text("Copy the token for deploy")
         expect(ann.locator("header.top .status")).to_have_text("done")

@@ -108,13 +108,13 @@ def test_a_workflows_time_paths_and_slowdown_causes_are_reachable_by_keyboard(vi
     keys.pick("Workflow", "o")
     expect(fact(page, "Executions")).to_have_text("64")
     expect(fact(page, "Failed")).to_have_text("4")
-    expect(rows(page, "Kinds of time")).to_have_count(5)
-    expect(rows(page, "Steps").filter(has_text="pack")).to_contain_text("waiting outside")
+    expect(rows(page, "Time by category")).to_have_count(5)
+    expect(rows(page, "Steps").filter(has_text="pack")).to_contain_text("waiting for a timer or signal")
     expect(rows(page, "Slowest executions").get_by_role("link")).to_have_count(10)
-    expect(page.get_by_text(re.compile("^Complete until .* UTC"))).to_be_visible()
+    expect(page.get_by_text(re.compile("^Data complete up to .* UTC"))).to_be_visible()
     check_page(page)
 
-    keys.enter(page.get_by_role("tab", name="Time"))
+    keys.enter(page.get_by_role("tab", name="Duration"))
     page.keyboard.press("ArrowRight")
     edges, steps = page.locator(".react-flow__edge"), page.locator(".step")
     expect(edges).to_have_text(["60", "16", "44", "16", "", "16", "60", "60"])
@@ -136,7 +136,7 @@ def test_a_workflows_time_paths_and_slowdown_causes_are_reachable_by_keyboard(vi
     expect(page.get_by_role("option", name="Two versions")).to_be_attached()
     keys.pick("Compare", "Two v")
     expect(page.get_by_role("heading", name="Version 2 of order is slower")).to_be_visible()
-    expect(page.get_by_role("list", name="Where it comes from")).to_contain_text("pack: an attempt takes")
+    expect(page.get_by_role("list", name="Causes")).to_contain_text("pack: an attempt takes")
     expect(rows(page, "Executions compared").last).to_contain_text("no significant difference")
     assert "versions=1%2C2" in page.url
     check_page(page)
@@ -151,11 +151,11 @@ def test_an_imported_log_is_shown_as_a_graph_and_its_anomaly_links_to_its_hour(v
     expect(card).to_contain_text(f"{HOSTILE} was slower from 2024-03-25 09:00 to 2024-03-25 10:00 UTC")
     expect(card).to_contain_text("was 10 s, compared with 2 s")
     check_page(page)
-    card.get_by_role("link", name="Where the time went").click()
+    card.get_by_role("link", name="View duration breakdown").click()
     expect(fact(page, "Executions")).to_have_text("60")
     expect(page.get_by_label("Since (UTC)")).to_have_value("2024-03-25T09:00")
     page.goto("/#/analytics?tab=anomalies")
-    expect(page.get_by_text(re.compile("^Too .* to judge$"))).to_be_visible()
+    expect(page.get_by_text(re.compile("^Not enough .* to detect anomalies$"))).to_be_visible()
 
 
 def test_gaps_sampling_and_empty_periods_are_explained_and_a_period_can_be_exported(visit: Visit) -> None:
@@ -167,7 +167,7 @@ def test_gaps_sampling_and_empty_periods_are_explained_and_a_period_can_be_expor
 
     expect(page.get_by_text("No executions in this period")).to_be_visible()
     page.route("**/v1/analytics/time?*", with_gap)
-    page.get_by_role("button", name="Show all that time").click()
+    page.get_by_role("button", name="Show all executions").click()
     expect(page.get_by_text("08:00 to 2026-01-01 09:00 UTC may be missing: no room")).to_be_visible()
     expect(page.get_by_text("Sampled: 1 in 32")).to_be_visible()
     page.goto("/#/workflows/order")
@@ -217,7 +217,7 @@ def test_a_query_is_autocompleted_run_and_saved_by_keyboard_and_its_rows_are_exa
     expect(page.get_by_label("Saved query")).to_have_value("many")
     assert ended.client.analytics.query("many")["sql"] == text
     keys.press("Delete many")
-    keys.press("Delete it")
+    keys.press("Delete")
     expect(page.get_by_role("option", name="many")).to_have_count(0)
     keys.pick("Saved query", "by")
     expect(field).to_have_text(BY_STATUS)
@@ -227,7 +227,7 @@ def test_panels_load_two_at_a_time_and_each_shows_its_own_error(visit: Visit) ->
     page, held = visit("tab=goals"), []
     page.route("**/v1/analytics/sql", lambda route: held.append(route))
     page.get_by_role("tab", name="Dashboards").click()
-    expect(page.get_by_text("The tables are being asked…")).to_have_count(len(PANELS))
+    expect(page.get_by_text("Loading…")).to_have_count(len(PANELS))
     page.evaluate("fetch('/v1/login').then(() => {})")  # ensures that earlier requests have arrived
     assert len(held) == 2
     page.unroute("**/v1/analytics/sql")
@@ -250,43 +250,43 @@ def test_a_dashboard_and_an_slo_are_created_edited_and_deleted_by_keyboard(
     keys = Keys(page)
     keys.press("New dashboard")
     keys.write("Name", "own")
-    keys.write("Heading", "Twice")
+    keys.write("Panel title", "Twice")
     keys.write("SQL", "select nothing")
     page.keyboard.press("Control+Enter")
     expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("Panel 1: ")
     keys.write("SQL", "select 2 * $n as d")
     page.keyboard.press("Control+Enter")
-    expect(page.get_by_text("It needs a value for $n")).to_be_visible()
+    expect(page.get_by_text("Enter a value for $n")).to_be_visible()
     keys.write("$n", "21")
     page.keyboard.press("Enter")
     expect(rows(page, "Rows of Twice")).to_have_text(["42"])
     keys.press("Edit")
-    keys.pick("Shown as", "n")
+    keys.pick("Chart type", "n")
     keys.press("Save")
     expect(fact(page, "d")).to_have_text("42")
     keys.press("Delete own")
-    keys.press("Delete it")
+    keys.press("Delete")
     expect(page.get_by_label("Dashboard", exact=True)).to_have_value("day")
 
     page.goto("/#/analytics?tab=goals&workflow=order")
     expect(page.get_by_role("article", name="order").locator(".status")).to_have_text("burning")
-    keys.press("New goal")
-    expect(page.get_by_text("There is a goal of this name")).to_be_visible()
-    for label, text in {"Share in %": "87.5", "Within": "10", "Name": "mild"}.items():
+    keys.press("New SLO")
+    expect(page.get_by_text("An SLO with this name already exists")).to_be_visible()
+    for label, text in {"Target (%)": "87.5", "Time limit": "10", "Name": "mild"}.items():
         keys.write(label, text)
     page.keyboard.press("Enter")
-    expect(page.get_by_text("With its unit")).to_be_visible()
-    keys.write("Within", "10m")
+    expect(page.get_by_text("Enter a duration with a unit")).to_be_visible()
+    keys.write("Time limit", "10m")
     page.keyboard.press("Enter")
     mild = page.get_by_role("article", name="mild")
-    expect(fact(mild, "Budget left")).to_have_text("50 %")
+    expect(fact(mild, "Error budget left")).to_have_text("50 %")
     check_page(page)
     keys.press("Edit mild")
-    keys.write("Over", "1w")
+    keys.write("Window", "1w")
     page.keyboard.press("Enter")
-    expect(mild).to_contain_text("87.5 % of order complete within 10m, over 7d")
+    expect(mild).to_contain_text("87.5 % of order executions complete within 10m, over 7d")
     keys.press("Delete mild")
-    keys.press("Delete it")
+    keys.press("Delete")
     expect(mild).to_have_count(0)
     assert [goal["name"] for goal in ended.client.analytics.goals()["items"]] == ["order"]
 
@@ -303,7 +303,7 @@ def test_a_viewer_sees_no_edit_controls_and_an_author_sees_that_approval_is_pend
 
     become("viewer")
     for query, seen in {
-        "goals": "Budget left",
+        "goals": "Error budget left",
         "dashboards": "completed",
         "sql&query=by-status": HOSTILE,
     }.items():
@@ -316,6 +316,6 @@ def test_a_viewer_sees_no_edit_controls_and_an_author_sees_that_approval_is_pend
     page.goto("/#/analytics?tab=goals")
     mouse = Mouse(page)
     mouse.press("Delete order")
-    mouse.press("Delete it")
+    mouse.press("Delete")
     expect(page.get_by_role("dialog")).to_contain_text("it waits for the agreement of 1 of role:viewer")
     assert ended.client.analytics.goal("order")

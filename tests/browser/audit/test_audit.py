@@ -113,7 +113,7 @@ def test_a_search_continues_through_empty_pages_and_adds_new_records_without_res
     page.route(re.compile(r"/v1/audit\?target="), slowly)
     page.goto("/#/audit?target=hay-0")
     expect(page.get_by_text("Searching older records: 0 found so far")).to_be_visible()
-    expect(page.get_by_text("No such record")).to_be_hidden()
+    expect(page.get_by_text("No matching records")).to_be_hidden()
     while not held:
         page.evaluate("0")
     slowly(held[0])
@@ -128,24 +128,24 @@ def test_times_are_in_the_viewers_time_zone(visit: Callable[..., Page]) -> None:
     clock = datetime.now(UTC) + timedelta(hours=5, minutes=30)
     before, after = (f"{clock + timedelta(minutes=each):%Y-%m-%dT%H:%M}" for each in (-30, 30))
     page.get_by_label("Until").fill(before)
-    expect(page.get_by_text("No such record")).to_be_visible()
+    expect(page.get_by_text("No matching records")).to_be_visible()
     page.get_by_label("Until").fill(after)
     page.get_by_label("Since").fill(before)
     page.reload()
     expect(page.get_by_label("Since")).to_have_value(before)
     expect(page.locator(".count")).to_have_text("1 record")
     page.get_by_label("Since").fill(after)
-    expect(page.get_by_text("No such record")).to_be_visible()
+    expect(page.get_by_text("No matching records")).to_be_visible()
 
 
 def test_a_tenant_admin_downloads_a_valid_proof_and_sees_no_other_tenants(
     visit: Callable[..., Page], audited: Audited, tmp_path: Path
 ) -> None:
     page = visit("", audited.tenants_admin)
-    expect(page.get_by_text("Last outside time")).to_be_visible()
+    expect(page.get_by_text("Last trusted timestamp")).to_be_visible()
     page.get_by_role("gridcell", name="needle").click()
     with page.expect_download() as download:
-        page.get_by_role("button", name="Download the proof").click()
+        page.get_by_role("button", name="Download proof").click()
     download.value.save_as(file := tmp_path / download.value.suggested_filename)
     done = run_cli(
         "audit", "verify", str(file), "--ca", audited.ca, "--tsa-ca", str(audited.authority.ca_file)
@@ -156,11 +156,11 @@ def test_a_tenant_admin_downloads_a_valid_proof_and_sees_no_other_tenants(
 
     (other,), _ = audited.client.audit.list(target="unwanted")
     page.goto(f"/#/audit?tab=archive&record={other['number']}")
-    expect(page.get_by_text("There is none that you may see.")).to_be_visible()
+    expect(page.get_by_text("does not exist, or you do not have permission")).to_be_visible()
     page.keyboard.press("Escape")
-    expect(page.locator(".card h2")).to_have_text(["The log", "Outside time"])
+    expect(page.locator(".card h2")).to_have_text(["Audit log", "Trusted timestamps"])
     page.get_by_role("tab", name="Streams").click()
-    expect(page.get_by_text("No streams")).to_be_visible()
+    expect(page.get_by_text("No audit streams")).to_be_visible()
 
 
 def test_a_stream_shows_its_rejected_records_and_its_lag(
@@ -168,16 +168,16 @@ def test_a_stream_shows_its_rejected_records_and_its_lag(
 ) -> None:
     page = visit("tab=streams")
     card = page.get_by_role("article", name="siem")
-    card.get_by_text("The receiver has refused 1 record").click()
+    card.get_by_text("The receiver rejected 1 record").click()
     card.get_by_role("link", name="Record").click()
     expect(page.get_by_role("dialog")).to_contain_text("unwanted")
     page.keyboard.press("Escape")
     card.get_by_role("button", name="Pause").click()
     expect(card.locator(".status")).to_have_text("paused")
     audited.client.register_workflow(ONE_STEP, workflow_id="meanwhile")
-    expect(card).to_contain_text(re.compile(r"Behind[1-9]"))
+    expect(card).to_contain_text(re.compile(r"Backlog[1-9]"))
     card.get_by_role("button", name="Resume").click()
-    expect(card).to_contain_text("Behind0 records")
+    expect(card).to_contain_text("Backlog0 records")
 
 
 def test_an_exception_leads_to_its_record_and_the_download_is_signed(
@@ -187,7 +187,7 @@ def test_an_exception_leads_to_its_record_and_the_download_is_signed(
     now = datetime.now(UTC)
     page.get_by_label("First day").fill(f"{now - timedelta(days=1):%F}")
     page.get_by_label("Last day").fill(f"{now:%F}")
-    page.get_by_role("button", name="Make the report").click()
+    page.get_by_role("button", name="Generate report").click()
     exceptions = page.get_by_role("region", name="Exceptions: Access was granted with an individual login")
     exceptions.get_by_role("link", name="Record").first.click()
     expect(page.get_by_role("dialog")).to_contain_text("create api token")
@@ -195,7 +195,7 @@ def test_an_exception_leads_to_its_record_and_the_download_is_signed(
     violations = axe.Axe().run(page).response["violations"]
     assert [each["id"] for each in violations if each["impact"] in ("serious", "critical")] == []
     with page.expect_download() as download:
-        page.get_by_role("button", name="Download, signed").click()
+        page.get_by_role("button", name="Download signed report").click()
     with zipfile.ZipFile(download.value.path()) as packed:
         packed.extractall(tmp_path)
     done = run_cli("compliance", "verify", str(tmp_path), "--ca", audited.ca)
@@ -204,12 +204,38 @@ def test_an_exception_leads_to_its_record_and_the_download_is_signed(
 
 def test_an_unreachable_timestamp_authority_is_reported(visit: Callable[..., Page], audited: Audited) -> None:
     page = visit("tab=archive")
-    expect(page.get_by_role("article", name="Archive")).to_contain_text("Segments1Behind0 records")
+    expect(page.get_by_role("article", name="Archive")).to_contain_text("Segments1Backlog0 records")
     audited.authority.away = True
     audited.client.register_workflow(ONE_STEP, workflow_id="later")
     audited.client.audit.seal()
-    expect(page.get_by_role("article", name="Outside time")).to_contain_text("sent an incomplete response")
+    expect(page.get_by_role("article", name="Trusted timestamps")).to_contain_text(
+        "sent an incomplete response"
+    )
     expect(page.get_by_role("tab", name="Archive failed")).to_be_visible()
+
+
+def test_the_first_stream_is_created_from_the_empty_state(browser: Any, tmp_path: Path) -> None:
+    with (
+        http_receiver() as receiver,
+        node(tmp_path / "data", "--slots", "1") as one,
+        browser.new_context(base_url=one.address) as context,
+    ):
+        context.set_default_timeout(WAIT_MS)
+        page = context.new_page()
+        log_in(page, login(one.address))
+        page.get_by_role("link", name="Audit").click()
+        page.get_by_role("tab", name="Streams").click()
+        page.get_by_role("button", name="Create a stream").click()
+        page.get_by_label("Name").fill("lake")
+        page.get_by_label("Destination URL").fill("not a URL")
+        page.get_by_label("Format").select_option("ocsf")
+        page.get_by_role("button", name="Create stream").click()
+        expect(page.get_by_role("dialog").get_by_role("alert")).to_be_visible()
+        page.get_by_label("Destination URL").fill(f"http://127.0.0.1:{receiver.port}/")
+        page.get_by_role("button", name="Create stream").click()
+        card = page.get_by_role("article", name="lake")
+        expect(card).to_contain_text("OCSF format")
+        expect(card.locator(".status")).to_have_text("up")
 
 
 def test_deleted_records_are_reported_wherever_a_user_would_look_for_them(
@@ -227,9 +253,9 @@ def test_deleted_records_are_reported_wherever_a_user_would_look_for_them(
             log_in(page, login(one.address))
             page.get_by_role("heading", name="Executions").wait_for()
             for query, said in (
-                ("target=q0", r"Records 1 to \d+ are gone, and were not searched"),
-                ("record=1", "It is gone"),
-                ("tab=archive", r"Records 1 to \d+ are gone: no voter"),
+                ("target=q0", r"Records 1 to \d+ are no longer available and were not searched"),
+                ("record=1", "This record is no longer available"),
+                ("tab=archive", r"Records 1 to \d+ are no longer available on any voter"),
             ):
                 page.goto(f"/#/audit?{query}")
                 page.get_by_text(re.compile(said)).wait_for()

@@ -58,11 +58,17 @@ def served(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[N
 
 @pytest.fixture(scope="module")
 def admin(browser: Any, served: NodeProcess) -> Iterator[Page]:
-    """An admin's page. Setup checks the hint about the missing price list, and then sets one."""
+    """An admin's page. Setup sets a node price from the empty state, and then replaces the whole price list."""
     with visiting(browser, served, login(served.address)) as page:
         page.get_by_role("link", name="Cost").click()
-        expect(page.locator(".empty")).to_contain_text("thaiyyal-node cost prices set prices.toml")
+        expect(page.locator(".empty")).to_contain_text("No prices set")
         check_page(page)
+        mouse = Mouse(page)
+        mouse.press("Set prices")
+        mouse.write("Currency", "usd")
+        mouse.write("Price per node-hour", "0.20\n")
+        expect(fact(page, "Total")).to_contain_text("USD")
+        assert Decimal(served.request("GET", "/v1/cost/prices")["nodes"][0]["per_hour"]) == Decimal("0.2")
         served.request("PUT", "/v1/cost/prices", PRICES)
         page.get_by_role("button", name="Refresh").click()
         yield page
@@ -90,19 +96,19 @@ def test_rows_add_up_to_the_api_total_for_every_grouping(admin: Page) -> None:
     expect(page.locator(".chart svg > g")).to_have_count(7)
     expect(page.locator(".chart .cost-idle")).to_have_count(3)
     check_page(page)
-    page.get_by_label("With idle").uncheck()
+    page.get_by_label("Include idle capacity").uncheck()
     expect(page.locator(".chart .cost-idle")).to_have_count(0)
 
     for by, column in (("tenant", -2), ("day", -1), ("step", -2), ("execution", -2), ("tag", -2)):
-        mouse.pick("Sum by", by)
+        mouse.pick("Group by", by)
         if by == "tag":
-            mouse.write("Name of the tag", "team\n")
+            mouse.write("Tag name", "team\n")
         *lines, total = amounts(page, f"Cost by {by}", column=column)
         assert sum(lines) == total, by
         expect(fact(page, "Total")).to_have_text(f"{total} EUR")
     expect(page.get_by_role("rowheader", name="without this tag")).to_be_visible()
 
-    mouse.pick("Sum by", "workflow")
+    mouse.pick("Group by", "workflow")
     page.get_by_role("link", name="recommend").click()
     expect(rows(page, "Cost by step").first).to_contain_text("buy")
     expect(fact(page, "Idle")).to_have_count(0)
@@ -118,7 +124,7 @@ def test_a_budget_pauses_an_execution_and_resumes_it_when_raised(admin: Page, se
     page, mouse = admin, Mouse(admin)
     page.goto("/#/cost?tab=budgets&tenant=default")
     expect(page.locator(".empty")).to_contain_text("has no budgets")
-    mouse.press("New budget")
+    mouse.press("Create a budget")
     mouse.write("Workflow", "summarise")
     mouse.write("Amount", "1,000\n")
     expect(mouse.field("Amount")).to_have_accessible_description(re.compile("without commas"))
@@ -130,16 +136,16 @@ def test_a_budget_pauses_an_execution_and_resumes_it_when_raised(admin: Page, se
         held = client.start(workflow_id="summarise").id
     page.goto(f"/#/executions/{held}")
     page.get_by_role("link", name="See the budgets").click()
-    expect(fact(card, "Holds")).to_have_text("1 execution")
+    expect(fact(card, "Paused")).to_have_text("1 execution")
     check_page(page)
     mouse.press("Edit default:month:summarise")
     mouse.write("Amount", "123456789.123456789\n")
-    expect(card).to_contain_text("123,456,789.123456789 EUR a month")
+    expect(card).to_contain_text("123,456,789.123456789 EUR per month")
     expect(fact(card, "Used up")).to_have_text("not this month")
     with served.client() as client:
         assert client.wait(held, timeout_s=30).status == "completed"
     mouse.press("Delete default:month:summarise")
-    mouse.press("Delete it")
+    mouse.press("Delete")
     expect(card).to_have_count(0)
 
 
@@ -157,9 +163,9 @@ def test_a_tenant_user_sees_only_the_cost_and_forecast_of_that_tenant(
         [budget] = answered.value.json()["items"]
         expect(fact(page, "Used up")).to_have_text([budget["forecast"]["used_up_at"][:10]])
         expect(page.get_by_role("tabpanel").get_by_role("button")).to_have_count(0)
-        page.get_by_role("tab", name="Sizes").click()
-        expect(page.get_by_text("No advice yet")).to_be_visible()
-        expect(rows(page, "Sizes of steps").locator("summary")).to_have_text(["needs 97 more attempts"] * 2)
+        page.get_by_role("tab", name="Rightsizing").click()
+        expect(page.get_by_text("No recommendations yet")).to_be_visible()
+        expect(rows(page, "Step sizes").locator("summary")).to_have_text(["needs 97 more attempts"] * 2)
         expect(page.get_by_role("heading", name="Nodes")).to_have_count(0)
         check_page(page)
 
@@ -173,7 +179,7 @@ def test_an_unschedulable_step_links_to_the_capacity_of_the_nodes(admin: Page, s
     page.get_by_role("link", name="See the nodes").click()
     expect(fact(page, "gpu")).to_have_text("0 / 1")
     expect(fact(page, "Memory")).to_have_text(re.compile(r"^0 / \d+(\.\d\d?)? GiB$"))
-    expect(fact(page, "Limits")).to_have_text(re.compile("^(watched|held by the kernel)$"))
+    expect(fact(page, "Resource limits")).to_have_text(re.compile("^enforced by (polling|the kernel)$"))
     page.goto("/#/cost?tab=sizes")
     expect(page.get_by_role("heading", name="Nodes of class standard")).to_be_visible()
 
@@ -185,6 +191,6 @@ def test_an_oversized_step_shows_a_recommended_setting_to_paste(admin: Page, ser
     admin.goto("/#/cost?tab=sizes&workflow=thumbnail")
     card = admin.get_by_role("article", name="buy of thumbnail")
     expect(card.locator("pre")).to_have_text(step["line"])
-    expect(card).to_contain_text("It asks for 0.5 cpu, 1 GiB")
+    expect(card).to_contain_text("Currently requests 0.5 cpu, 1 GiB")
     expect(card.get_by_role("listitem")).to_have_count(len(step["why"]))
     check_page(admin)

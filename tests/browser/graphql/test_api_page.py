@@ -1,4 +1,4 @@
-"""Tests the API page under its Content Security Policy: the editor, examples, responses, and subscriptions."""
+"""Tests the GraphQL explorer under its Content Security Policy: the editor, examples, responses, and subscriptions."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def document(page: playwright.Page) -> playwright.Locator:
 
 
 def answer(page: playwright.Page) -> playwright.Locator:
-    return page.get_by_role("tabpanel", name="Answer")
+    return page.get_by_role("tabpanel", name="Response")
 
 
 def state(page: playwright.Page) -> playwright.Locator:
@@ -114,7 +114,7 @@ def violations(page: playwright.Page) -> list[Any]:
 def test_the_editor_knows_the_schema_and_does_not_trap_the_keyboard(page: playwright.Page) -> None:
     page.goto("/#/editor")  # also uses CodeMirror, and leaves its styles in the document
     page.locator(".react-flow").wait_for()
-    page.get_by_role("link", name="API", exact=True).click()
+    page.goto("/#/api")
     expect(page.locator(".cm-scroller")).to_have_css("display", "flex")
 
     write(page, f"{{ {SECRET} }}")
@@ -133,17 +133,17 @@ def test_the_editor_knows_the_schema_and_does_not_trap_the_keyboard(page: playwr
     assert not violations(page)
 
     page.get_by_role("tab", name="Schema").click()
-    page.get_by_label("Find a field").fill("dead letters")
-    press(page, "Write a query of deadLetters")
+    page.get_by_label("Search fields").fill("dead letters")
+    press(page, "Generate query for deadLetters")
     page.set_viewport_size({"width": 390, "height": 800})
     assert page.locator("main").evaluate("main => main.scrollWidth - main.clientWidth") <= 0
     assert not violations(page)
     press(page, "Run")
-    expect(state(page)).to_have_text("answered")
+    expect(state(page)).to_have_text("succeeded")
 
     page.get_by_role("link", name="Workflows").click()
-    page.get_by_role("link", name="API", exact=True).click()
-    press(page, "Back to what you wrote")
+    page.goto("/#/api")
+    press(page, "Restore your draft")
     expect(document(page)).to_contain_text(f"changesCursor {SECRET}")
 
 
@@ -159,7 +159,7 @@ def test_every_example_runs(page: playwright.Page) -> None:
             press(page, "Run")
         expect(answer(page).locator(".json, .note").first).to_be_visible()
         assert answer(page).locator(".note").all_inner_texts() == [], example.inner_text()
-        expect(state(page)).to_have_text(re.compile("^(answered|live|complete)$"))
+        expect(state(page)).to_have_text(re.compile("^(succeeded|live|complete)$"))
         expect(answer(page)).to_contain_text(re.compile(r"cost \d"))
 
 
@@ -183,13 +183,13 @@ def test_the_selected_operation_runs_and_a_start_with_a_lost_response_happens_on
     page.get_by_label("Operation").select_option("Start")
     page.route("**/v1/graphql", lose_the_answer, times=1)
     press(page, "Run")
-    expect(answer(page).get_by_role("alert")).to_contain_text("may have done it")
+    expect(answer(page).get_by_role("alert")).to_contain_text("may have been applied")
     press(page, "Run")
     expect(answer(page).locator(".json")).to_contain_text(MARKUP)
     assert started() == before + 1
     with page.expect_response("**/v1/graphql"):
         press(page, "Run")
-    expect(state(page)).to_have_text("answered")
+    expect(state(page)).to_have_text("succeeded")
     assert started() == before + 2
 
 
@@ -240,7 +240,7 @@ def test_a_token_can_be_made_for_documents_only(page: playwright.Page) -> None:
     press(page, "New token…")
     page.get_by_label("Name").fill("wallboard")
     page.get_by_label("Documents only").check()
-    press(page, "Make it")
+    press(page, "Create token")
     text = page.get_by_role("dialog").locator(".command").inner_text()
     press(page, "Close")
     expect(page.locator(".tokens .row", has_text="documents only")).to_contain_text(["wallboard"])

@@ -1,4 +1,4 @@
-"""Tests classified data in the console: masks, Show, the People page, and tags in graphs and in the editor."""
+"""Tests classified data in the console: masks, Show, the Privacy page, and tags in graphs and in the editor."""
 
 from __future__ import annotations
 
@@ -159,7 +159,7 @@ def test_show_also_unmasks_lists_the_waiting_banner_and_change_requests(page, ad
     waiting = till.start("held", inputs)["request"]
     unbound = Person(admin.node).post("/v1/access/tokens:recover")["text"]  # its calls need no approval
     admin.but(Authorization=f"Bearer {unbound}").send("PUT", "/v1/access/rules", {"text": ""})
-    page.goto(f"/#/decisions/{waiting}")
+    page.goto(f"/#/approvals/{waiting}")
     show(page)
     expect(page.get_by_role("region", name="body")).to_contain_text(IBAN)
 
@@ -167,34 +167,38 @@ def test_show_also_unmasks_lists_the_waiting_banner_and_change_requests(page, ad
 def test_a_data_subject_is_found_exported_put_under_legal_hold_and_erased(page, admin):
     bob = "xyzzy-bob@example.org"
     ended = admin.run("refund", {"email": bob, "iban": IBAN, "note": f"call {bob}"})
-    page.get_by_role("link", name="People").click()
-    page.get_by_label("Find a person").fill(bob)
-    press(page, "Find")
-    expect(page.get_by_role("region", name="Where it is")).to_contain_text(ended["id"][-10:])
-    page.get_by_text("Search unmarked places").click()
-    expect(page.get_by_role("region", name="Unmarked places")).to_contain_text("note")
+    page.get_by_role("link", name="Privacy").click()
+    page.get_by_label("Data subject").fill(bob)
+    press(page, "Search")
+    expect(page.get_by_role("region", name="Data locations")).to_contain_text(ended["id"][-10:])
+    page.get_by_text("Search unclassified data").click()
+    expect(page.get_by_role("region", name="Unclassified data")).to_contain_text("note")
     press(page, "Export…")
     page.get_by_label("Reason").fill("his letter")
     with zipfile.ZipFile(downloaded(page, "Export")) as archive:
         assert IBAN.encode() in archive.read("data.json")
-    page.get_by_text("Who has read it").click()
-    expect(page.get_by_role("region", name="Who has read it")).to_contain_text("his letter")
+    page.get_by_text("Access history").click()
+    expect(page.get_by_role("region", name="Access history")).to_contain_text("his letter")
 
-    press(page, "Hold…")
-    page.get_by_label("Name of the hold").fill("case-17")
-    page.get_by_label("Why").fill("court")
-    press(page, "Hold it")
+    press(page, "Place legal hold…")
+    page.get_by_label("Name", exact=True).fill("case-17")
+    page.get_by_label("Reason").fill("court")
+    press(page, "Create hold")
     press(page, "Erase…")
-    expect(page.get_by_role("dialog")).to_contain_text(re.compile(r"in 1 execution.*Held by case-17"))
-    page.get_by_label("Why").fill("request of 3 March")
-    page.get_by_label("At once").check()
-    press(page, "Erase for good")
-    page.get_by_role("link", name="See the holds").click()
-    press(page, "End the hold case-17")
-    press(page, "End it")
-    page.get_by_text("Nothing is held").wait_for()
+    expect(page.get_by_role("dialog")).to_contain_text(
+        re.compile(r"in 1 execution.*Under legal hold \(case-17\)")
+    )
+    page.get_by_label("Reason").fill("request of 3 March")
+    page.get_by_label("Erase immediately").check()
+    press(page, "Erase permanently")
+    page.get_by_role("link", name="View legal holds").click()
+    press(page, "Release legal hold case-17")
+    press(page, "Release hold")
+    page.get_by_text("No legal holds").wait_for()
     page.go_back()
-    assert json.loads(downloaded(page, "Signed receipt").read_text())["receipt"]["erased"]["executions"] == 1
+    assert (
+        json.loads(downloaded(page, "Download receipt").read_text())["receipt"]["erased"]["executions"] == 1
+    )
     page.goto(f"/#/executions/{ended['id']}?step=pay")
     expect(page.get_by_role("region", name="output").locator(".mask")).to_contain_text("payment, erased")
     expect(page.get_by_role("button", name="Show…")).to_have_count(0)
@@ -205,10 +209,10 @@ def test_a_permission_check_works_for_a_data_class(page, admin):
     rule = '@id("bills") permit (principal, action == Action::"data:read", resource == Class::"payment");'
     admin.send("PUT", "/v1/access/rules", {"text": rule})
     page.goto("/#/access?tab=question&who=billing&permission=data:read&class=health")
-    expect(page.get_by_role("status", name="Answer")).to_contain_text("no rule permits it")
-    page.get_by_label("to this class").fill("payment")
-    press(page, "Ask")
-    expect(page.get_by_role("status", name="Answer")).to_contain_text("Permitted by rule bills")
+    expect(page.get_by_role("status", name="Result")).to_contain_text("nor any rule allows this action")
+    page.get_by_label("Data class").fill("payment")
+    press(page, "Check")
+    expect(page.get_by_role("status", name="Result")).to_contain_text("Allowed by rule bills")
 
 
 def test_the_editor_stores_classification_tags_but_no_values_and_graphs_show_the_tags(page, admin):
@@ -259,7 +263,7 @@ def test_show_on_the_api_page_reruns_the_query_and_hide_masks_its_values(page, a
     page.keyboard.press("Control+a")
     page.keyboard.insert_text(f'{{ execution(id: "{started["id"]}") {{ inputs }} }}')
     press(page, "Run")
-    answer = page.get_by_role("region", name="the answer")
+    answer = page.get_by_role("region", name="the response")
     expect(answer).to_contain_text("[payment]")
     assert reads_of(admin, started) == []
     show(page)

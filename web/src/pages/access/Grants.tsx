@@ -22,11 +22,11 @@ const NONE: Grant[] = []
  * require.
  */
 const describeScope = ({ rules, workflows }: Grant) =>
-  (rules?.length ? rules.map((rule) => `rule ${rule}`) : workflows).join(", ") || "everything"
+  (rules?.length ? rules.map((rule) => `rule ${rule}`) : workflows).join(", ") || "all workflows"
 
 const idOf = ({ id }: Grant) => id
 
-export function Grants() {
+export function Grants({ onCreate }: { onCreate: () => void }) {
   const { data, error, reload } = useQuery<{ grants: Grant[] }>("/v1/access/grants")
   const now = useNow(10_000)
   const grants = data?.grants ?? NONE
@@ -34,8 +34,9 @@ export function Grants() {
     return (
       <>
         <ProblemNote problem={error} />
-        <Empty title="Nobody has a role for a time">
-          Give one to somebody who needs to do more today than on other days: it ends by itself.
+        <Empty title="No temporary grants">
+          <p>A temporary grant gives someone an extra role, and expires automatically.</p>
+          <button onClick={onCreate}>Create a grant</button>
         </Empty>
       </>
     )
@@ -43,21 +44,23 @@ export function Grants() {
     <>
       <ProblemNote problem={error} />
       <Table
-        label="Roles for a time"
+        label="Temporary grants"
         className="grants"
         rows={grants}
         id={idOf}
         onOpen={({ who }) => updateQueryParams({ tab: "question", who })}
         head={
           <>
-            <span role="columnheader">Who</span>
+            <span role="columnheader">Granted to</span>
             <span role="columnheader">Role</span>
-            <span role="columnheader">For</span>
-            <span role="columnheader">Why</span>
-            <span role="columnheader">Given by</span>
+            <span role="columnheader">Scope</span>
+            <span role="columnheader">Reason</span>
+            <span role="columnheader">Granted by</span>
             <span role="columnheader">Last used</span>
-            <span role="columnheader">Ends</span>
-            <span role="columnheader" aria-label="Actions" />
+            <span role="columnheader">Expires</span>
+            <span role="columnheader">
+              <span className="unseen">Actions</span>
+            </span>
           </>
         }
         cells={(grant) => (
@@ -65,7 +68,7 @@ export function Grants() {
             <span role="gridcell" className="strong" title={grant.who}>
               {grant.who}
             </span>
-            <span role="gridcell">{grant.rules?.length ? "(urgent)" : grant.role}</span>
+            <span role="gridcell">{grant.rules?.length ? "emergency" : grant.role}</span>
             <span role="gridcell" title={describeScope(grant)}>
               {describeScope(grant)}
             </span>
@@ -86,20 +89,20 @@ export function Grants() {
             <span role="gridcell">
               <button
                 className="link"
-                aria-label={`End the role of ${grant.who}`}
+                aria-label={`Revoke the grant of ${grant.who}`}
                 onClick={() =>
-                  void runWithToast("It has ended", () =>
+                  void runWithToast("Grant revoked", () =>
                     send("DELETE", apiPath("access", "grants", grant.id)),
                   ).then(reload)
                 }
               >
-                End it
+                Revoke
               </button>
             </span>
           </>
         )}
       />
-      <Count of="role" rows={grants.length} hasMore={false} first="first" />
+      <Count of="grant" rows={grants.length} hasMore={false} first="first" />
     </>
   )
 }
@@ -129,33 +132,33 @@ export function GrantDialog({ onClose }: { onClose: () => void }) {
       workflows: workflows.split(/[\s,]+/).filter(Boolean),
       ...(who.trim() ? { who: who.trim() } : {}),
     })
-    return `${created.who} is ${created.role} for ${DURATION_OPTIONS.find(([value]) => value === length)![1]}`
+    return `Granted the ${created.role} role to ${created.who} for ${DURATION_OPTIONS.find(([value]) => value === length)![1]}`
   }
   return (
-    <Dialog title={isManager ? "Give a role for a time" : "Ask for a role"} onClose={onClose}>
+    <Dialog title={isManager ? "Grant a temporary role" : "Request a temporary role"} onClose={onClose}>
       <Form work={createGrant} onDone={onClose}>
-        {!isManager && <p>An admin has to agree. Then you have it, and it ends by itself.</p>}
+        {!isManager && <p>An admin must approve your request. The role expires automatically.</p>}
         {isManager && (
           <TextField
-            label="Who"
+            label="Grant to"
             value={who}
             onText={setWho}
             required
-            hint="A login such as ann, group:finance, or token: and the id of an API token."
+            hint="A user (ann), a group (group:finance) or an API token (token:ID)."
           />
         )}
         <SelectField label="Role" value={role} onText={setRole} options={ROLE_OPTIONS.slice(1)} />
-        <SelectField label="For" value={length} onText={setLength} options={DURATION_OPTIONS} />
+        <SelectField label="Duration" value={length} onText={setLength} options={DURATION_OPTIONS} />
         <TextField
-          label="Only for these workflows"
+          label="Limit to workflows"
           value={workflows}
           onText={setWorkflows}
-          placeholder="all"
-          hint="Their ids, with commas between them."
+          placeholder="All workflows"
+          hint="Workflow IDs, separated by commas."
         />
-        <TextArea label="Why" text={reason} onText={setReason} rows={2} required />
+        <TextArea label="Reason" text={reason} onText={setReason} rows={2} required />
         <footer>
-          <button className="primary">{isManager ? "Give it" : "Ask"}</button>
+          <button className="primary">{isManager ? "Grant role" : "Send request"}</button>
         </footer>
       </Form>
     </Dialog>

@@ -1,15 +1,8 @@
-/** The Access page: API tokens, temporary grants, policies and the permission check. */
+/** Registers the Access page, which is loaded lazily. */
 
-import { KeyRound, Plus } from "lucide-react"
-import { useState } from "react"
+import { KeyRound } from "lucide-react"
+import { lazy, Suspense } from "react"
 import type { Page } from ".."
-import { Tabs } from "../../components/basics"
-import { updateQueryParams, useRoute } from "../../route"
-import { nameOf, usePermission, useSession } from "../../session"
-import { GrantDialog, Grants } from "./Grants"
-import { PermissionCheck } from "./PermissionCheck"
-import { Policies } from "./Policies"
-import { TokenDialog, Tokens } from "./Tokens"
 import "./page.css"
 
 export const page: Page = {
@@ -22,67 +15,10 @@ export const page: Page = {
   may: "look",
 }
 
-const TABS = [
-  ["tokens", "API tokens"],
-  ["roles", "Roles for a time"],
-  ["rules", "Rules"],
-  ["question", "May … do …?"],
-] as const
-type Tab = (typeof TABS)[number][0]
+const Access = lazy(() => import("./Access"))
 
-export default function AccessPage() {
-  const { query } = useRoute()
-  const { who } = useSession()
-  const isManager = usePermission("access:manage")
-  const [dialog, setDialog] = useState<"token" | "role" | undefined>(query.has("again") ? "token" : undefined)
-  const requestedTab = query.get("tab") as Tab
-  const tab = !isManager ? "question" : TABS.some(([name]) => name === requestedTab) ? requestedTab : "tokens"
-  const close = () => {
-    setDialog(undefined)
-    updateQueryParams({ again: undefined })
-  }
-  return (
-    <div className={`page ${["tokens", "roles"].includes(tab) ? "fixed" : ""}`}>
-      <header className="top">
-        <div>
-          <h1>Access</h1>
-          <em title={who.subject}>
-            you are {nameOf(who.subject)}, {who.role} in{" "}
-            {who.everywhere ? "all tenants" : `tenant ${who.tenant}`}
-          </em>
-        </div>
-        <div className="actions">
-          {!isManager && (
-            <button className="primary" onClick={() => setDialog("role")}>
-              Ask for a role…
-            </button>
-          )}
-          {tab === "roles" && (
-            <button className="primary" onClick={() => setDialog("role")}>
-              <Plus size={14} aria-hidden="true" /> Give a role…
-            </button>
-          )}
-          {tab === "tokens" && (
-            <button className="primary" onClick={() => setDialog("token")}>
-              <Plus size={14} aria-hidden="true" /> New token…
-            </button>
-          )}
-        </div>
-      </header>
-      {isManager && (
-        <Tabs
-          tabs={TABS}
-          chosen={tab}
-          onChoose={(next) => updateQueryParams({ tab: next })}
-          label="What access is made of"
-        />
-      )}
-      {tab === "tokens" && <Tokens />}
-      {tab === "roles" && <Grants />}
-      {tab === "rules" && <Policies />}
-      {tab === "question" && <PermissionCheck />}
-      {dialog === "token" && <TokenDialog onClose={close} />}
-      {dialog === "role" && <GrantDialog onClose={close} />}
-    </div>
-  )
-}
+export default () => (
+  <Suspense>
+    <Access />
+  </Suspense>
+)

@@ -38,7 +38,8 @@ const OPTIONS = [...PERMISSIONS, ...Object.entries(STEP_ACTIONS).map(([name, [ti
   ([name, title]): [string, string] => [name!, `${title} (${name})`],
 )
 const RESULT_STATUSES = { yes: "completed", held: "waiting", no: "failed" }
-const RESULT_LABELS = { yes: "Yes", held: "When others agree", no: "No" }
+const RESULT_LABELS = { yes: "Allowed", held: "Needs approval", no: "Denied" }
+const RESOURCE_LABELS = { workflow: "Workflow", secret: "Secret", queue: "Queue", class: "Data class" }
 
 export function PermissionCheck() {
   const { query } = useRoute()
@@ -74,19 +75,14 @@ export function PermissionCheck() {
       <form onSubmit={submit}>
         {isManager && !isStepAction && (
           <TextField
-            label="May"
+            label="User or token"
             value={params.who ?? ""}
             onText={set("who")}
-            placeholder="I"
-            hint="A login such as ann, the name of an API token, or token: and its id."
+            placeholder="Yourself"
+            hint="A user name, the name of an API token, or token:ID."
           />
         )}
-        <SelectField
-          label={isStepAction ? "May" : isManager ? "do this" : "May I"}
-          value={params.permission!}
-          onText={set("permission")}
-          options={OPTIONS}
-        />
+        <SelectField label="Action" value={params.permission!} onText={set("permission")} options={OPTIONS} />
         {isStepAction && (
           <StepCheckFields
             action={params.permission!}
@@ -98,47 +94,47 @@ export function PermissionCheck() {
         {kinds.map((kind) => (
           <TextField
             key={kind}
-            label={`to this ${kind}`}
+            label={RESOURCE_LABELS[kind]}
             value={params[kind] ?? ""}
             onText={setResource(kind)}
-            {...(kind === "class" ? { options: classes, required: true } : { placeholder: "any" })}
+            {...(kind === "class" ? { options: classes, required: true } : { placeholder: "Any" })}
           />
         ))}
         {isWriteAction && (
           <TextField
-            label="signed by"
+            label="Signed by"
             value={params.signers ?? ""}
             onText={set("signers")}
-            placeholder="nobody"
-            hint="Names of signing keys, with commas between them."
+            placeholder="Unsigned"
+            hint="Signing key names, separated by commas."
           />
         )}
         {isOperateAction && (
           <CheckField
-            label="as a manual intervention"
+            label="As a manual intervention"
             value={params.intervention === "1"}
             onChange={(isOn) => set("intervention")(isOn ? "1" : "")}
-            hint="For example an edited input, a supplied result, a skip or a migration."
+            hint="For example, an edited input, a supplied result, a skip or a migration."
           />
         )}
         {isManager && !isStepAction && (
-          <Collapsible title="Of somebody who logs in by an issuer" open={!!(params.role || params.groups)}>
+          <Collapsible title="Role and groups of an SSO user" open={!!(params.role || params.groups)}>
             <SelectField
               label="Role"
               value={params.role ?? ""}
               onText={set("role")}
-              options={[["", "none"], ...ROLE_OPTIONS]}
+              options={[["", "None"], ...ROLE_OPTIONS]}
             />
             <TextField
               label="Groups"
               value={params.groups ?? ""}
               onText={set("groups")}
-              hint="With commas between them. The cluster knows them only while somebody is logged in."
+              hint="Separated by commas. The cluster knows a user's groups only while they are logged in."
             />
           </Collapsible>
         )}
         <footer>
-          <button className="primary">Ask</button>
+          <button className="primary">Check</button>
         </footer>
       </form>
       {urlParams.permission && <CheckResult params={urlParams} />}
@@ -150,7 +146,7 @@ function CheckResult({ params }: { params: CheckParams }) {
   const { data, error } = useQuery<PermissionResult>(`/v1/access/why?${new URLSearchParams(params)}`)
   if (!data) return <ProblemNote problem={error} />
   return (
-    <section className="card" role="status" aria-label="Answer">
+    <section className="card" role="status" aria-label="Result">
       <span className={`status is-${RESULT_STATUSES[data.answer]}`}>
         <i aria-hidden="true" />
         {RESULT_LABELS[data.answer]}
@@ -159,7 +155,7 @@ function CheckResult({ params }: { params: CheckParams }) {
       {!params.step && (
         <p className="hint">
           <span title={data.who}>{nameOf(data.who)}</span> has{" "}
-          {data.role ? `the role ${data.role}` : "no role"}.
+          {data.role ? `the ${data.role} role` : "no role"}.
         </p>
       )}
       {data.notes?.map((note) => (
@@ -169,7 +165,7 @@ function CheckResult({ params }: { params: CheckParams }) {
       ))}
       {data.grants.map((grant) => (
         <p key={grant.id} className="hint">
-          {grant.role} until {formatTime(grant.until)}: {grant.reason}
+          Temporary {grant.role} role until {formatTime(grant.until)}: {grant.reason}
         </p>
       ))}
     </section>

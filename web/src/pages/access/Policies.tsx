@@ -30,15 +30,15 @@ interface PolicyDocument {
 
 function removalPrompt({ rules }: PolicyDocument): string {
   const sandbox = rules.some(({ of_steps }) => of_steps.includes("connect"))
-    ? " Python steps then run without the sandbox, unless other rules name connect."
+    ? " Python steps then run without the sandbox, unless another rule uses the connect action."
     : ""
   return `This removes every rule (${rules.length} in total).${sandbox} Continue?`
 }
 
 const SCOPES = {
-  tenant: { title: "of this tenant", path: "/v1/access/rules" },
-  all: { title: "of all tenants", path: "/v1/cluster/rules" },
-  roles: { title: "what the roles permit", path: "/v1/access/rules?built_in=1" },
+  tenant: { title: "This tenant", path: "/v1/access/rules" },
+  all: { title: "All tenants", path: "/v1/cluster/rules" },
+  roles: { title: "Built-in roles", path: "/v1/access/rules?built_in=1" },
 }
 type Scope = keyof typeof SCOPES
 
@@ -52,7 +52,7 @@ export function Policies() {
   return (
     <>
       <div className="filters">
-        <div className="chips" role="group" aria-label="Which rules">
+        <div className="chips" role="group" aria-label="Policy scope">
           {scopes.map((one) => (
             <button key={one} aria-pressed={one === scope} onClick={() => updateQueryParams({ rules: one })}>
               {SCOPES[one].title}
@@ -61,14 +61,14 @@ export function Policies() {
         </div>
         {data?.changed_at && (
           <small>
-            changed {formatTime(data.changed_at)} by {nameOf(data.changed_by ?? "")}
+            Updated {formatTime(data.changed_at)} by {nameOf(data.changed_by ?? "")}
           </small>
         )}
       </div>
       <ProblemNote problem={error} />
       {data &&
         (scope === "roles" ? (
-          <pre className="command" tabIndex={0} role="region" aria-label="What the roles permit">
+          <pre className="command" tabIndex={0} role="region" aria-label="Policies of the built-in roles">
             {data.text}
           </pre>
         ) : (
@@ -127,16 +127,14 @@ function PolicyEditor({ scope, latest }: { scope: Scope; latest: PolicyDocument 
       const saved = await send<PolicyDocument>("PUT", SCOPES[scope].path, body)
       discard()
       setDryRun(undefined)
-      return saved.rules.length
-        ? `Saved: ${pluralize(saved.rules.length, "rule")}`
-        : "There are no rules any more"
+      return saved.rules.length ? `Saved: ${pluralize(saved.rules.length, "rule")}` : "All rules removed"
     } catch (error) {
       const problem = error as Problem
       if (problem instanceof ApprovalRequired) discard() // the change request now contains the text
       const found = lineProblems(problem.places)
       if (found.some(({ line }) => line)) {
         setProblems(found)
-        problem.message = `${pluralize(found.length, "problem")}, which stand beside the text.`
+        problem.message = `The rules have ${pluralize(found.length, "error")}. See the list next to the editor.`
         problem.places.length = 0
       }
       throw problem
@@ -153,36 +151,35 @@ function PolicyEditor({ scope, latest }: { scope: Scope; latest: PolicyDocument 
     <Form work={work} onDone={() => {}}>
       {isStale && (
         <div className="note wait" role="status">
-          Somebody else has changed the rules since you began, and yours cannot take their place. Copy what
-          you need, and{" "}
+          Someone else changed the rules while you were editing, so you cannot save. Copy your changes, then{" "}
           <button type="button" className="link" onClick={discard}>
-            begin from theirs
+            load the latest version
           </button>
           .
-          <Collapsible title="What they have changed">
+          <Collapsible title="View their changes">
             <TextChanges before={draft.base.text} after={latest.text} />
           </Collapsible>
         </div>
       )}
       <div className="rules" ref={box}>
         <TextArea
-          label="Rules in Cedar"
+          label="Cedar rules"
           text={text}
           onText={write}
           rows={16}
           isCode
           hasFiles
           placeholder={EXAMPLE}
-          hint="Without rules the roles alone decide. A forbid beats every permit; with @agree it waits until others have agreed."
+          hint="Without rules, roles alone determine access. A forbid rule overrides every permit rule. Add @agree to a forbid rule to require approval instead."
         />
-        <aside aria-label={problems.length ? "Problems" : "Rules that count"}>
+        <aside aria-label={problems.length ? "Problems" : "Active rules"}>
           {problems.length ? (
             <ul className="problems">
               {problems.map(({ line, message }, place) => (
                 <li key={place} className="bad">
                   {line > 0 && (
                     <button type="button" className="link strong" onClick={() => show(line)}>
-                      line {line}
+                      Line {line}
                     </button>
                   )}{" "}
                   {message}
@@ -203,7 +200,7 @@ function PolicyEditor({ scope, latest }: { scope: Scope; latest: PolicyDocument 
         </button>
         {scope === "tenant" && (
           <button value="try" disabled={!draft}>
-            Try them on the last 30 days
+            Test against the last 30 days
           </button>
         )}
         {draft && (
@@ -211,7 +208,7 @@ function PolicyEditor({ scope, latest }: { scope: Scope; latest: PolicyDocument 
             <button type="button" onClick={discard}>
               Discard
             </button>
-            <em>not saved</em>
+            <em>Unsaved changes</em>
           </>
         )}
       </footer>
@@ -231,7 +228,7 @@ forbid (principal, action == Action::"workflows:write",
   resource == Workflow::"payout");`
 
 /** The start of a note that is hidden when the dry run for steps explains the same in more detail. */
-const SANDBOX_NOTE_PREFIX = "Python steps run behind walls"
+const SANDBOX_NOTE_PREFIX = "Python steps run in a sandbox"
 
 interface PolicyDryRun {
   steps?: StepPolicyDryRun
@@ -251,7 +248,7 @@ interface PolicyDryRun {
   }[]
 }
 type Outcome = "yes" | "no" | "held"
-const OUTCOME_LABELS = { yes: "permitted", no: "refused", held: "waits for others" }
+const OUTCOME_LABELS = { yes: "allowed", no: "denied", held: "needs approval" }
 
 /** Lists the past calls that the draft rules would have decided differently. */
 function DryRunResult({
@@ -261,23 +258,23 @@ function DryRunResult({
 }) {
   const changed = changes.reduce((sum, one) => sum + one.count, 0)
   return (
-    <section className="scroll" aria-label="What these rules would have changed" role="status">
+    <section className="scroll" aria-label="Impact on API calls" role="status">
       <p className="hint">
         {changed ? count(changed) : "None"} of the {pluralize(calls, "call")} since {formatTime(since)} would
-        have ended otherwise. Allowed reads are not known.{" "}
+        have had a different result. Allowed reads are not recorded, so they were not tested.{" "}
         {callersWithoutGroups > 0 &&
-          `The groups of ${pluralize(callersWithoutGroups, "caller")} are not known: judged as if in none.`}
+          `The groups of ${pluralize(callersWithoutGroups, "caller")} are unknown, so the test assumed no groups.`}
       </p>
       {changes.length > 0 && (
         <table className="plain">
           <thead>
             <tr>
-              <th>Who</th>
-              <th>What</th>
-              <th>As it was</th>
+              <th>Caller</th>
+              <th>Action</th>
+              <th>Before</th>
               <th>With these rules</th>
               <th>Rule</th>
-              <th>Times</th>
+              <th>Count</th>
             </tr>
           </thead>
           <tbody>
@@ -292,7 +289,7 @@ function DryRunResult({
                 <td>{OUTCOME_LABELS[one.before]}</td>
                 <td className="strong">{OUTCOME_LABELS[one.after]}</td>
                 <td>{one.rules.join(", ") || "–"}</td>
-                <td className="figure" title={`last ${formatTime(one.last_at)}`}>
+                <td className="figure" title={`Most recent: ${formatTime(one.last_at)}`}>
                   {count(one.count)}
                 </td>
               </tr>
@@ -315,15 +312,15 @@ function Notes({ notes }: Pick<PolicyDocument, "notes">) {
 
 /** A table of the saved rules. */
 function ActiveRules({ rules }: Pick<PolicyDocument, "rules">) {
-  if (!rules.length) return <p className="hint">There are no rules yet.</p>
+  if (!rules.length) return <p className="hint">No rules yet.</p>
   return (
     <table className="plain">
       <thead>
         <tr>
           <th>Rule</th>
           <th>Effect</th>
-          <th>About</th>
-          <th>Unless agreed by</th>
+          <th>Applies to</th>
+          <th>Approvers</th>
         </tr>
       </thead>
       <tbody>
@@ -331,10 +328,10 @@ function ActiveRules({ rules }: Pick<PolicyDocument, "rules">) {
           <tr key={id}>
             <th scope="row">{id}</th>
             <td>{effect}</td>
-            <td>{of_steps.length ? `steps: ${of_steps.join(", ")}` : "people"}</td>
+            <td>{of_steps.length ? `steps: ${of_steps.join(", ")}` : "users"}</td>
             <td>
               {agree ?? "–"}
-              {urgent_s && <small> afterwards, within {duration(urgent_s * 1000)}, if urgent</small>}
+              {urgent_s && <small> (in an emergency, up to {duration(urgent_s * 1000)} later)</small>}
             </td>
           </tr>
         ))}

@@ -4,11 +4,11 @@ import { TextField } from "../../components/fields/SimpleFields"
 
 /** Maps each action to its label, the label of its resource field, and an example resource. */
 export const STEP_ACTIONS: Record<string, [string, string, string]> = {
-  connect: ["a step: connect", "to this host and port", "api.bank.example:443"],
-  secret: ["a step: read a secret", "of this name", "refund_db"],
-  use: ["a step: use a connection", "of this name", "shop"],
-  identity: ["a step: show its name", "to this audience", "sts.amazonaws.com"],
-  write: ["a step: write", "to this folder", "/data/out"],
+  connect: ["Step: connect to a host", "Host and port", "api.bank.example:443"],
+  secret: ["Step: read a secret", "Secret name", "refund_db"],
+  use: ["Step: use a connection", "Connection name", "shop"],
+  identity: ["Step: get a workload identity token", "Audience", "sts.amazonaws.com"],
+  write: ["Step: write to a folder", "Folder", "/data/out"],
 }
 
 interface Props {
@@ -24,11 +24,11 @@ export function StepCheckFields({ action, step, thing, set }: Props) {
     <>
       <TextField label={label} value={thing} onText={set("thing")} placeholder={example} />
       <TextField
-        label="The step"
+        label="Step"
         value={step}
         onText={set("step")}
         placeholder="refund/pay_out"
-        hint="Its workflow, a slash, and its id. What is sent along is the workflow inline."
+        hint="WORKFLOW/STEP_ID. For an unregistered workflow, use inline as the workflow name."
       />
     </>
   )

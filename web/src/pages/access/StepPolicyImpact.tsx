@@ -23,7 +23,7 @@ const ACTION_LABELS = {
   connect: "connect to",
   secret: "read the secret",
   use: "use the connection",
-  identity: "show its name to",
+  identity: "get an identity token for",
   write: "write to",
 }
 const ROWS_MAX = 100
@@ -32,34 +32,35 @@ function describeSandboxChange({
   behind_walls: { before, after },
   nodes_with_walls: nodes,
 }: StepPolicyDryRun): string {
-  if (!after) return before ? "Without a connect rule, Python steps reach all that their machine does." : ""
-  const first = before ? "" : "A first connect rule puts all Python steps of the tenant behind walls. "
-  if (!nodes) return `${first}No node has walls: Python steps would wait.`
-  return first && `${first}${pluralize(nodes, "node")} ${nodes === 1 ? "has" : "have"} them.`
+  if (!after)
+    return before ? "Without a connect rule, Python steps can reach every host that their node can." : ""
+  const first = before ? "" : "With a connect rule, all of this tenant's Python steps run in a sandbox. "
+  if (!nodes) return `${first}No node supports the sandbox, so Python steps would stay queued.`
+  return first && `${first}${pluralize(nodes, "node")} ${nodes === 1 ? "supports" : "support"} it.`
 }
 
 export function StepPolicyImpact({ dryRun }: { dryRun: StepPolicyDryRun }) {
   const { changes, unjudged } = dryRun
   const lost = changes.filter(({ after }) => after === "no").length
   const words = [
-    lost > 0 && `Steps would lose ${count(lost)} of the things that they have used.`,
-    unjudged > 0 && `Not judged: ${count(unjudged)} whose names are not kept.`,
+    lost > 0 && `Steps would lose access to ${pluralize(lost, "resource")} that they have used.`,
+    unjudged > 0 && `Not tested: ${pluralize(unjudged, "resource")} without a recorded name.`,
     describeSandboxChange(dryRun),
   ].filter(Boolean)
   if (!words.length && !changes.length) return null
   return (
-    <section className="scroll" aria-label="What steps would lose or get" role="status" tabIndex={0}>
+    <section className="scroll" aria-label="Impact on steps" role="status" tabIndex={0}>
       <p className="hint">{words.join(" ")}</p>
       {changes.length > 0 && (
         <table className="plain">
           <thead>
             <tr>
               <th>Step</th>
-              <th>What</th>
-              <th>As it was</th>
+              <th>Action</th>
+              <th>Before</th>
               <th>With these rules</th>
               <th>Rule</th>
-              <th>Times</th>
+              <th>Count</th>
             </tr>
           </thead>
           <tbody>
@@ -71,10 +72,10 @@ export function StepPolicyImpact({ dryRun }: { dryRun: StepPolicyDryRun }) {
                 <td>
                   {ACTION_LABELS[one.action]} {one.thing ?? "…"}
                 </td>
-                <td>{one.after === "yes" ? "refused" : "permitted"}</td>
-                <td className="strong">{one.after === "yes" ? "permitted" : "refused"}</td>
+                <td>{one.after === "yes" ? "denied" : "allowed"}</td>
+                <td className="strong">{one.after === "yes" ? "allowed" : "denied"}</td>
                 <td>{one.rules.join(", ") || "–"}</td>
-                <td className="figure" title={`last ${formatTime(one.last_at)}`}>
+                <td className="figure" title={`Most recent: ${formatTime(one.last_at)}`}>
                   {count(one.count)}
                 </td>
               </tr>

@@ -17,7 +17,10 @@ export function Suspended({
   const confirm = () => runWithToast("Confirmed", () => send("POST", apiPath("access", kind, id, "confirm")))
   return (
     <span className="suspended">
-      <small className="bad" title="The cluster was restored. Confirm it only if it was not revoked later.">
+      <small
+        className="bad"
+        title="Suspended because the cluster was restored. Confirm only if it had not been revoked before the restore."
+      >
         Suspended
       </small>
       <button

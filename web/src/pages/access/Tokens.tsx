@@ -28,12 +28,12 @@ interface Token {
 }
 
 const DOCUMENTS_ONLY =
-  "It may run the trusted documents of GraphQL, and nothing else: not this console either."
+  "The token can only run trusted GraphQL documents. It cannot be used to log in to the console."
 
 const NONE: Token[] = []
 const idOf = ({ id }: Token) => id
 
-export function Tokens() {
+export function Tokens({ onCreate }: { onCreate: () => void }) {
   const { data, error, reload } = useQuery<{ tokens: Token[] }>("/v1/access/tokens")
   const [revoking, setRevoking] = useState<Token>()
   const now = useNow(10_000)
@@ -42,9 +42,9 @@ export function Tokens() {
     return (
       <>
         <ProblemNote problem={error} />
-        <Empty title="There is no API token">
-          Programs log in with one, and people who have no other login. The user of a node needs none on its
-          machine.
+        <Empty title="No API tokens">
+          <p>API tokens authenticate programs, and users who do not log in with SSO.</p>
+          <button onClick={onCreate}>Create a token</button>
         </Empty>
       </>
     )
@@ -60,13 +60,15 @@ export function Tokens() {
         head={
           <>
             <span role="columnheader">Name</span>
-            <span role="columnheader">Id</span>
+            <span role="columnheader">ID</span>
             <span role="columnheader">Role</span>
             <span role="columnheader">Tenant</span>
-            <span role="columnheader">Made by</span>
-            <span role="columnheader">Ends</span>
-            <span role="columnheader">Last use</span>
-            <span role="columnheader" aria-label="Actions" />
+            <span role="columnheader">Created by</span>
+            <span role="columnheader">Expires</span>
+            <span role="columnheader">Last used</span>
+            <span role="columnheader">
+              <span className="unseen">Actions</span>
+            </span>
           </>
         }
         cells={(token) => (
@@ -110,12 +112,12 @@ export function Tokens() {
             }}
             work={async () => {
               await send("DELETE", apiPath("access", "tokens", revoking.id))
-              return "Revoked"
+              return "Token revoked"
             }}
           >
-            <p>Nobody is let in with it any more, and it cannot be had back.</p>
+            <p>Programs and users that rely on this token will lose access. This cannot be undone.</p>
             <footer>
-              <button className="danger">Revoke it</button>
+              <button className="danger">Revoke token</button>
             </footer>
           </Form>
         </Dialog>
@@ -158,16 +160,16 @@ export function TokenDialog({ onClose }: { onClose: () => void }) {
       documents_only: isDocumentsOnly || undefined,
     }
     setText(await makeToken("/v1/access/tokens", body))
-    return "Token made"
+    return "Token created"
   }
   return (
-    <Dialog title="New API token" onClose={onClose} wide={!!text}>
+    <Dialog title="Create API token" onClose={onClose} wide={!!text}>
       {text ? (
         <>
-          <p>This is the token of {name.trim()}. Copy it: it is not shown again.</p>
+          <p>Copy the token for {name.trim()} now. You will not be able to see it again.</p>
           <pre className="command">{text}</pre>
           <footer>
-            <CopyButton text={text} label="Copy the token" />
+            <CopyButton text={text} label="Copy token" />
           </footer>
         </>
       ) : (
@@ -178,23 +180,23 @@ export function TokenDialog({ onClose }: { onClose: () => void }) {
             onText={setName}
             required
             pattern=".*\S.*"
-            title="A name"
+            title="Enter a name"
             maxLength={100}
-            hint="Who or what it is for: lists and the audit log have it."
+            hint="The user or program that will use the token. The name appears in the audit log."
           />
           <SelectField label="Role" value={role} onText={setRole} options={ROLE_OPTIONS} />
           {who.everywhere && (
             <SelectField
-              label="For"
+              label="Scope"
               value={tenant}
               onText={setTenant}
               options={[
-                [who.tenant, `tenant ${who.tenant}`],
-                ["*", "all tenants, and the cluster itself"],
+                [who.tenant, `Tenant ${who.tenant}`],
+                ["*", "All tenants and the cluster"],
               ]}
             />
           )}
-          <SelectField label="It ends after" value={ttl} onText={setTtl} options={TTLS} />
+          <SelectField label="Expires after" value={ttl} onText={setTtl} options={TTLS} />
           <CheckField
             label="Documents only"
             value={isDocumentsOnly}
@@ -202,7 +204,7 @@ export function TokenDialog({ onClose }: { onClose: () => void }) {
             hint={DOCUMENTS_ONLY}
           />
           <footer>
-            <button className="primary">Make it</button>
+            <button className="primary">Create token</button>
           </footer>
         </Form>
       )}

@@ -12,19 +12,22 @@ const result: PermissionResult = {
 }
 
 test.each<[Partial<PermissionResult>, string]>([
-  [{}, "The role author is not enough, and no rule permits it."],
-  [{ role: "" }, "No role, and no rule that permits it."],
-  [{ rules: ["night", "payouts"] }, "Forbidden by rules night, payouts."],
-  [{ rules: ["fresh"], max_age_s: 900 }, "Only with a fresh login, at most 900 s old, as rule fresh says."],
-  [{ rules: ["rule 7"] }, "Forbidden by rule 7."],
-  [{ rules: ["signed"], signers: ["ann"] }, "Forbidden by rule signed without a signature (it names ann)."],
-  [{ answer: "yes" }, "The role author is enough."],
-  [{ answer: "yes", rules: ["support"] }, "Permitted by rule support."],
+  [{}, "Neither the author role nor any rule allows this action."],
+  [{ role: "" }, "The user has no role, and no rule allows this action."],
+  [{ rules: ["night", "payouts"] }, "Denied by rules night, payouts."],
+  [{ rules: ["fresh"], max_age_s: 900 }, "Requires a login within the last 900 seconds (rule fresh)."],
+  [{ rules: ["rule 7"] }, "Denied by rule 7."],
+  [
+    { rules: ["signed"], signers: ["ann"] },
+    "Denied by rule signed without a signature (signers in the rule: ann).",
+  ],
+  [{ answer: "yes" }, "Allowed by the author role."],
+  [{ answer: "yes", rules: ["support"] }, "Allowed by rule support."],
   [
     { answer: "held", rules: ["payouts"], agree: ["1 of finance", "2 of legal"] },
-    "Once others have agreed: 1 of finance and 2 of legal, as rule payouts says.",
+    "Requires approval from 1 of finance and 2 of legal (rule payouts).",
   ],
-  [{ problem: "no such attribute" }, "A rule cannot be evaluated, and then nobody may: no such attribute"],
+  [{ problem: "no such attribute" }, "Denied because a rule could not be evaluated: no such attribute"],
 ])("the result is explained: %o", (changes, expected) => {
   expect(explainResult({ ...result, ...changes })).toBe(expected)
 })

@@ -7,31 +7,31 @@ export const ROLES = ["guest", "viewer", "operator", "author", "admin"] as const
 export type Role = (typeof ROLES)[number]
 
 export const ROLE_OPTIONS: [Role, string][] = [
-  ["guest", "guest: what rules permit, nothing else"],
-  ["viewer", "viewer: look at everything that is not masked"],
-  ["operator", "operator: start workflows, and operate what runs"],
-  ["author", "author: change workflows and schedules, too"],
-  ["admin", "admin: manage access, too"],
+  ["guest", "Guest: only what policies allow"],
+  ["viewer", "Viewer: view everything except masked data"],
+  ["operator", "Operator: also start and manage executions"],
+  ["author", "Author: also edit workflows and triggers"],
+  ["admin", "Admin: also manage access"],
 ]
 
 export type ResourceKind = "workflow" | "secret" | "queue" | "class"
 
 /** The permissions that can be checked, each with its label and the resource kinds that rules can distinguish. */
 export const PERMISSIONS: [Exclude<Permission, "look">, string, ResourceKind[]][] = [
-  ["executions:read", "see executions", ["workflow"]],
-  ["executions:start", "start workflows", ["workflow"]],
-  ["executions:operate", "cancel, pause, retry and signal executions", ["workflow"]],
-  ["workflows:read", "see workflows", ["workflow"]],
-  ["workflows:write", "change workflows, schedules and secrets", ["workflow", "secret"]],
-  ["access:manage", "manage access", []],
-  ["audit:read", "read the audit log", []],
-  ["data:read", "see values of a class of data", ["class"]],
-  ["data:held", "see data that only a hold keeps", []],
-  ["data:manage", "find, export and hold a person's data", []],
-  ["data:erase", "erase a person's data", []],
-  ["cluster:read", "see nodes and queues", ["queue"]],
-  ["cluster:operate", "pause queues, drain nodes", ["queue"]],
-  ["cluster:admin", "let nodes in, and administer the cluster", []],
+  ["executions:read", "View executions", ["workflow"]],
+  ["executions:start", "Start workflows", ["workflow"]],
+  ["executions:operate", "Cancel, pause, retry and signal executions", ["workflow"]],
+  ["workflows:read", "View workflows", ["workflow"]],
+  ["workflows:write", "Edit workflows, triggers and secrets", ["workflow", "secret"]],
+  ["access:manage", "Manage access", []],
+  ["audit:read", "Read the audit log", []],
+  ["data:read", "View the values of a data class", ["class"]],
+  ["data:held", "View data retained only by a legal hold", []],
+  ["data:manage", "Find and export personal data, manage legal holds", []],
+  ["data:erase", "Erase personal data", []],
+  ["cluster:read", "View nodes and queues", ["queue"]],
+  ["cluster:operate", "Pause queues and drain nodes", ["queue"]],
+  ["cluster:admin", "Add nodes and administer the cluster", []],
 ]
 
 export interface Grant {
@@ -71,7 +71,7 @@ const formatRuleNames = (rules: string[]) =>
 /** Explain the result of a permission check for a step, which has no role. */
 export function explainStepResult(result: PermissionResult): string {
   if (result.problem || result.rules.length) return explainResult(result)
-  return result.answer === "yes" ? "No rule speaks of it." : "No rule permits it."
+  return result.answer === "yes" ? "No rule restricts this action." : "No rule allows this action."
 }
 
 /** Explain the result of a permission check in one sentence. */
@@ -85,17 +85,17 @@ export function explainResult({
   signers,
 }: PermissionResult): string {
   const named = formatRuleNames(rules)
-  if (problem) return `A rule cannot be evaluated, and then nobody may: ${problem}`
-  if (answer === "held") return `Once others have agreed: ${joinApprovers(agree)}, as ${named} says.`
-  if (answer === "yes") return rules.length ? `Permitted by ${named}.` : `The role ${role} is enough.`
+  if (problem) return `Denied because a rule could not be evaluated: ${problem}`
+  if (answer === "held") return `Requires approval from ${joinApprovers(agree)} (${named}).`
+  if (answer === "yes") return rules.length ? `Allowed by ${named}.` : `Allowed by the ${role} role.`
   if (typeof max_age_s === "number")
-    return `Only with a fresh login, at most ${max_age_s} s old, as ${named} says.`
+    return `Requires a login within the last ${max_age_s} seconds (${named}).`
   if (signers)
-    return `Forbidden by ${named} without a signature${signers.length ? ` (it names ${signers.join(", ")})` : ""}.`
-  if (rules.length) return `Forbidden by ${named}.`
+    return `Denied by ${named} without a signature${signers.length ? ` (signers in the rule: ${signers.join(", ")})` : ""}.`
+  if (rules.length) return `Denied by ${named}.`
   return role
-    ? `The role ${role} is not enough, and no rule permits it.`
-    : "No role, and no rule that permits it."
+    ? `Neither the ${role} role nor any rule allows this action.`
+    : "The user has no role, and no rule allows this action."
 }
 
 export interface LineProblem {

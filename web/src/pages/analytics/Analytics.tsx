@@ -4,6 +4,7 @@ import { Download, RefreshCw } from "lucide-react"
 import { lazy, Suspense, useEffect, useState } from "react"
 import { Empty, ProblemNote, Tabs } from "../../components/basics"
 import { go, href, updateQueryParams, useRoute } from "../../route"
+import { IfPermitted } from "../../session"
 import { Anomalies } from "./Anomalies"
 import { analyticsPath, RefreshContext, useAnalyticsQuery } from "./queries"
 import { AnalyticsFilters } from "./AnalyticsFilters"
@@ -21,11 +22,11 @@ import "./page.css"
 const Sql = lazy(() => import("./sql/Sql"))
 
 const TABS = [
-  ["time", "Time"],
+  ["time", "Duration"],
   ["paths", "Paths"],
   ["comparison", "Comparison"],
   ["anomalies", "Anomalies"],
-  ["goals", "Goals"],
+  ["goals", "SLOs"],
   ["dashboards", "Dashboards"],
   ["sql", "SQL"],
 ] as const
@@ -65,7 +66,7 @@ export default function Analytics() {
             { replace: true },
           )
         }
-        label="What is asked"
+        label="Analytics sections"
       />
       <RefreshContext value={refreshCount}>
         <div className="of-tab" role="tabpanel" aria-label={title}>
@@ -106,13 +107,15 @@ function WorkflowTab({ tab }: { tab: Insight }) {
     return (
       <>
         <DataGapWarning of={data} />
-        <Empty title="No execution of a named workflow has ended yet">
-          <p>
-            Start a <a href={href(["workflows"])}>workflow</a>, or read the log of another system:{" "}
-            <code>thaiyyal-node analytics import FILE.xes</code>
-          </p>
-          <Freshness of={data} />
+        <Empty title="No finished executions yet">
+          <p>Analytics appear after an execution of a registered workflow ends.</p>
+          <IfPermitted may="workflows:read">
+            <a className="button" href={href(["workflows"])}>
+              Go to workflows
+            </a>
+          </IfPermitted>
         </Empty>
+        <Freshness of={data} />
       </>
     )
   const Tab = INSIGHTS[tab]

@@ -72,7 +72,7 @@ export function AnalyticsFilters({
           value={by}
           onPick={compare}
           options={[
-            ["", "With the period before"],
+            ["", "With the previous period"],
             ["periods", "Two periods"],
             ...(versions.length > 1 ? [["versions", "Two versions"] as Option] : []),
           ]}
@@ -114,11 +114,13 @@ export function AnalyticsFilters({
       ) : (
         <PeriodFilter
           scope={scope}
-          whole={isImportedLog(workflow) ? "The whole log" : by === "versions" ? "At any time" : ""}
+          whole={isImportedLog(workflow) ? "Entire log" : by === "versions" ? "All time" : ""}
           lasts={tab === "anomalies" ? PERIOD_OPTIONS.slice(0, ANOMALY_PERIOD_COUNT) : PERIOD_OPTIONS}
         />
       )}
-      {by === "periods" && <small>As 2026-11, 2026-W48, 2026-11-03 or 2026-11-01..2026-11-07, in UTC</small>}
+      {by === "periods" && (
+        <small>Examples (UTC): 2026-11, 2026-W48, 2026-11-03, 2026-11-01..2026-11-07</small>
+      )}
     </div>
   )
 }
@@ -138,7 +140,7 @@ function PeriodFilter({ scope, whole, lasts }: { scope: AnalyticsScope; whole: s
       <FilterSelect
         label="Period"
         value={isBetween ? BETWEEN : (last ?? (whole ? "" : "7d"))}
-        options={[...(whole ? [["", whole] as Option] : []), ...lasts, [BETWEEN, "From … to …"]]}
+        options={[...(whole ? [["", whole] as Option] : []), ...lasts, [BETWEEN, "Custom range"]]}
         onPick={pick}
       />
       {(since || until) && (
@@ -217,7 +219,7 @@ export function FilterForm({
       }}
     >
       {children}
-      <button>Show</button>
+      <button>Apply</button>
     </form>
   )
 }

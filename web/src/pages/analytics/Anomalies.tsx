@@ -31,15 +31,25 @@ export function Anomalies({ scope, known }: TabProps) {
       }) => (
         <>
           {!hoursEvaluated && (
-            <Empty title={hoursWithoutHistory ? "Too little past to judge" : "Too few attempts to judge"}>
-              A step needs 50 attempts in an hour, and as many in the same hour of three of the six weeks
-              before. A <a href={href(["analytics"], { tab: "comparison", ...scope })}>comparison</a> needs
-              less.
+            <Empty
+              title={
+                hoursWithoutHistory
+                  ? "Not enough history to detect anomalies"
+                  : "Not enough attempts to detect anomalies"
+              }
+            >
+              <p>
+                A step needs 50 attempts in an hour, and 50 in the same hour in three of the previous six
+                weeks. A comparison needs less data.
+              </p>
+              <a className="button" href={href(["analytics"], { tab: "comparison", ...scope })}>
+                Compare periods
+              </a>
             </Empty>
           )}
           {hoursEvaluated > 0 && !found && (
             <Empty title="No anomalies">
-              In {pluralize(hoursEvaluated, "hour")} of steps, {periodText(period)}.
+              Checked {pluralize(hoursEvaluated, "hour")} of step activity {periodText(period)}.
             </Empty>
           )}
           {anomalies.map((anomaly, place) => (
@@ -47,12 +57,13 @@ export function Anomalies({ scope, known }: TabProps) {
           ))}
           {found > anomalies.length && (
             <p className="hint">
-              These are the newest {anomalies.length} of {count(found)}: narrow the period for the others.
+              Showing the {anomalies.length} most recent of {count(found)} anomalies. Narrow the period to see
+              the others.
             </p>
           )}
           {hoursEvaluated > 0 && hoursWithoutHistory > 0 && (
             <p className="hint">
-              Too little past to judge {pluralize(hoursWithoutHistory, "more hour")} of steps.
+              Skipped {pluralize(hoursWithoutHistory, "hour")} of step activity without enough history.
             </p>
           )}
         </>
@@ -75,8 +86,8 @@ function AnomalyCard({ anomaly }: { anomaly: Anomaly }) {
       <p>{anomaly.text.replace(/^./, (first) => first.toUpperCase())}.</p>
       <div className="two-cards">
         <StatsTable
-          label={`${workflow}: ${step}, the worst hour ${minuteText(anomaly.hour)} and the weeks before`}
-          head={["<Hour (UTC)", "Attempts", isTime ? "Median" : "Failed", "<In proportion"]}
+          label={`${workflow}: ${step}, the worst hour ${minuteText(anomaly.hour)} and previous weeks`}
+          head={["<Hour (UTC)", "Attempts", isTime ? "Median" : "Failed", "<Relative size"]}
         >
           {hours.map(({ hour, attempts, value }, place) => (
             <tr key={hour} className={place ? "" : "strong"}>
@@ -90,8 +101,8 @@ function AnomalyCard({ anomaly }: { anomaly: Anomaly }) {
           ))}
         </StatsTable>
         <StatsTable
-          label={`${workflow}: ${step}, the slowest of ${minuteText(anomaly.hour)}`}
-          head={["<Slowest", "The step took"]}
+          label={`${workflow}: ${step}, slowest executions at ${minuteText(anomaly.hour)}`}
+          head={["<Slowest executions", "Step duration"]}
         >
           {anomaly.slowest.map(({ id, took_s }) => (
             <tr key={id}>
@@ -104,7 +115,7 @@ function AnomalyCard({ anomaly }: { anomaly: Anomaly }) {
         </StatsTable>
       </div>
       <footer className="line leads-on">
-        <a href={href(["analytics"], { tab: "time", workflow, since, until })}>Where the time went</a>
+        <a href={href(["analytics"], { tab: "time", workflow, since, until })}>View duration breakdown</a>
         {release && (
           <>
             <a href={href(["analytics"], { tab: "comparison", workflow, versions })}>
@@ -116,7 +127,7 @@ function AnomalyCard({ anomaly }: { anomaly: Anomaly }) {
                 against: `${release.previous}`,
               })}
             >
-              What version {release.version} has changed
+              View changes in version {release.version}
             </a>
           </>
         )}

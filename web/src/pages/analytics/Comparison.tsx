@@ -29,7 +29,7 @@ export function Comparison({ scope, known }: TabProps) {
   )
   const span =
     known && `${known.workflow} has ${pluralize(known.executions, "execution")} ${periodText(known)}.`
-  if (lacksPeriod) return <Empty title="Choose a period, or two">{span}</Empty>
+  if (lacksPeriod) return <Empty title="Choose the periods to compare">{span}</Empty>
   return (
     <AnalyticsResult to={request}>
       {(found) => {
@@ -37,8 +37,8 @@ export function Comparison({ scope, known }: TabProps) {
         const empty = [found.a, found.b].filter((side) => !side.executions)
         if (!empty.length) return <ComparisonResult found={found} />
         return (
-          <Empty title={`No executions ${empty.map(sideText).join(" nor ")}`}>
-            {span} Choose other periods, or two versions.
+          <Empty title={`No executions ${empty.map(sideText).join(" or ")}`}>
+            {span} Choose different periods, or compare two versions.
           </Empty>
         )
       }}
@@ -60,13 +60,13 @@ function ComparisonResult({ found }: { found: ComparisonResponse }) {
   const { failure_rate: failures, split } = found
   const names = sideLabels(found)
   const causes = causesOf(found)
-  const head = [...names, "Change", "<Around zero", `<${percentOf(found.confidence)} % interval`]
+  const head = [...names, "Change", "<Range", `<${percentOf(found.confidence)} % confidence interval`]
   const weight = (step: (typeof found.steps)[number]) => Math.abs(step.slower_s + step.mix_s)
   return (
     <>
       <Card title={headlineOf(found)}>
         {causes.length > 0 && (
-          <ul className="causes" aria-label="Where it comes from">
+          <ul className="causes" aria-label="Causes">
             {causes.map(({ seconds, text }) => (
               <li key={text}>
                 <span className="strong figure">{formatSigned(secondsText, seconds)}</span>{" "}
@@ -76,11 +76,11 @@ function ComparisonResult({ found }: { found: ComparisonResponse }) {
           </ul>
         )}
         {isCausedByMixOnly(found) && (
-          <p>That comes from the mix, how often steps are taken; in their pace no difference can be told.</p>
+          <p>The change comes from how often steps run. Their speed did not change significantly.</p>
         )}
         {isSignificant(failures) && (
           <p className="strong">
-            {failures.verdict === "higher" ? "More" : "Fewer"} of them fail:{" "}
+            {failures.verdict === "higher" ? "More" : "Fewer"} executions fail:{" "}
             {formatComparison(shareText, failures)}.
           </p>
         )}
@@ -94,15 +94,15 @@ function ComparisonResult({ found }: { found: ComparisonResponse }) {
         </dl>
       </Card>
       <Card title="Executions">
-        <StatsTable label="Executions compared" head={["<Figure", ...head]}>
-          <Row name="mean" format={secondsText} of={found.mean_s} />
+        <StatsTable label="Executions compared" head={["<Metric", ...head]}>
+          <Row name="Mean duration" format={secondsText} of={found.mean_s} />
           {found.kinds.map(({ kind, mean_s }) => (
             <Row key={kind} name={TIME_KIND_LABELS[kind] ?? kind} format={secondsText} of={mean_s} isPart />
           ))}
-          {split && <Row name="mean, by the pace of steps" format={secondsText} of={split.slower} />}
-          {split && <Row name="mean, by the mix of steps" format={secondsText} of={split.mix} />}
-          <Row name="median" format={secondsText} of={found.median_s} />
-          <Row name="failed" format={shareText} of={failures} />
+          {split && <Row name="Effect of step speed" format={secondsText} of={split.slower} />}
+          {split && <Row name="Effect of step frequency" format={secondsText} of={split.mix} />}
+          <Row name="Median duration" format={secondsText} of={found.median_s} />
+          <Row name="Failure rate" format={shareText} of={failures} />
         </StatsTable>
       </Card>
       {found.steps.length > 0 && (
@@ -112,13 +112,8 @@ function ComparisonResult({ found }: { found: ComparisonResponse }) {
               .toSorted((one, other) => weight(other) - weight(one))
               .map(({ step, time_per_attempt_s, attempts_per_execution }) => (
                 <Fragment key={step}>
-                  <Row name={`${step}: an attempt`} format={secondsText} of={time_per_attempt_s} />
-                  <Row
-                    name="attempts in an execution"
-                    format={numberText}
-                    of={attempts_per_execution}
-                    isPart
-                  />
+                  <Row name={`${step}: time per attempt`} format={secondsText} of={time_per_attempt_s} />
+                  <Row name="attempts per execution" format={numberText} of={attempts_per_execution} isPart />
                 </Fragment>
               ))}
           </StatsTable>
@@ -152,7 +147,7 @@ function Row({
       </td>
       <td className="words">
         {of.verdict === "too_few" ? (
-          <em>too few to tell</em>
+          <em>not enough data</em>
         ) : isSignificant(of) ? (
           of.text
         ) : (

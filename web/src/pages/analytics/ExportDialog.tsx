@@ -48,8 +48,8 @@ export function ExportDialog({ scope, onClose }: { scope: AnalyticsScope; onClos
     <Dialog title={`Export ${scope.workflow ?? "all workflows"}`} onClose={onClose}>
       <Form work={work} onDone={onClose}>
         <p>
-          The executions of all versions that ended {describePeriod(scope)}. The browser holds the whole file
-          before it saves it: for gigabytes use <code>thaiyyal-node analytics export</code>.
+          Export the executions of all versions that ended {describePeriod(scope)}. The browser loads the
+          whole file into memory, so for very large exports, use <code>thaiyyal-node analytics export</code>.
         </p>
         <SelectField label="Format" value={format} onText={setFormat} options={FORMATS} />
         {hasTable && <SelectField label="Table" value={table} onText={setTable} options={TABLES} />}

@@ -38,14 +38,14 @@ export function SloDialog({ known, taken, onSaved, onClose, ...props }: SloDialo
   const [isSent, setSent] = useState(false)
   const ids = useAllRows("/v1/workflows", WORKFLOWS).rows.map(({ id }) => id)
   const problems = {
-    share: isInRange(parsePercent(share), 0.01, 0.999999)
-      ? ""
-      : "From 1 to 99.9999: a goal needs room for some misses.",
+    share: isInRange(parsePercent(share), 0.01, 0.999999) ? "" : "Enter a percentage from 1 to 99.9999.",
     within:
       !within.trim() || isInRange(parseSpan(within), 0.001, SPAN_S_MAX)
         ? ""
-        : "With its unit, from 1ms to 366d: 60s, 2h.",
-    over: isInRange(parseSpan(over), 3600, SPAN_S_MAX) ? "" : "With its unit, from 1h to 366d.",
+        : "Enter a duration with a unit, from 1ms to 366d, such as 60s or 2h.",
+    over: isInRange(parseSpan(over), 3600, SPAN_S_MAX)
+      ? ""
+      : "Enter a duration with a unit, from 1h to 366d.",
   }
   const shown = isSent ? problems : undefined
   const sloName = name.trim() || workflow.trim()
@@ -63,39 +63,39 @@ export function SloDialog({ known, taken, onSaved, onClose, ...props }: SloDialo
     return "Saved"
   }
   return (
-    <Dialog title={known ? `Goal ${known.name}` : "New goal"} onClose={onClose}>
+    <Dialog title={known ? `Edit SLO ${known.name}` : "New SLO"} onClose={onClose}>
       <Form work={work} onDone={onClose}>
         <TextField label="Workflow" required value={workflow} onText={setWorkflow} options={ids} />
         <TextField
-          label="Share in %"
+          label="Target (%)"
           required
           inputMode="decimal"
           value={share}
           onText={setShare}
-          hint="So many of its executions complete."
+          hint="The percentage of executions that must complete successfully."
           problem={shown?.share}
         />
         <TextField
-          label="Within"
+          label="Time limit"
           value={within}
           onText={setWithin}
-          hint="So soon after they were accepted: 500ms, 60s, 2h. Empty: at all."
+          hint="Measured from when an execution is accepted, such as 500ms, 60s or 2h. Leave empty for no limit."
           problem={shown?.within}
         />
         <TextField
-          label="Over"
+          label="Window"
           required
           value={over}
           onText={setOver}
-          hint="The budget is of so long a past."
+          hint="The rolling period that the error budget covers."
           problem={shown?.over}
         />
         <TextField
-          label="Notify"
+          label="Alert workflow"
           value={notify}
           onText={setNotify}
           options={ids}
-          hint="A workflow that is started once for each breach."
+          hint="Optional. This workflow starts once for each breach."
         />
         {!known && (
           <TextField
@@ -104,11 +104,11 @@ export function SloDialog({ known, taken, onSaved, onClose, ...props }: SloDialo
             onText={setName}
             placeholder={workflow}
             pattern="[A-Za-z0-9._~:\-]{1,200}"
-            title="Letters, digits and . _ ~ : -"
-            hint="Empty: that of the workflow."
+            title="Use letters, digits and . _ ~ : -"
+            hint="Defaults to the name of the workflow."
           />
         )}
-        {!known && taken.includes(sloName) && <OverwriteWarning what="goal" />}
+        {!known && taken.includes(sloName) && <OverwriteWarning what="An SLO" />}
         <footer>
           <button className="primary">Save</button>
         </footer>

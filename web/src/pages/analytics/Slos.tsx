@@ -16,7 +16,7 @@ import { ExecutionLink } from "./TimeBreakdown"
 
 const REFRESH_MS = 15_000 // the interval at which the voters evaluate SLOs
 const STATES = ["burning", "missed", "met", "idle"]
-const MISS_LABELS = { failed: "failed", slow: "ended too late", late: "under way and too late" }
+const MISS_LABELS = { failed: "failed", slow: "finished late", late: "still running and overdue" }
 
 const stateOf = ({ burning, standing }: Slo) =>
   burning ? "burning" : !standing.executions ? "idle" : standing.budget_left < 0 ? "missed" : "met"
@@ -34,10 +34,10 @@ export function Slos() {
   return (
     <>
       <div className="top">
-        <p className="hint">A burn rate of 1 uses up the budget just in time.</p>
+        <p className="hint">At a burn rate of 1, the error budget lasts exactly as long as the SLO window.</p>
         <IfPermitted may="workflows:write">
           <button className="primary" onClick={() => setEdited("new")}>
-            <Plus size={14} aria-hidden="true" /> New goal
+            <Plus size={14} aria-hidden="true" /> New SLO
           </button>
         </IfPermitted>
       </div>
@@ -57,9 +57,16 @@ export function Slos() {
                 ))}
             </div>
           ) : (
-            <Empty title="No goals yet">
-              A goal says which share of a workflow's executions complete, and how soon: 99 % within 60s.{" "}
-              {mayWrite ? "Set one with New goal." : "An author can set one."}
+            <Empty title="No SLOs yet">
+              <p>
+                A service level objective (SLO) is a target for a workflow, such as 99 % of executions
+                completing within 60 seconds.
+              </p>
+              {mayWrite ? (
+                <button onClick={() => setEdited("new")}>Create an SLO</button>
+              ) : (
+                "Ask an author to create one."
+              )}
             </Empty>
           )
         }
@@ -80,7 +87,7 @@ export function Slos() {
           onDone={reload}
           onClose={() => setDeleting(undefined)}
         >
-          The goal and its last breach are forgotten. The executions stay.
+          This deletes the SLO and the record of its last breach. Executions are not affected.
         </DeleteDialog>
       )}
     </>
@@ -109,28 +116,31 @@ function SloCard({ slo, onEdit, onDelete }: { slo: Slo; onEdit: () => void; onDe
       </header>
       <p>
         {percentOf(slo.share)} % of <a href={href(["analytics"], { tab: "time", workflow })}>{workflow}</a>{" "}
-        complete{slo.within_s ? ` within ${spanText(slo.within_s)}` : ""}, over {spanText(slo.over_s)}
+        executions complete{slo.within_s ? ` within ${spanText(slo.within_s)}` : ""}, over{" "}
+        {spanText(slo.over_s)}
       </p>
       <dl className="facts in-short">
-        <Fact name="Budget left">{standing.budget_left < 0 ? "spent" : shareText(standing.budget_left)}</Fact>
-        <Fact name="Met">{shareText(standing.share)}</Fact>
+        <Fact name="Error budget left">
+          {standing.budget_left < 0 ? "none" : shareText(standing.budget_left)}
+        </Fact>
+        <Fact name="Attainment">{shareText(standing.share)}</Fact>
       </dl>
       <ProportionBar parts={[["of-ran", standing.budget_left]]} />
       <p className="hint">
         {standing.executions
-          ? `${count(standing.met)} of ${pluralize(standing.executions, "execution")} have met it`
-          : "No executions so far"}
+          ? `${count(standing.met)} of ${pluralize(standing.executions, "execution")} met the objective`
+          : "No executions yet"}
         {misses.map(([missed, words]) => `; ${count(missed)} ${words}`)}.
       </p>
       <StatsTable
         label={`Burn rates of ${name}`}
-        head={["<Last", "Executions", "Missed", "Burn rate", "Threshold"]}
+        head={["<Window", "Executions", "Missed", "Burn rate", "Threshold"]}
       >
         {standing.burns.flatMap(({ short, long, threshold, burning }) =>
           [short, long].map(({ window, executions, missed, rate }) => (
             <tr key={window}>
               <th scope="row">
-                {window} {burning && <span className="bad">burns</span>}
+                {window} {burning && <span className="bad">burning</span>}
               </th>
               <td>{count(executions)}</td>
               <td>{count(missed)}</td>
@@ -143,20 +153,20 @@ function SloCard({ slo, onEdit, onDelete }: { slo: Slo; onEdit: () => void; onDe
       {breach && (
         <p className={breach.until ? "" : "bad"}>
           {breach.until
-            ? `The last breach was ${periodText(breach)}.`
-            : `A breach goes on ${periodText(breach)}.`}{" "}
+            ? `The last breach lasted ${periodText(breach)}.`
+            : `In breach ${periodText(breach)}.`}{" "}
           {breach.execution_id ? (
             <>
-              Told by <ExecutionLink id={breach.execution_id} />
+              Alert execution: <ExecutionLink id={breach.execution_id} />
             </>
           ) : (
-            breach.problem && <>Not told: {renderInlineCode(breach.problem)}</>
+            breach.problem && <>Alert failed: {renderInlineCode(breach.problem)}</>
           )}
         </p>
       )}
       <footer>
         <small>
-          A breach starts {slo.notify ?? "nothing"}. Changed {minuteText(slo.changed_at)} UTC by{" "}
+          Alert workflow: {slo.notify ?? "none"}. Updated {minuteText(slo.changed_at)} UTC by{" "}
           {nameOf(slo.changed_by)}.
         </small>
       </footer>

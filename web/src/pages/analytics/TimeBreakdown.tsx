@@ -34,11 +34,11 @@ function BreakdownResult({ found }: { found: TimeResponse }) {
       </dl>
       {found.sampled && <p className="note">Sampled: {found.sampled.text}.</p>}
       <div className="two-cards">
-        <Card title="Over the period">
+        <Card title="Duration over time">
           <Series found={found} />
         </Card>
-        <Card title="Time goes into">
-          <StatsTable label="Kinds of time" head={["<Kind", "Mean", "Share"]}>
+        <Card title="Time by category">
+          <StatsTable label="Time by category" head={["<Category", "Mean", "Share"]}>
             {found.kinds.map(({ kind, mean_s, share }) => (
               <tr key={kind}>
                 <th scope="row">
@@ -50,12 +50,12 @@ function BreakdownResult({ found }: { found: TimeResponse }) {
             ))}
           </StatsTable>
           <ProportionBar parts={found.kinds.map(({ kind, share }) => [`of-${kind}`, share])} />
-          <small>Along the critical path: steps that run side by side do not count twice.</small>
+          <small>Measured along the critical path, so parallel steps are not counted twice.</small>
         </Card>
         <Card title="Steps">
           <Steps found={found} />
         </Card>
-        <Card title="Slowest">
+        <Card title="Slowest executions">
           <StatsTable label="Slowest executions" head={["<Execution", "Duration", "<Status"]}>
             {found.slowest.map(({ id, duration_s, status, ended_at }) => (
               <tr key={id}>
@@ -91,28 +91,28 @@ function Series({ found }: { found: TimeResponse }) {
   )
   return (
     <>
-      <small>The mean duration by kind, for each {spanText(part_s)}</small>
+      <small>Mean duration by category, per {spanText(part_s)}</small>
       <ColumnChart
-        label={`The mean duration ${periodText(found)}; its numbers are below`}
+        label={`Mean duration ${periodText(found)}. The data is in the table below.`}
         {...{ ends, format: secondsText, tones: TONES }}
         columns={series.map((part, place) => ({
           title: titles[place],
           values: TIME_KINDS.map((kind) => part[`${kind}_s`]),
         }))}
       />
-      <small>Executions, with the failed ones on top</small>
+      <small>Executions, with failures in red</small>
       <ColumnChart
         isLow
-        label={`Executions ${periodText(found)}; their numbers are below`}
+        label={`Executions ${periodText(found)}. The data is in the table below.`}
         {...{ ends, format: numberText, tones: ["of-all", "of-failed"] }}
         columns={series.map(({ executions, failed }, place) => ({
           title: titles[place],
           values: [executions - failed, failed],
         }))}
       />
-      <Collapsible title="As numbers">
+      <Collapsible title="View as table">
         <StatsTable
-          label="The period in parts"
+          label="Duration by interval"
           head={["<From (UTC)", "Executions", "Failed", "Mean", "p95", ...Object.values(TIME_KIND_LABELS)]}
         >
           {series
@@ -148,7 +148,9 @@ function Steps({ found: { steps, outside_steps } }: { found: TimeResponse }) {
         <td className="words drawn">
           <ProportionBar parts={TIME_KINDS.map((kind) => [`of-${kind}`, spent[`${kind}_s`] / most])} />
         </td>
-        <td className="words">{spent.mean_s ? TIME_KIND_LABELS[mostly] : <em>never waited for</em>}</td>
+        <td className="words">
+          {spent.mean_s ? TIME_KIND_LABELS[mostly] : <em>not on the critical path</em>}
+        </td>
       </>
     )
   }
@@ -156,7 +158,7 @@ function Steps({ found: { steps, outside_steps } }: { found: TimeResponse }) {
     <>
       <StatsTable
         label="Steps"
-        head={["<Step", "Mean", "Share", "<By kind", "<Mostly", "Attempts", "Failed"]}
+        head={["<Step", "Mean", "Share", "<Breakdown", "<Main category", "Attempts", "Failed"]}
       >
         {(isExpanded ? sorted : sorted.slice(0, STEPS_SHOWN)).map((step) => (
           <tr key={step.step}>
@@ -169,7 +171,7 @@ function Steps({ found: { steps, outside_steps } }: { found: TimeResponse }) {
         {outside_steps.mean_s > 0 && (
           <tr>
             <th scope="row">
-              <em>outside of steps</em>
+              <em>outside steps</em>
             </th>
             {cells(outside_steps)}
             <td colSpan={2} />
@@ -178,10 +180,13 @@ function Steps({ found: { steps, outside_steps } }: { found: TimeResponse }) {
       </StatsTable>
       {sorted.length > STEPS_SHOWN && (
         <button className="more" onClick={() => setExpanded(!isExpanded)}>
-          {isExpanded ? "Fewer steps" : pluralize(sorted.length - STEPS_SHOWN, "more step")}
+          {isExpanded ? "Show fewer steps" : `Show ${pluralize(sorted.length - STEPS_SHOWN, "more step")}`}
         </button>
       )}
-      <small>Means over all executions, of the time that they waited for the step: they add up.</small>
+      <small>
+        Each mean is the step's time on the critical path, averaged over all executions. The means add up to
+        the mean duration.
+      </small>
     </>
   )
 }

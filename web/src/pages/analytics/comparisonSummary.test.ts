@@ -3,7 +3,7 @@ import { causesOf, headlineOf, isCausedByMixOnly } from "./comparisonSummary"
 import type { ComparisonResponse, Difference } from "./types"
 
 const differs = (a: number, b: number, verdict: Difference["verdict"] = "higher") =>
-  ({ a, b, difference: b - a, verdict, text: "no difference can be told" }) as Difference
+  ({ a, b, difference: b - a, verdict, text: "no significant difference" }) as Difference
 const SAME = differs(1, 1.01, "no_difference")
 const STEP = { attempts_a: 50, attempts_b: 50, time_per_attempt_s: SAME, attempts_per_execution: SAME }
 
@@ -19,9 +19,9 @@ const compared = (more: object) =>
   }) as unknown as ComparisonResponse
 
 test("the headline reports a slowdown only if it is significant", () => {
-  expect(headlineOf(compared({}))).toBe("Version 4 of order is slower: a mean of 5 s, against 2 s (+150 %).")
+  expect(headlineOf(compared({}))).toBe("Version 4 of order is slower: mean duration 5 s vs. 2 s (+150 %).")
   expect(headlineOf(compared({ mean_s: SAME, b: { version: 3 } }))).toBe(
-    "order: no difference can be told in the mean, 1.01 s, against 1 s.",
+    "order: no significant difference in mean duration (1.01 s vs. 1 s).",
   )
 })
 
@@ -34,8 +34,8 @@ test("causes are the steps with a significant and relevant change, largest first
   ]
   const split = { slower: SAME, mix: SAME, other_steps_s: 0.49, outside_steps_s: 0 }
   expect(causesOf(compared({ steps, split }))).toEqual([
-    { seconds: 2, text: "pay: an attempt takes 3 s, against 1 s" },
-    { seconds: 0.49, text: "mail is new" },
+    { seconds: 2, text: "pay: an attempt takes 3 s vs. 1 s" },
+    { seconds: 0.49, text: "mail was added" },
   ])
 })
 
@@ -45,8 +45,8 @@ test("a step that a slower one beside it has overtaken is taken off", () => {
     { ...STEP, step: "stock", slower_s: 0, mix_s: -2 },
   ]
   expect(causesOf(compared({ steps }))).toEqual([
-    { seconds: 5, text: "pay: an attempt takes 5 s, against 1 s" },
-    { seconds: -2, text: "stock: executions wait less for it" },
+    { seconds: 5, text: "pay: an attempt takes 5 s vs. 1 s" },
+    { seconds: -2, text: "stock: less time on the critical path" },
   ])
 })
 

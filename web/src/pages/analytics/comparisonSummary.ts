@@ -1,4 +1,4 @@
-/** Summarizes a comparison as a headline and a list of causes, with the same wording as `analytics compare`. */
+/** Summarizes a comparison as a headline and a list of causes. */
 
 import { count } from "../../format"
 import { type Format, numberText, secondsText, formatSigned } from "./format"
@@ -14,16 +14,16 @@ const CAUSE_SHARE_MIN = 0.05
 
 export const isSignificant = ({ verdict }: Difference) => verdict === "higher" || verdict === "lower"
 
-export const formatComparison = (format: Format, { a, b }: Difference) => `${format(b)}, against ${format(a)}`
+export const formatComparison = (format: Format, { a, b }: Difference) => `${format(b)} vs. ${format(a)}`
 
 export function headlineOf({ workflow, a, b, mean_s: mean }: ComparisonResponse): string {
   const name = a.version === b.version ? workflow : `Version ${b.version} of ${workflow}`
   if (mean.verdict === "too_few") return `${workflow}: ${mean.text}.`
   if (!isSignificant(mean))
-    return `${name}: ${mean.text} in the mean, ${formatComparison(secondsText, mean)}.`
+    return `${name}: ${mean.text} in mean duration (${formatComparison(secondsText, mean)}).`
   const percent: Format = (share) => `${count(Math.round(share! * 100) || 0)} %`
   const part = mean.a ? ` (${formatSigned(percent, mean.difference! / mean.a)})` : ""
-  return `${name} is ${mean.verdict === "higher" ? "slower" : "faster"}: a mean of ${formatComparison(secondsText, mean)}${part}.`
+  return `${name} is ${mean.verdict === "higher" ? "slower" : "faster"}: mean duration ${formatComparison(secondsText, mean)}${part}.`
 }
 
 /**
@@ -47,7 +47,7 @@ export function causesOf({
   const isAddedOrRemoved = (step: StepComparison) => !step.attempts_a || !step.attempts_b
   const addedOrRemoved = steps
     .filter(isAddedOrRemoved)
-    .map(({ step, attempts_a }) => `${step} is ${attempts_a ? "gone" : "new"}`)
+    .map(({ step, attempts_a }) => `${step} was ${attempts_a ? "removed" : "added"}`)
   const more =
     addedOrRemoved.length > CAUSES_MAX ? ` and ${count(addedOrRemoved.length - CAUSES_MAX)} more` : ""
   const causes = [
@@ -55,7 +55,7 @@ export function causesOf({
     { seconds: split.other_steps_s, text: addedOrRemoved.slice(0, CAUSES_MAX).join(", ") + more },
     {
       seconds: split.outside_steps_s,
-      text: isSignificant(mean) ? "outside of steps: executions wait as a whole" : "",
+      text: isSignificant(mean) ? "waiting time outside steps" : "",
     },
   ]
     .filter(({ text }) => text)
@@ -69,7 +69,7 @@ function causeOf(step: StepComparison, mean: Difference) {
   if (text || !isSignificant(mean)) return { seconds: step.slower_s + step.mix_s, text }
   // This step is unchanged, but a parallel step has changed.
   const how = step.mix_s > 0 ? "more" : "less"
-  return { seconds: step.mix_s, text: `${step.step}: executions wait ${how} for it` }
+  return { seconds: step.mix_s, text: `${step.step}: ${how} time on the critical path` }
 }
 
 function describeStepChange(step: StepComparison): string {
@@ -79,7 +79,7 @@ function describeStepChange(step: StepComparison): string {
     isSignificant(time) && Math.abs(step.slower_s) >= Math.abs(step.mix_s) * CAUSE_SHARE_MIN
   const changes = [
     isSpeedRelevant && `an attempt takes ${formatComparison(secondsText, time)}`,
-    isSignificant(frequency) && `attempts in an execution: ${formatComparison(numberText, frequency)}`,
+    isSignificant(frequency) && `attempts per execution: ${formatComparison(numberText, frequency)}`,
   ].filter(Boolean)
   return changes.length ? `${step.step}: ${changes.join("; ")}` : ""
 }

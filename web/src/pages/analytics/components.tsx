@@ -6,7 +6,8 @@ import { ago, formatUtcTime, pluralize } from "../../format"
 import { useNow } from "../../live"
 import { Dialog, Empty, ProblemNote } from "../../components/basics"
 import { Form } from "../../components/Form"
-import { updateQueryParams } from "../../route"
+import { href, updateQueryParams } from "../../route"
+import { IfPermitted } from "../../session"
 import type { AnalyticsQueryState } from "./queries"
 import { periodText } from "./format"
 import { NO_PERIOD, type AnalyticsScope } from "./scope"
@@ -25,7 +26,7 @@ export function Freshness({ of: { complete_until } }: { of: DataCompleteness }) 
   const isOld = now - Date.parse(complete_until) > STALE_MS
   return (
     <small className="freshness">
-      Complete until {formatUtcTime(complete_until).slice(0, 19)} UTC
+      Data complete up to {formatUtcTime(complete_until).slice(0, 19)} UTC
       {isOld && ` (${ago(complete_until, now)})`}
     </small>
   )
@@ -72,29 +73,34 @@ export function AnalyticsResult<T extends DataCompleteness>(props: {
 
 export const LoadingNote = () => (
   <p className="hint asking-tables" role="status">
-    The tables are being asked…
+    Loading…
   </p>
 )
 
 export function NoExecutions({ scope: { workflow, version }, known }: TabProps) {
   if (!known)
     return (
-      <Empty title={`No execution of ${workflow} has ended`}>
-        Start one, or choose another workflow. Trials of the editor do not count.
+      <Empty title={`No finished executions of ${workflow}`}>
+        <p>Start an execution, or choose another workflow. Test runs from the editor are not counted.</p>
+        <IfPermitted may="workflows:read">
+          <a className="button" href={href(["workflows"])}>
+            Go to workflows
+          </a>
+        </IfPermitted>
       </Empty>
     )
   return (
     <Empty title={`No executions${version ? ` of version ${version}` : ""} in this period`}>
       <p>
-        {workflow} has {pluralize(known.executions, "execution")} {periodText(known)}. Trials of the editor do
-        not count here.
+        {workflow} has {pluralize(known.executions, "execution")} {periodText(known)}. Test runs from the
+        editor are not counted.
       </p>
       <button
         onClick={() =>
           updateQueryParams({ ...NO_PERIOD, since: known.since.slice(0, 10), version: undefined })
         }
       >
-        Show all that time
+        Show all executions
       </button>
     </Empty>
   )
@@ -151,7 +157,7 @@ export function DeleteDialog({ of, name, onClose, onDone, children }: DeleteProp
       <Form work={work} onDone={onClose}>
         <p>{children}</p>
         <footer>
-          <button className="danger">Delete it</button>
+          <button className="danger">Delete</button>
         </footer>
       </Form>
     </Dialog>
@@ -160,6 +166,6 @@ export function DeleteDialog({ of, name, onClose, onDone, children }: DeleteProp
 
 export const OverwriteWarning = ({ what }: { what: string }) => (
   <p className="note wait" role="status">
-    There is a {what} of this name: saving replaces it.
+    {what} with this name already exists. Saving will replace it.
   </p>
 )

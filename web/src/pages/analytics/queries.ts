@@ -97,8 +97,8 @@ export function useDownload(command: string) {
     stop.current = new AbortController()
     const response = await apiFetch(path, { signal: stop.current.signal })
     const file = await response.blob().catch(() => {
-      const advice = `Try it again, or use \`${command}\`.`
-      throw new Problem(0, "page", "The export broke off, and nothing was saved.", advice)
+      const advice = `Try again, or use \`${command}\`.`
+      throw new Problem(0, "page", "The export was interrupted, and no file was saved.", advice)
     })
     const name = /filename="(.+)"/.exec(response.headers.get("Content-Disposition") ?? "")?.[1] ?? "export"
     save({ name, content: () => file })

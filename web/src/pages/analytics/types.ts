@@ -26,9 +26,9 @@ export interface ExecutionGroup {
 export const TIME_KIND_LABELS = {
   queued: "waiting for a worker",
   limited: "waiting for a limit",
-  waited: "waiting outside",
+  waited: "waiting for a timer or signal",
   ran: "running",
-  retried: "trying again",
+  retried: "retrying",
 }
 export type TimeKind = keyof typeof TIME_KIND_LABELS
 export const TIME_KINDS = Object.keys(TIME_KIND_LABELS) as TimeKind[]
@@ -227,5 +227,5 @@ export interface TableSchema {
 /** Input attributes that validate the name of a saved query or dashboard. */
 export const NAME_VALIDATION = {
   pattern: "[A-Za-z0-9][A-Za-z0-9._\\-]{0,99}",
-  title: "Letters, digits and . _ -",
+  title: "Use letters, digits and . _ -",
 }

@@ -37,52 +37,52 @@ export function Archive({ status }: { status: AuditStatus }) {
   const { disk, archive, stamps, gone } = status
   return (
     <div className="cards">
-      <Card title="The log">
+      <Card title="Audit log">
         <MetricList
           of={{
             Records: count(status.records),
-            Sealed: count(status.sealed),
+            "Last segment ends at": count(status.sealed),
             Segments: count(status.segments),
           }}
         />
         {gone.length > 0 ? (
           <p className="wait">
-            Records {formatRanges(gone)} are gone: no voter has them any more, and no archive.
+            Records {formatRanges(gone)} are no longer available on any voter or in an archive.
           </p>
         ) : (
-          <p className="hint">No record is gone.</p>
+          <p className="hint">No records are missing.</p>
         )}
       </Card>
-      <Card title="Outside time" part={stamps}>
+      <Card title="Trusted timestamps" part={stamps}>
         {status.outside_time !== null && (
           <MetricList
             of={{
-              "Last stamp": <AuditTime time={status.outside_time} />,
+              Latest: <AuditTime time={status.outside_time} />,
               "Up to record": count(status.outside_record),
             }}
           />
         )}
         <p className="hint">
           {status.outside_time !== null
-            ? "What is before it cannot be rewritten unnoticed, even with every key of the cluster."
+            ? "Changes to these records are detectable, even if an attacker has all of the cluster's keys."
             : stamps
-              ? "None yet: a segment is stamped when it has ended."
-              : "None: that nothing was rewritten rests on the cluster's word."}{" "}
-          {disk && !stamps && renderInlineCode("Start the voters with `--audit-tsa URL`.")}
-          {stamps && stamps.behind > 0 && `Not stamped so far: ${pluralize(stamps.behind, "segment")}.`}
+              ? "No timestamps yet. Each segment is timestamped when it is closed."
+              : "Without trusted timestamps, only the cluster's own signatures protect the log from tampering."}{" "}
+          {disk && !stamps && renderInlineCode("To enable them, start the voters with `--audit-tsa URL`.")}
+          {stamps && stamps.behind > 0 && `Waiting for a timestamp: ${pluralize(stamps.behind, "segment")}.`}
         </p>
       </Card>
       {disk && (
         <Card title="Archive" part={archive}>
           {archive ? (
             <MetricList
-              of={{ Segments: count(archive.segments), Behind: pluralize(archive.behind, "record") }}
+              of={{ Segments: count(archive.segments), Backlog: pluralize(archive.behind, "record") }}
             />
           ) : (
             <p className="hint">
               {renderInlineCode(
-                "None: records go when the disk's room is used up. Start the voters with `--audit-archive` and a " +
-                  "directory or a bucket.",
+                "No archive is configured, so the oldest records are deleted when the log reaches its disk limit. " +
+                  "To add one, start the voters with `--audit-archive` and a directory or bucket.",
               )}
             </p>
           )}
@@ -93,14 +93,14 @@ export function Archive({ status }: { status: AuditStatus }) {
           <MetricList
             of={{
               Used: `${bytes(disk.bytes)} of ${bytes(disk.bytes_max)}`,
-              "Only here": bytes(disk.unarchived_bytes),
+              "Not archived": bytes(disk.unarchived_bytes),
             }}
           />
           <p className="hint">
-            Records are kept for {duration(disk.keep_s * 1000)}.{" "}
+            Records are retained for {duration(disk.keep_s * 1000)}.{" "}
             {disk.reaches_s !== null &&
               disk.reaches_s < disk.keep_s &&
-              `At the last day's rate there is room for ${duration(disk.reaches_s * 1000)}.`}
+              `At the rate of the last 24 hours, the disk limit holds only ${duration(disk.reaches_s * 1000)} of records.`}
           </p>
         </Card>
       )}

@@ -28,8 +28,8 @@ export function RecordDialog({ number, status }: { number: number; status: Audit
       {data && !record && (
         <p>
           {isGone
-            ? "It is gone: no voter has it any more, and no archive."
-            : "There is none that you may see."}
+            ? "This record is no longer available on any voter or in an archive."
+            : "This record does not exist, or you do not have permission to view it."}
         </p>
       )}
       {record && (
@@ -39,30 +39,30 @@ export function RecordDialog({ number, status }: { number: number; status: Audit
             <Fact name="Outcome">
               <Outcome outcome={record.outcome} />
             </Fact>
-            <Fact name="Who">
-              <a href={href(["audit"], { who: record.who })} title="All records of this caller">
+            <Fact name="Actor">
+              <a href={href(["audit"], { who: record.who })} title="View all records of this actor">
                 {record.who}
               </a>
             </Fact>
             <Fact name="Action">
-              <a href={href(["audit"], { action: record.action })} title="All records of this action">
+              <a href={href(["audit"], { action: record.action })} title="View all records of this action">
                 {describeOperation(record.action)}
               </a>
             </Fact>
             {record.target && (
-              <Fact name="What">
+              <Fact name="Target">
                 <Target target={record.target} />
               </Fact>
             )}
             {Object.entries({
-              About: record.about,
+              Details: record.about,
               Tenant: record.tenant,
               Role: record.role,
-              "Logged in by": record.how,
-              From: record.from,
+              "Login method": record.how,
+              Source: record.from,
               Node: record.node,
               Request: record.request,
-              "Equal calls": record.count,
+              "Identical calls": record.count,
             }).map(
               ([title, value]) =>
                 !!value && (
@@ -73,13 +73,13 @@ export function RecordDialog({ number, status }: { number: number; status: Audit
             )}
           </dl>
           <p>
-            Its proof shows that it is in the log, and tells nothing of other records.{" "}
-            {status && number > status.outside_record && "No outside time covers it so far. "}
-            Anybody can check it: <code>thaiyyal-node audit verify {name}</code>
+            The inclusion proof shows that this record is in the log, without revealing other records.{" "}
+            {status && number > status.outside_record && "The record has no trusted timestamp yet. "}
+            Anyone can verify the proof with <code>thaiyyal-node audit verify {name}</code>
           </p>
           <footer>
             <button className="primary" onClick={() => void runWithToast("", download)}>
-              <Download size={14} aria-hidden="true" /> Download the proof
+              <Download size={14} aria-hidden="true" /> Download proof
             </button>
           </footer>
         </>

@@ -11,7 +11,7 @@ import { useSession } from "../../session"
 import { type RecordRange, formatRanges, AuditTime } from "./components"
 import { type AuditRecord, useAuditSearch } from "./search"
 
-const FIELDS = { who: "Who", action: "Action", target: "Id or name" }
+const FIELDS = { who: "Actor", action: "Action", target: "Target" }
 const TIMES = { since: "Since", until: "Until" }
 const NONE: AuditRecord[] = []
 const idOf = ({ number }: AuditRecord) => `${number}`
@@ -55,7 +55,7 @@ export function Records({ gone }: { gone: RecordRange[] }) {
             checked={query.get("refused") === "1"}
             onChange={({ target }) => set("refused", target.checked ? "1" : "")}
           />{" "}
-          only refused
+          Denied only
         </label>
       </div>
       <ProblemNote problem={error} />
@@ -68,7 +68,7 @@ export function Records({ gone }: { gone: RecordRange[] }) {
           onView={onView}
           id={idOf}
           onOpen={({ number }) => set("record", `${number}`)}
-          head={["#", "Time", "Who", "Action", "What", "Outcome", "From"].map((title) => (
+          head={["#", "Time", "Actor", "Action", "Target", "Outcome", "Source"].map((title) => (
             <span key={title} role="columnheader">
               {title}
             </span>
@@ -77,17 +77,25 @@ export function Records({ gone }: { gone: RecordRange[] }) {
         />
       ) : (
         found?.cursor === null && (
-          <Empty title="No such record">
-            Starts, operations, changes and logins are recorded, and calls that were refused; most reading is
-            not.
-            {gone.length > 0 && ` Records ${formatRanges(gone.slice(-3))} are gone, and were not searched.`}
+          <Empty title="No matching records">
+            <p>
+              The audit log records workflow starts, changes, logins and denied calls. Most reads are not
+              recorded.
+              {gone.length > 0 &&
+                ` Records ${formatRanges(gone.slice(-3))} are no longer available and were not searched.`}
+            </p>
+            {filter && (
+              <a className="button" href={href(["audit"])}>
+                Clear filters
+              </a>
+            )}
           </Empty>
         )
       )}
       {isSearching && found?.cursor ? (
         <footer className={records.length ? "count" : "empty"} role="status">
-          Searching older records: {count(records.length)} found so far, {count(Number(found.cursor) - 1)} to
-          go…
+          Searching older records: {count(records.length)} found so far, {count(Number(found.cursor) - 1)}{" "}
+          remaining…
         </footer>
       ) : (
         <Count of="record" rows={records.length} hasMore={!!found?.cursor} first="newest" />

@@ -23,9 +23,9 @@ import { zipOf } from "../../components/zip"
 
 const RESULTS = {
   exceptions: "Exceptions",
-  holds: "Holds",
+  holds: "Passed",
   nothing_to_test: "Nothing to test",
-  not_ours: "Not ours",
+  not_ours: "Needs external evidence",
 }
 const SHOWN_MAX = 200 // The most rows that one table shows. The download has more.
 const RECORDS_SHOWN_MAX = 5
@@ -129,8 +129,8 @@ export function Reports() {
         <ReportView key={`${round} ${pathOf(params)}`} params={params} />
       ) : (
         <Empty title="Choose a standard and a period">
-          A report has checks of the audit log and the state. Each check holds, has exceptions, has nothing to
-          test, or needs evidence from someone else.
+          A compliance report checks the audit log and the cluster's configuration against the controls of a
+          standard.
         </Empty>
       )}
     </>
@@ -173,14 +173,14 @@ function ReportForm({
         {...field("from")}
       />
       <TextField label="Last day" type="date" required min={typed.from} max="2999-12-31" {...field("to")} />
-      {everywhere && <TextField label="Tenant" placeholder="all" {...field("tenant")} />}
+      {everywhere && <TextField label="Tenant" placeholder="All tenants" {...field("tenant")} />}
       <TextField
         label="Organization"
         maxLength={200}
         value={typed.organization}
         onText={(organization) => setTyped({ ...typed, organization })}
       />
-      <button className="primary">Make the report</button>
+      <button className="primary">Generate report</button>
     </form>
   )
 }
@@ -201,7 +201,7 @@ function ReportView({ params }: { params: ReportParams }) {
   if (!report)
     return (
       <p className="empty" role="status">
-        Reading the audit log: {Math.round(progress * 100)} %
+        Reading the audit log: {Math.round(progress * 100)}%
       </p>
     )
   return (
@@ -229,7 +229,10 @@ function ReportView({ params }: { params: ReportParams }) {
           checks.length > 0 && (
             <section key={result} className="checks" aria-label={title}>
               <h3>
-                <StatusMark status={result} text={false} /> {title}: {pluralize(checks.length, "check")}
+                <span aria-hidden="true">
+                  <StatusMark status={result} text={false} />
+                </span>{" "}
+                {title}: {pluralize(checks.length, "check")}
               </h3>
               {checks.map((check) => (
                 <CheckFold key={check.id} check={check} hasTenants={!report.tenant} />
@@ -239,13 +242,14 @@ function ReportView({ params }: { params: ReportParams }) {
         )
       })}
       <Interventions report={report} />
-      {[...report.notes, ...(report.processing ? ["The record of processing is in the download."] : [])].map(
-        (note) => (
-          <p key={note} className="hint">
-            {note}
-          </p>
-        ),
-      )}
+      {[
+        ...report.notes,
+        ...(report.processing ? ["The download includes the record of processing activities."] : []),
+      ].map((note) => (
+        <p key={note} className="hint">
+          {note}
+        </p>
+      ))}
     </>
   )
 }
@@ -258,12 +262,12 @@ function DownloadButton({ params }: { params: ReportParams }) {
   }
   const click = async () => {
     setBusy(true)
-    await runWithToast("Unpack it: index.html is the report", download)
+    await runWithToast("Report downloaded. Unzip it and open index.html.", download)
     setBusy(false)
   }
   return (
     <button disabled={isBusy} onClick={() => void click()}>
-      <Download size={14} aria-hidden="true" /> Download, signed
+      <Download size={14} aria-hidden="true" /> Download signed report
     </button>
   )
 }
@@ -282,8 +286,8 @@ function Interventions({ report }: { report: Report }) {
               <th>Record</th>
               <th>Time</th>
               {!report.tenant && <th>Tenant</th>}
-              <th>Who</th>
-              <th>What</th>
+              <th>Actor</th>
+              <th>Description</th>
               <th>Approved by</th>
             </tr>
           </thead>
@@ -299,7 +303,7 @@ function Interventions({ report }: { report: Report }) {
                 {!report.tenant && <td>{one.tenant}</td>}
                 <td>{one.who}</td>
                 <td>{one.what}</td>
-                <td>{one.approved_by.join(", ") || <span className="bad">Nobody</span>}</td>
+                <td>{one.approved_by.join(", ") || <span className="bad">Not approved</span>}</td>
               </tr>
             ))}
           </tbody>
@@ -360,8 +364,8 @@ function CheckFold({ check, hasTenants }: { check: Check; hasTenants: boolean })
                 {hasRecords && <th>Record</th>}
                 {has("first_at") && <th>Time</th>}
                 {hasTenants && has("tenant") && <th>Tenant</th>}
-                {has("who") && <th>Who</th>}
-                <th>What</th>
+                {has("who") && <th>Actor</th>}
+                <th>Description</th>
               </tr>
             </thead>
             <tbody>

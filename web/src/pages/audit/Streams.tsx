@@ -1,5 +1,6 @@
 /** Lists the audit streams with their destinations, lag and undelivered records. */
 
+import { useState } from "react"
 import { apiPath, post } from "../../api"
 import { ago, count, duration, pluralize, describeOperation } from "../../format"
 import { type Query, useNow } from "../../live"
@@ -14,6 +15,7 @@ import {
 import { IfPermitted } from "../../session"
 import { MetricList } from "./Archive"
 import { type RecordRange, formatRanges, RecordLink } from "./components"
+import { StreamDialog } from "./StreamDialog"
 
 export interface AuditStream {
   name: string
@@ -37,15 +39,21 @@ export interface AuditStream {
 }
 
 export function Streams({ data, error, reload }: Query<{ streams: AuditStream[] }>) {
+  const [isCreating, setCreating] = useState(false)
   return (
     <>
       <ProblemNote problem={error} />
       {data?.streams.length === 0 && (
-        <Empty title="No streams">
-          A stream brings each record to your own systems, by syslog, HTTPS or OTLP:{" "}
-          <code>thaiyyal-node audit streams set siem --to syslog+tls://HOST:6514</code>
+        <Empty title="No audit streams">
+          <p>
+            An audit stream forwards each record to your SIEM or log collector over syslog, HTTPS or OTLP.
+          </p>
+          <IfPermitted may="access:manage">
+            <button onClick={() => setCreating(true)}>Create a stream</button>
+          </IfPermitted>
         </Empty>
       )}
+      {isCreating && <StreamDialog onSaved={reload} onClose={() => setCreating(false)} />}
       <div className="cards">
         {data?.streams.map((stream) => (
           <StreamCard key={`${stream.of}/${stream.name}`} stream={stream} onChanged={reload} />
@@ -60,13 +68,13 @@ function StreamCard({ stream, onChanged }: { stream: AuditStream; onChanged: () 
   const isPaused = stream.state === "paused"
   const path = apiPath("audit", "streams", stream.name, isPaused ? "resume" : "pause")
   const togglePaused = () =>
-    runWithToast(isPaused ? "It goes on from its place" : "Paused: it keeps its place", () =>
+    runWithToast(isPaused ? "Stream resumed" : "Stream paused", () =>
       post(stream.of ? `${path}?${new URLSearchParams({ of: stream.of })}` : path),
     ).then(onChanged)
   const tags = [
     stream.tenant && `tenant ${stream.tenant}`,
-    stream.as !== "plain" && `as ${stream.as}`,
-    stream.only && "only refused",
+    stream.as !== "plain" && `${stream.as.toUpperCase()} format`,
+    stream.only && "denied calls only",
     ...stream.actions.map(describeOperation),
   ].filter(Boolean)
   return (
@@ -82,7 +90,7 @@ function StreamCard({ stream, onChanged }: { stream: AuditStream; onChanged: () 
       {tags.length > 0 && <p className="hint">{tags.join(", ")}</p>}
       <MetricList
         of={{
-          Behind: pluralize(stream.behind_records, "record"),
+          Backlog: pluralize(stream.behind_records, "record"),
           Lag: stream.behind_records ? duration(stream.behind_s * 1000) : "–",
           Sent: count(stream.sent),
         }}
@@ -90,19 +98,19 @@ function StreamCard({ stream, onChanged }: { stream: AuditStream; onChanged: () 
       {stream.problem && (
         <p className={stream.state === "down" ? "bad" : "wait"}>
           {renderInlineCode(stream.problem)}
-          {stream.failing_since && ` (first ${ago(stream.failing_since, now)})`}
+          {stream.failing_since && ` (first failed ${ago(stream.failing_since, now)})`}
         </p>
       )}
       {stream.gone_total > 0 && (
         <p className="bad">
-          Gone before they were sent: {pluralize(stream.gone_total, "record")}, lately{" "}
+          Deleted before delivery: {pluralize(stream.gone_total, "record")}. Most recent:{" "}
           {formatRanges(stream.gone)}.
         </p>
       )}
       {stream.refused_total > 0 && (
         <Collapsible
           title={
-            <span className="bad">The receiver has refused {pluralize(stream.refused_total, "record")}</span>
+            <span className="bad">The receiver rejected {pluralize(stream.refused_total, "record")}</span>
           }
         >
           {stream.refused.map((one) => (

@@ -1,13 +1,13 @@
 /** The cluster page, which shows each node's role, region and latency, and lets operators drain nodes. */
 
 import { Plus } from "lucide-react"
-import { useState } from "react"
+import { useEffect, useState } from "react"
 import { count } from "../../format"
 import { usePolling, useQuery } from "../../live"
 import { useResubmittedBody } from "../../components/tokenRequests"
 import { Fact, ProblemNote } from "../../components/basics"
-import { updateQueryParams } from "../../route"
-import { IfPermitted } from "../../session"
+import { updateQueryParams, useRoute } from "../../route"
+import { usePermission } from "../../session"
 import type { ClusterSummary } from "../../shell"
 import { PastDrills } from "./Drills"
 import { JoinDialog } from "./JoinDialog"
@@ -23,6 +23,11 @@ export default function ClusterPage() {
   )
   const { data, error: membersError, reload } = useQuery<{ members: Member[] }>("/v1/cluster/members")
   const [isAdding, setAdding] = useState(!!useResubmittedBody())
+  const isAdmin = usePermission("cluster:admin")
+  const isAddRequested = useRoute().query.get("add") === "1" && isAdmin
+  useEffect(() => {
+    if (isAddRequested) setAdding(true)
+  }, [isAddRequested])
   const members = data?.members ?? []
   // Without a leader, a worker cannot list the members but can still list the regions.
   const hasRegions = members.some(({ region }) => region) || membersError?.status === 503
@@ -57,11 +62,11 @@ export default function ClusterPage() {
     <div className="page">
       <header className="top">
         <h1>Cluster</h1>
-        <IfPermitted may="cluster:admin">
+        {isAdmin && (
           <button onClick={() => setAdding(true)}>
             <Plus size={14} aria-hidden="true" /> Add a node…
           </button>
-        </IfPermitted>
+        )}
       </header>
       <ProblemNote problem={error ?? regionsQuery.error} />
       {cluster && (
@@ -74,18 +79,18 @@ export default function ClusterPage() {
               </dd>
             </div>
             <Fact name="Voters">
-              {cluster.voters_live} of {cluster.voters} live
+              {cluster.voters_live} of {cluster.voters} up
             </Fact>
             <Fact name="Nodes">
               {cluster.members_up} of {cluster.members} up
             </Fact>
-            <Fact name="Term">{cluster.term}</Fact>
-            <Fact name="Log">{count(cluster.commit_index)} entries</Fact>
-            <Fact name="Live executions">{count(cluster.executions_live)}</Fact>
+            <Fact name="Raft term">{cluster.term}</Fact>
+            <Fact name="Raft log">{count(cluster.commit_index)} entries</Fact>
+            <Fact name="Active executions">{count(cluster.executions_live)}</Fact>
             <Fact name="Tasks">
               {count(cluster.tasks_running ?? 0)} running, {count(cluster.tasks_queued ?? 0)} queued
             </Fact>
-            <Fact name="Slots">{cluster.slots}</Fact>
+            <Fact name="Task slots">{cluster.slots}</Fact>
           </dl>
           <NodeMap members={members} />
         </div>
@@ -106,7 +111,7 @@ export default function ClusterPage() {
           regions={names.filter(Boolean)}
           onClose={() => {
             setAdding(false)
-            updateQueryParams({ again: undefined })
+            updateQueryParams({ again: undefined, add: undefined })
           }}
         />
       )}

@@ -10,7 +10,7 @@ import { IfPermitted } from "../../session"
 import type { Drill, Region, Regions } from "./types"
 
 const LENGTHS_S = [10, 60, 600, 1800, 3600]
-const PHASES = { preparing: "is being prepared", silent: "runs", returning: "is ending", ended: "has ended" }
+const PHASES = { preparing: "is starting", silent: "is running", returning: "is ending", ended: "has ended" }
 
 export function DrillDialog({
   region,
@@ -25,24 +25,26 @@ export function DrillDialog({
   const { name } = region
   const start = async () => {
     await post(apiPath("regions", name, "drill"), { for_s })
-    return `The drill of ${name} is being prepared`
+    return `Starting the outage drill in ${name}`
   }
   return (
-    <Dialog title={`Drill ${name}`} onClose={onClose}>
+    <Dialog title={`Run an outage drill in ${name}`} onClose={onClose}>
       <Form work={start} onDone={onClose}>
         <p>
-          Its writes end, then all its nodes fall silent, as if it were lost.
-          {region.leads && " It leads: for some seconds nobody will decide."} The drill ends early if another
-          region falters.
+          The drill simulates the loss of this region. Running writes finish, and then its nodes stop
+          responding.
+          {region.leads &&
+            " The leader is in this region, so the cluster will pause for a few seconds to elect a new one."}{" "}
+          The drill ends early if another region becomes unhealthy.
         </p>
         {view.answered_in === name && (
           <p className="note wait">
-            The node that serves this page falls silent too. To end the drill before its time, open the
+            The node that serves this page will also stop responding. To stop the drill early, open the
             console of a node in another region.
           </p>
         )}
         <div className="field">
-          <label htmlFor="for">Silent for</label>
+          <label htmlFor="for">Duration</label>
           <select id="for" value={for_s} onChange={(event) => setFor(+event.target.value)}>
             {LENGTHS_S.map((length) => (
               <option key={length} value={length}>
@@ -52,7 +54,7 @@ export function DrillDialog({
           </select>
         </div>
         <footer>
-          <button className="danger">Begin the drill</button>
+          <button className="danger">Start drill</button>
         </footer>
       </Form>
     </Dialog>
@@ -72,7 +74,7 @@ export function RunningDrill({
   const now = useNow()
   const { region, phase, until } = drill
   const end = () =>
-    void runWithToast("The drill ends", () => send("DELETE", apiPath("regions", region, "drill"))).then(
+    void runWithToast("Stopping the drill", () => send("DELETE", apiPath("regions", region, "drill"))).then(
       onDone,
     )
   const left_ms = phase === "silent" && until ? ms(until) - now : 0
@@ -80,14 +82,14 @@ export function RunningDrill({
     <div className="note wait line drill">
       <span>
         <strong role="status">
-          The drill of {region} {PHASES[phase]}.
+          The outage drill in {region} {PHASES[phase]}.
         </strong>{" "}
         {left_ms >= 1000 && `${duration(Math.round(left_ms / 1000) * 1000)} left. `}
         {drill.detail && renderInlineCode(sentence(drill.detail))}
       </span>
       {(phase === "preparing" || (phase === "silent" && !isHere)) && (
         <IfPermitted may="cluster:operate">
-          <button onClick={end}>End the drill</button>
+          <button onClick={end}>Stop drill</button>
         </IfPermitted>
       )}
     </div>
@@ -98,15 +100,15 @@ export function PastDrills({ view }: { view: Regions }) {
   const ended = view.drills.filter(({ phase }) => phase === "ended")
   if (!ended.length) return null
   return (
-    <Collapsible title="Last drills" open>
-      <div className="across" tabIndex={0} role="group" aria-label="Last drills">
+    <Collapsible title="Recent drills" open>
+      <div className="across" tabIndex={0} role="group" aria-label="Recent drills">
         <table className="plain">
           <thead>
             <tr>
-              <th>When</th>
+              <th>Time</th>
               <th>Region</th>
               <th>Outcome</th>
-              <th>Nobody decided for</th>
+              <th>Cluster paused for</th>
               <th>Report</th>
             </tr>
           </thead>

@@ -28,28 +28,29 @@ export function JoinDialog({ address, regions, onClose }: JoinProps) {
   const make = async () => {
     const body = { role, note: "from the console" }
     setToken(await makeToken("/v1/cluster/tokens", body))
-    return "Token made"
+    return "Join token created"
   }
   return (
     <Dialog title="Add a node" onClose={onClose} wide={!!token}>
       {token ? (
         <>
           <p>
-            Run this on the new host within an hour. The token is good for one node, and is not shown again.
+            Run this command on the new host within one hour. The join token works for one node, and you will
+            not be able to see it again.
           </p>
           <pre className="command">{command}</pre>
           <footer>
-            <CopyButton text={command} label="Copy the command" />
+            <CopyButton text={command} label="Copy command" />
           </footer>
         </>
       ) : (
         <Form onDone={() => {}} work={make}>
           <div className="field">
-            <label htmlFor="role">It may</label>
+            <label htmlFor="role">Role</label>
             <select id="role" value={role} onChange={(event) => setRole(event.target.value)}>
-              <option value="any">hold the log and run tasks</option>
-              <option value="worker">run tasks only</option>
-              <option value="voter">vote only, as the witness in a third region</option>
+              <option value="any">Voter: stores the log and runs tasks</option>
+              <option value="worker">Worker: only runs tasks</option>
+              <option value="voter">Witness: only votes, in a third region</option>
             </select>
           </div>
           <div className="field">
@@ -62,7 +63,7 @@ export function JoinDialog({ address, regions, onClose }: JoinProps) {
               required={regions.length > 0 || role === "voter"}
               pattern={REGION_NAME}
               maxLength={REGION_CHARS_MAX}
-              title="Small letters and digits, with hyphens between them"
+              title="Use lowercase letters and digits, optionally separated by hyphens"
               autoComplete="off"
               aria-describedby="region-hint"
             />
@@ -72,12 +73,12 @@ export function JoinDialog({ address, regions, onClose }: JoinProps) {
               ))}
             </datalist>
             <small id="region-hint" className="hint">
-              Where it stands, such as eu-west; it keeps that.
-              {!regions.length && role !== "voter" && " Leave it empty while all nodes are in one place."}
+              The node's location, such as eu-west. It cannot be changed later.
+              {!regions.length && role !== "voter" && " Leave empty if all nodes are in one location."}
             </small>
           </div>
           <footer>
-            <button className="primary">Make a token</button>
+            <button className="primary">Create join token</button>
           </footer>
         </Form>
       )}

@@ -36,7 +36,10 @@ export function MemberCard({ member, servesPage, isSilent, onDone }: CardProps) 
           {member.vote === "none" ? "worker" : member.vote}
         </span>
         {member.witness && (
-          <span className="tag" title="It votes and keeps the log, runs nothing, and does not stay leader">
+          <span
+            className="tag"
+            title="A witness votes and stores the log. It runs no tasks and does not remain leader."
+          >
             witness
           </span>
         )}
@@ -59,22 +62,24 @@ export function MemberCard({ member, servesPage, isSilent, onDone }: CardProps) 
         ))}
       </p>
       {member.detail && !isSilent && <p className="hint">{member.detail}</p>}
-      {member.slots > 0 && member.why_no_walls && <p className="hint">No walls: {member.why_no_walls}</p>}
+      {member.slots > 0 && member.why_no_walls && (
+        <p className="hint">Sandbox unavailable: {member.why_no_walls}</p>
+      )}
       <dl className="facts">
         {!member.witness && (
           <Fact name="Tasks / slots">
             {member.running ?? "?"} / {member.slots}
           </Fact>
         )}
-        {member.expected_empty && <Fact name="Expected empty">{formatEtaRange(member.expected_empty)}</Fact>}
-        <Fact name="Behind">{member.lag_entries === null ? "–" : count(member.lag_entries)}</Fact>
+        {member.expected_empty && <Fact name="Drain ETA">{formatEtaRange(member.expected_empty)}</Fact>}
+        <Fact name="Log lag">{member.lag_entries === null ? "–" : count(member.lag_entries)}</Fact>
         <Fact name="Round trip">{member.rtt_ms === null ? "–" : `${member.rtt_ms.toFixed(1)} ms`}</Fact>
         <Fact name="Gossip">{member.gossip}</Fact>
         <Fact name="Version">{member.version}</Fact>
         {!member.witness && (
-          <Fact name="Walls">{member.has_walls ? "yes" : member.has_walls === false ? "no" : "–"}</Fact>
+          <Fact name="Sandbox">{member.has_walls ? "yes" : member.has_walls === false ? "no" : "–"}</Fact>
         )}
-        <Fact name="Since">{formatTime(member.joined_at)}</Fact>
+        <Fact name="Joined">{formatTime(member.joined_at)}</Fact>
         {expires && (
           <Fact name="Certificate">
             <span className={ms(expires) - now < SOON_MS ? "bad" : ""}>
@@ -88,26 +93,28 @@ export function MemberCard({ member, servesPage, isSilent, onDone }: CardProps) 
         <footer className="line">
           {member.vote === "voter" && member.status === "up" && !member.witness && (
             <button
-              onClick={() => run("It leads now", () => post("/v1/cluster/leadership", { to: member.id }))}
+              onClick={() =>
+                run("Leadership transferred", () => post("/v1/cluster/leadership", { to: member.id }))
+              }
             >
-              Make it lead
+              Make leader
             </button>
           )}
           {member.vote === "leader" && (
-            <button onClick={() => run("Another node leads", () => post("/v1/cluster/leadership"))}>
-              Hand over
+            <button onClick={() => run("Leadership transferred", () => post("/v1/cluster/leadership"))}>
+              Transfer leadership
             </button>
           )}
           {member.draining ? (
-            <button onClick={() => run("It gets tasks again", () => post(`${path}/drain`, { on: false }))}>
+            <button
+              onClick={() => run("Stopped draining the node", () => post(`${path}/drain`, { on: false }))}
+            >
               Stop draining
             </button>
           ) : (
             <button
               onClick={() =>
-                run("It gets no new tasks, and hands over what it holds", () =>
-                  post(`${path}/drain`, { on: true }),
-                )
+                run("Draining the node. It receives no new tasks.", () => post(`${path}/drain`, { on: true }))
               }
             >
               Drain
@@ -116,7 +123,7 @@ export function MemberCard({ member, servesPage, isSilent, onDone }: CardProps) 
           {!member.witness && (
             <button
               onClick={() =>
-                run(member.paused ? "It gets tasks again" : "It gets no new tasks, and stays", () =>
+                run(member.paused ? "Node resumed" : "Node paused. It receives no new tasks.", () =>
                   post(`${path}/pause`, { on: !member.paused }),
                 )
               }
@@ -126,8 +133,8 @@ export function MemberCard({ member, servesPage, isSilent, onDone }: CardProps) 
           )}
           {isGone && (
             <IfPermitted may="cluster:admin">
-              <button className="danger" onClick={() => run("Forgotten", () => send("DELETE", path))}>
-                Forget it
+              <button className="danger" onClick={() => run("Node removed", () => send("DELETE", path))}>
+                Remove node
               </button>
             </IfPermitted>
           )}
@@ -139,7 +146,7 @@ export function MemberCard({ member, servesPage, isSilent, onDone }: CardProps) 
 
 const GIB = 2 ** 30
 const RESOURCES = new Map([
-  ["cpu", "Processors"],
+  ["cpu", "CPU cores"],
   ["memory", "Memory"],
 ])
 
@@ -149,7 +156,7 @@ function Resources({ member: { offered, reserved, limits, why_watched } }: { mem
   const text = (name: string, amount = 0) => count(name === "memory" ? +(amount / GIB).toFixed(2) : amount)
   return (
     <>
-      <h3>Reserved / offered</h3>
+      <h3>Resources (reserved / total)</h3>
       <dl className="facts">
         {Object.entries(offered).map(([name, amount]) => (
           <Fact key={name} name={RESOURCES.get(name) ?? name}>
@@ -157,10 +164,14 @@ function Resources({ member: { offered, reserved, limits, why_watched } }: { mem
             {name === "memory" && " GiB"}
           </Fact>
         ))}
-        {limits && <Fact name="Limits">{limits === "kernel" ? "held by the kernel" : "watched"}</Fact>}
+        {limits && (
+          <Fact name="Resource limits">
+            {limits === "kernel" ? "enforced by the kernel" : "enforced by polling"}
+          </Fact>
+        )}
       </dl>
       {why_watched && (
-        <Collapsible title="Why limits are only watched">
+        <Collapsible title="Why the kernel does not enforce limits">
           <p className="hint">{renderInlineCode(why_watched)}</p>
         </Collapsible>
       )}

@@ -22,7 +22,7 @@ export function NodeMap({ members }: { members: Member[] }) {
       className="map"
       viewBox={`${-WIDTH / 2} ${-HEIGHT / 2} ${WIDTH} ${HEIGHT}`}
       role="img"
-      aria-label="Round-trip times from the node that leads"
+      aria-label="Round-trip times from the leader"
     >
       {RINGS_MS.map((ring) => (
         <g key={ring}>
@@ -53,7 +53,7 @@ export function NodeMap({ members }: { members: Member[] }) {
       <g className={leader ? "is-up" : "is-down"}>
         <circle r={9} />
         <text y={23} textAnchor="middle" className="strong">
-          {leader ? "leads" : "nobody leads"}
+          {leader ? "leader" : "no leader"}
         </text>
       </g>
     </svg>

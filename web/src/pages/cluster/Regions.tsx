@@ -35,7 +35,7 @@ export function RegionTable({ view, onDone }: { view: Regions; onDone: () => voi
         <i aria-hidden="true" />
         <span>
           <strong>{view.verdict.replace(/^./, (first) => first.toUpperCase())}</strong>
-          {view.commit_ms !== null && ` · a commit takes ${milliseconds(view.commit_ms)}`}
+          {view.commit_ms !== null && ` · commit latency ${milliseconds(view.commit_ms)}`}
         </span>
       </p>
       {[...view.missing, ...view.warnings].map((text) => (
@@ -49,18 +49,18 @@ export function RegionTable({ view, onDone }: { view: Regions; onDone: () => voi
         </p>
       ))}
       {drill && <RunningDrill drill={drill} isHere={view.answered_in === drill.region} onDone={onDone} />}
-      <div className="across" tabIndex={0} role="group" aria-label="Regions and their round trips">
+      <div className="across" tabIndex={0} role="group" aria-label="Regions and round-trip times">
         <table className="plain">
           <thead>
             <tr>
               <th>Region</th>
               <th>Nodes</th>
               <th>Voters</th>
-              <th>Leads</th>
+              <th>Leader</th>
               <th>Tasks/s</th>
               {others.map(({ name }) => (
                 <th key={name} title={`Round trip to ${regionName(name)}`}>
-                  to {regionName(name)}
+                  Latency to {regionName(name)}
                 </th>
               ))}
             </tr>
@@ -98,7 +98,7 @@ export function RegionSection({ name, view, onDone, children }: RegionSectionPro
   const region = view.regions.find((each) => each.name === name)
   const drain = region?.drain
   const undrain = () =>
-    void runWithToast(`${name} gets tasks again`, () =>
+    void runWithToast(`Stopped draining ${name}`, () =>
       post(apiPath("regions", name, "drain"), { on: false }),
     ).then(onDone)
   const close = () => {
@@ -110,9 +110,9 @@ export function RegionSection({ name, view, onDone, children }: RegionSectionPro
       <header className="line">
         <h2>{regionName(name)}</h2>
         {region && <StatusMark status={region.status} />}
-        {region?.leads && <span className="tag current">leads</span>}
+        {region?.leads && <span className="tag current">leader</span>}
         {region?.home && (
-          <span className="tag" title="The leader stands here when it can">
+          <span className="tag" title="The preferred region for the leader">
             home
           </span>
         )}
@@ -121,14 +121,14 @@ export function RegionSection({ name, view, onDone, children }: RegionSectionPro
           <span className="line doings">
             <IfPermitted may="cluster:operate">
               {drain ? (
-                <button onClick={undrain}>Undrain</button>
+                <button onClick={undrain}>Stop draining</button>
               ) : (
-                <button onClick={() => setDialog("drain")}>Drain the region…</button>
+                <button onClick={() => setDialog("drain")}>Drain region…</button>
               )}
             </IfPermitted>
             {!runningDrill(view) && (
               <IfPermitted may="cluster:admin">
-                <button onClick={() => setDialog("drill")}>Drill…</button>
+                <button onClick={() => setDialog("drill")}>Run outage drill…</button>
               </IfPermitted>
             )}
           </span>
@@ -137,7 +137,9 @@ export function RegionSection({ name, view, onDone, children }: RegionSectionPro
       {drain?.detail && <p className="hint">{renderInlineCode(sentence(drain.detail))}</p>}
       {!name && (
         <p className="hint">
-          {renderInlineCode("These count as one more region. Restart them one by one with `--region`.")}
+          {renderInlineCode(
+            "Nodes without a region count as one extra region. To assign a region, restart them one at a time with `--region`.",
+          )}
         </p>
       )}
       {children}
@@ -150,15 +152,15 @@ export function RegionSection({ name, view, onDone, children }: RegionSectionPro
 function DrainDialog({ region: { name, leads }, onClose }: { region: Region; onClose: () => void }) {
   const drain = async () => {
     await post(apiPath("regions", name, "drain"), { on: true })
-    return `${name} gets no new tasks`
+    return `Draining ${name}`
   }
   return (
     <Dialog title={`Drain ${name}`} onClose={onClose}>
       <Form work={drain} onDone={onClose}>
         <p>
           {leads && "The leader moves to another region. "}
-          Tasks that run in {name} end, and new ones go elsewhere. Steps that may run nowhere else wait until
-          it is undrained.
+          Running tasks in {name} finish, and new tasks go to other regions. Steps that can run only in this
+          region wait until you stop draining it.
         </p>
         <footer>
           <button className="primary">Drain</button>

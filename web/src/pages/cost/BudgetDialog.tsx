@@ -10,14 +10,14 @@ import { isBudgetAmount } from "./money"
 import type { Budget } from "./types"
 
 export const BUDGET_ACTION_LABELS = {
-  hold: "new executions are held",
-  refuse: "new executions are refused",
-  nothing: "executions go on",
+  hold: "new executions are paused",
+  refuse: "new executions are rejected",
+  nothing: "executions continue",
 }
-const PERIODS = Object.entries({ month: "a month (UTC)", day: "a day (UTC)" })
+const PERIODS = Object.entries({ month: "Monthly (UTC)", day: "Daily (UTC)" })
 const PRIORITIES = [..."987654321"].map((least): [string, string] => [
   least,
-  least === "9" ? "priority 9" : `priority ${least} and above`,
+  least === "9" ? "Priority 9" : `Priority ${least} and above`,
 ])
 
 interface BudgetDialogProps {
@@ -44,8 +44,9 @@ export function BudgetDialog({ known, taken, onSaved, onClose, ...props }: Budge
   const problems = {
     amount: isBudgetAmount(amount.trim())
       ? ""
-      : "As 1000 or 12.50: above 0, below a billion, without commas.",
-    warn: share === null || (share >= 0.01 && share < 1) ? "" : "From 1 to below 100.",
+      : "Enter an amount above 0 and below one billion, without commas, such as 1000 or 12.50.",
+    warn:
+      share === null || (share >= 0.01 && share < 1) ? "" : "Enter a percentage of at least 1 and below 100.",
   }
   const shown = isSent ? problems : undefined
   const work = async () => {
@@ -62,7 +63,7 @@ export function BudgetDialog({ known, taken, onSaved, onClose, ...props }: Budge
     return "Saved"
   }
   return (
-    <Dialog title={known ? `Budget ${id}` : "New budget"} onClose={onClose}>
+    <Dialog title={known ? `Edit budget ${id}` : "New budget"} onClose={onClose}>
       <Form work={work} onDone={onClose}>
         {!known && (
           <>
@@ -72,15 +73,15 @@ export function BudgetDialog({ known, taken, onSaved, onClose, ...props }: Budge
               value={tenant}
               onText={setTenant}
               pattern="[^:]+"
-              title="A name without colons"
+              title="Enter a name without colons"
             />
             <TextField
               label="Workflow"
               value={workflow}
               onText={setWorkflow}
-              hint="Empty: all of the tenant."
+              hint="Leave empty to cover all of the tenant's workflows."
             />
-            <SelectField label="For" value={period} onText={setPeriod} options={PERIODS} />
+            <SelectField label="Period" value={period} onText={setPeriod} options={PERIODS} />
           </>
         )}
         <TextField
@@ -93,38 +94,38 @@ export function BudgetDialog({ known, taken, onSaved, onClose, ...props }: Budge
           problem={shown?.amount}
         />
         <TextField
-          label="Warn at %"
+          label="Warning threshold (%)"
           inputMode="decimal"
           value={warn}
           onText={setWarn}
-          hint="Empty: no warning."
+          hint="Leave empty for no warning."
           problem={shown?.warn}
         />
         <div className="side-by-side">
           <SelectField
-            label="When it is used up"
+            label="When the budget is used up"
             value={then}
             onText={setThen}
             options={Object.entries(BUDGET_ACTION_LABELS)}
           />
           {then !== "nothing" && (
             <SelectField
-              label="But for"
+              label="Exempt executions"
               value={exemptPriority}
               onText={setExemptPriority}
-              options={[["", "none"], ...PRIORITIES]}
+              options={[["", "None"], ...PRIORITIES]}
             />
           )}
         </div>
         <TextField
-          label="Notify"
+          label="Alert workflow"
           value={notify}
           onText={setNotify}
-          hint="A workflow of the tenant: started once at the warning, and once when it is used up."
+          hint="Optional. This workflow of the tenant starts at the warning threshold, and again when the budget is used up."
         />
         {!known && taken.includes(id) && (
           <p className="note wait" role="status">
-            The budget {id} is there already: saving replaces it.
+            The budget {id} already exists. Saving will replace it.
           </p>
         )}
         <footer>

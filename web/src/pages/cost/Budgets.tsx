@@ -48,7 +48,7 @@ export function Budgets() {
             />
           </FilterForm>
         ) : (
-          <p className="hint">What runs goes on to its end, also when a budget is used up.</p>
+          <p className="hint">Running executions continue even when a budget is used up.</p>
         )}
         {maySet && (
           <button className="primary" onClick={() => setEdited("new")}>
@@ -60,13 +60,13 @@ export function Budgets() {
       {!data && !error && <CostLoadingNote />}
       {data?.items.some(({ state }) => state === "unpriced") && (
         <p className="note wait">
-          There is <a href={href(["cost"])}>no price list</a>, so nothing is spent and no budget stops
-          anything.
+          Budgets have no effect until <a href={href(["cost"])}>prices are set</a>.
         </p>
       )}
       {data?.cursor && (
         <p className="note">
-          These are the first {SHOWN_MAX}; <code>thaiyyal-node cost budgets list</code> lists all.
+          Showing the first {SHOWN_MAX} budgets. To list all of them, run{" "}
+          <code>thaiyyal-node cost budgets list</code>.
         </p>
       )}
       {data &&
@@ -85,8 +85,12 @@ export function Budgets() {
           </div>
         ) : (
           <Empty title={tenant ? `Tenant ${tenant} has no budgets` : "No budgets yet"}>
-            A budget says how much a tenant or a workflow may spend in a day or a month.{" "}
-            {maySet ? "Set one with New budget." : "An admin of the cluster can set one."}
+            <p>A budget limits the daily or monthly spending of a tenant or workflow.</p>
+            {maySet ? (
+              <button onClick={() => setEdited("new")}>Create a budget</button>
+            ) : (
+              "Ask a cluster admin to create one."
+            )}
           </Empty>
         ))}
       {edited && (
@@ -105,7 +109,7 @@ export function Budgets() {
           onDone={reload}
           onClose={() => setDeleting(undefined)}
         >
-          The executions that it holds go on. What was spent stays counted.
+          Executions that this budget has paused will resume. Recorded spending is not affected.
         </DeleteDialog>
       )}
     </>
@@ -165,7 +169,7 @@ function BudgetCard({
         </IfPermitted>
       </header>
       <p>
-        {money(amount)} a {period}; the next begins {minuteText(budget.until)} UTC.{" "}
+        {money(amount)} per {period}. Resets {minuteText(budget.until)} UTC.{" "}
         <a
           href={href(["cost"], {
             ...days,
@@ -174,7 +178,7 @@ function BudgetCard({
             by: workflow && "step",
           })}
         >
-          Where it goes
+          View spending
         </a>
       </p>
       {spent !== null && (
@@ -184,7 +188,7 @@ function BudgetCard({
               {money(spent)} <small>{shareText(part)}</small>
             </Fact>
             <Fact name="Used up">{describeExhaustion(budget)}</Fact>
-            {held > 0 && <Fact name="Holds">{pluralize(held, "execution")}</Fact>}
+            {held > 0 && <Fact name="Paused">{pluralize(held, "execution")}</Fact>}
           </dl>
           <ProportionBar parts={[[`is-${state}`, Math.min(1, part ?? 0)]]} />
         </>
@@ -192,17 +196,18 @@ function BudgetCard({
       {(state === "free" || state === "warned") && (
         <p className="hint">
           {forecast
-            ? `At ${money(forecast.per_day)} a day, as since ${forecast.since.slice(0, 10)}, it would be ` +
-              `${money(forecast.at_end)} by the end of the ${period}.`
-            : `No forecast yet: it needs ${period === "day" ? "three hours of the day" : "two of the last seven days"} with costs.`}
+            ? `Forecast: ${money(forecast.at_end)} by the end of the ${period}, based on ` +
+              `${money(forecast.per_day)} per day since ${forecast.since.slice(0, 10)}.`
+            : `No forecast yet. A forecast needs cost data for ${period === "day" ? "three hours of the day" : "two of the last seven days"}.`}
         </p>
       )}
       <p className={state === "used_up" && budget.then !== "nothing" ? "bad" : "hint"}>
-        {budget.warn !== null && state === "free" && `It warns at ${percentOf(budget.warn)} %. `}
-        {state === "used_up" ? "It is used up:" : "When it is used up,"} {BUDGET_ACTION_LABELS[budget.then]}
+        {budget.warn !== null && state === "free" && `Warns at ${percentOf(budget.warn)} %. `}
+        {state === "used_up" ? "The budget is used up, so" : "When the budget is used up,"}{" "}
+        {BUDGET_ACTION_LABELS[budget.then]}
         {exemptPriority &&
           budget.then !== "nothing" &&
-          `, but for those of priority ${count(exemptPriority)}${exemptPriority < 9 ? " and above" : ""}`}
+          `, except those with priority ${count(exemptPriority)}${exemptPriority < 9 ? " and above" : ""}`}
         .
       </p>
       {budget.notices.map(({ what, at, execution_id: executionId, problem }) => (
@@ -210,20 +215,20 @@ function BudgetCard({
           {words(what).replace(/^./, (first) => first.toUpperCase())} {minuteText(at)} UTC.{" "}
           {executionId ? (
             <>
-              Told by{" "}
+              Alert execution:{" "}
               <ExecutionId
                 id={executionId}
                 href={tenant === who.tenant ? href(["executions", executionId]) : undefined}
               />
             </>
           ) : (
-            problem && <span className="bad">Not told: {renderInlineCode(problem)}</span>
+            problem && <span className="bad">Alert failed: {renderInlineCode(problem)}</span>
           )}
         </p>
       ))}
       <footer>
         <small>
-          It notifies {budget.notify ?? "nobody"}. Changed {minuteText(budget.changed_at)} UTC by{" "}
+          Alert workflow: {budget.notify ?? "none"}. Updated {minuteText(budget.changed_at)} UTC by{" "}
           {nameOf(budget.changed_by)}.
         </small>
       </footer>

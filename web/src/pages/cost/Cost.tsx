@@ -16,7 +16,7 @@ import "./page.css"
 const TABS = [
   ["spending", "Spending"],
   ["budgets", "Budgets"],
-  ["sizes", "Sizes"],
+  ["sizes", "Rightsizing"],
 ] as const
 
 export default function Cost() {
@@ -25,6 +25,7 @@ export default function Cost() {
   const [isExporting, setExporting] = useState(false)
   const [tab, title] = TABS.find(([name]) => name === query.get("tab")) ?? TABS[0]
   const scope = scopeOf(query)
+  const refresh = () => setRefreshCount((before) => before + 1)
   return (
     <div className={`page analytics cost on-${tab}`}>
       <header className="top">
@@ -35,7 +36,7 @@ export default function Cost() {
               <Download size={14} aria-hidden="true" /> Export…
             </button>
           )}
-          <button onClick={() => setRefreshCount(refreshCount + 1)}>
+          <button onClick={refresh}>
             <RefreshCw size={13} aria-hidden="true" /> Refresh
           </button>
         </div>
@@ -44,11 +45,11 @@ export default function Cost() {
         tabs={TABS}
         chosen={tab}
         onChoose={(next) => updateQueryParams({ tab: next })}
-        label="What is asked"
+        label="Cost sections"
       />
       <RefreshContext value={refreshCount}>
         <div className="of-tab" role="tabpanel" aria-label={title}>
-          {tab === "spending" && <Spending scope={scope} />}
+          {tab === "spending" && <Spending scope={scope} onPricesSet={refresh} />}
           {tab === "budgets" && <Budgets />}
           {tab === "sizes" && <Rightsizing />}
         </div>

@@ -44,7 +44,7 @@ export function CostFilters({ scope, lines }: { scope: CostScope; lines: CostLin
           ...PERIOD_OPTIONS,
           [present, "This month"],
           [before, "Last month"],
-          [BETWEEN, "From … to …"],
+          [BETWEEN, "Custom range"],
         ]}
         onPick={pick}
       />

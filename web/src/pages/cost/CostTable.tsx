@@ -13,8 +13,8 @@ import type { CostLine, CostReport } from "./types"
 const LINES_MAX = "1000"
 const UNNAMED = "unnamed"
 const LINE_HINTS: Partial<Record<CostLine["what"], string>> = {
-  idle: "(what no step has occupied of the nodes)",
-  not_in_tables: "(above all, executions that have not ended)",
+  idle: "(node capacity that no step used)",
+  not_in_tables: "(mostly executions that are still running)",
 }
 
 /** Return the key of a line's chart series. A workflow has the same key on every day. */
@@ -34,7 +34,7 @@ export function lineLabel(line: CostLine): string {
     case "untagged":
       return "without this tag"
     case "not_in_tables":
-      return "not in the tables"
+      return "not itemized"
     case "idle":
       return "idle"
   }
@@ -92,7 +92,7 @@ export function CostTable({
       </StatsTable>
       {lines.some(({ what }) => what === "rest") && query.get("limit") !== LINES_MAX && (
         <button className="more" onClick={() => updateQueryParams({ limit: LINES_MAX })}>
-          Show up to {count(+LINES_MAX)} lines
+          Show up to {count(+LINES_MAX)} rows
         </button>
       )}
     </>

@@ -10,7 +10,7 @@ function describePeriod({ last = "30d", month, since, until }: CostScope): strin
   if (month) return `in ${month}`
   if (since) return `from ${since} to ${until ?? "today"}`
   return last === "1d"
-    ? `on ${until ?? "this day"}`
+    ? `on ${until ?? "the current day"}`
     : `in the ${parseInt(last)} days up to ${until ?? "today"}`
 }
 
@@ -20,12 +20,12 @@ export function ExportDialog({ scope, onClose }: { scope: CostScope; onClose: ()
   const tenant = scope.tenant ?? (who.everywhere ? undefined : who.tenant)
   const tenantLabel = tenant ? `tenant ${tenant}` : "all tenants"
   return (
-    <Dialog title="Export the bill" onClose={onClose}>
+    <Dialog title="Export costs" onClose={onClose}>
       <Form work={async () => (await download(costPath("export", { ...scope }))).text} onDone={onClose}>
         <p>
-          The cost of {scope.workflow && `${scope.workflow} of `}
-          {tenantLabel} {describePeriod(scope)} (UTC), as CSV by FOCUS 1.0: a row for each day, workflow and
-          thing that is paid for.
+          Export the costs of {scope.workflow && `${scope.workflow} in `}
+          {tenantLabel} {describePeriod(scope)} (UTC) as a FOCUS 1.0 CSV file, with one row per day, workflow
+          and billed item.
         </p>
         <footer>
           <button className="primary">Download</button>

@@ -2,7 +2,7 @@
 
 import { useState } from "react"
 import { bytes, count, pluralize } from "../../format"
-import { renderInlineCode, Empty, Collapsible, More, ProblemNote } from "../../components/basics"
+import { renderInlineCode, CopyButton, Empty, Collapsible, More, ProblemNote } from "../../components/basics"
 import { href, updateQueryParams, useRoute } from "../../route"
 import { IfPermitted, useSession } from "../../session"
 import { useAnalyticsQuery } from "../analytics/queries"
@@ -14,16 +14,15 @@ import type { DataCompleteness } from "../analytics/types"
 import { optionsOf } from "./CostFilters"
 import { costPath } from "./scope"
 import type { NodeClassAdvice, StepSize } from "./types"
-import { CopyableSnippet } from "./Spending"
 
 const STEPS_SHOWN = 50
 /** The label of each verdict, in the order in which steps are listed. */
 const VERDICTS = {
-  change: "change it",
-  add: "give it resources",
-  keep: "fits",
-  slot: "a slot will do",
-  too_few: "too few attempts",
+  change: "resize",
+  add: "reserve resources",
+  keep: "no change needed",
+  slot: "no reservation needed",
+  too_few: "not enough attempts",
   not_measured: "not measured",
 }
 const ORDER = Object.keys(VERDICTS)
@@ -50,7 +49,7 @@ export function Rightsizing() {
           }
         />
         <p className="hint">
-          Of tenant {who.tenant}. The advice is the 99th percentile of 14 days, plus 15 %.
+          Recommendations for tenant {who.tenant} are the 99th percentile of usage over 14 days, plus 15 %.
         </p>
       </div>
       <AnalyticsResult to={workflow ? one : all}>
@@ -69,12 +68,13 @@ function Steps({ steps, leftOut, workflow }: { steps: StepSize[]; leftOut: numbe
   const [isExpanded, setExpanded] = useState(false)
   if (!steps.length)
     return (
-      <Empty
-        title={
-          workflow ? `All steps of ${workflow} only wait` : "No registered workflow has a step that runs"
-        }
-      >
-        Sizes are for steps that take processors and memory.
+      <Empty title={workflow ? `No steps to size in ${workflow}` : "No steps to size yet"}>
+        <p>Rightsizing applies to the steps of registered workflows that use CPU and memory.</p>
+        <IfPermitted may="workflows:read">
+          <a className="button" href={href(["workflows"])}>
+            Go to workflows
+          </a>
+        </IfPermitted>
       </Empty>
     )
   const sorted = steps.toSorted(
@@ -93,14 +93,14 @@ function Steps({ steps, leftOut, workflow }: { steps: StepSize[]; leftOut: numbe
       ) : (
         <p className="note">
           {steps.some(({ cpu }) => cpu)
-            ? "No step needs another size."
-            : "No advice yet: it takes 100 attempts of a step in 14 days, in executions that have ended."}
+            ? "No steps need resizing."
+            : "No recommendations yet. A step needs 100 attempts in finished executions within 14 days."}
         </p>
       )}
       <Card title="Steps">
         <StatsTable
-          label="Sizes of steps"
-          head={["<Step", "<Workflow", "<Asks for", "<99 % need", "Attempts", "<Advice"]}
+          label="Step sizes"
+          head={["<Step", "<Workflow", "<Requested", "<Usage (p99)", "Attempts", "<Recommendation"]}
         >
           {shown.map((step) => (
             <tr key={`${step.workflow} ${step.step}`}>
@@ -128,6 +128,13 @@ function Steps({ steps, leftOut, workflow }: { steps: StepSize[]; leftOut: numbe
   )
 }
 
+const CopyableSnippet = ({ text, label }: { text: string; label: string }) => (
+  <div className="pasted">
+    <pre className="command">{text}</pre>
+    <CopyButton text={text} label={label} />
+  </div>
+)
+
 const Reasons = ({ sentences }: { sentences: string[] }) => (
   <ul className="sentences">
     {sentences.map((sentence) => (
@@ -147,16 +154,16 @@ const RecommendationCard = ({ step }: { step: StepSize }) => (
       </h2>
       <span className="tag">{verdictText(step)}</span>
     </header>
-    <p>It asks for {formatRequested(step)}.</p>
+    <p>Currently requests {formatRequested(step)}.</p>
     <Reasons sentences={step.why} />
     <footer>
       <small>
-        For its <code>policy</code>
+        Add this to the step's <code>policy</code>
         <IfPermitted may="workflows:write">
-          ; or set it in the <a href={href(["editor", step.workflow])}>editor</a>
+          , or set it in the <a href={href(["editor", step.workflow])}>editor</a>
         </IfPermitted>
       </small>
-      <CopyableSnippet text={step.line ?? ""} label={`Copy the line for ${step.step}`} />
+      <CopyableSnippet text={step.line ?? ""} label={`Copy the setting for ${step.step}`} />
     </footer>
   </article>
 )
@@ -165,7 +172,7 @@ const verdictText = ({ verdict, attempts_lacking }: StepSize) =>
   attempts_lacking ? `needs ${pluralize(attempts_lacking, "more attempt")}` : (VERDICTS[verdict] ?? verdict)
 
 function formatRequested({ asks }: StepSize): string {
-  if (!asks) return "a slot"
+  if (!asks) return "one slot"
   const { cpu, memory, memory_max, ...counted } = asks
   const spaced = (size: number | string) => `${size}`.replace(/(?<=\d)(?=[A-Z])/, " ")
   return [
@@ -184,9 +191,9 @@ function formatUsage({ asks, cpu, memory_bytes: memory }: StepSize): string {
 }
 
 function describeNodeAdvice({ nodes, would_do }: NodeClassAdvice): string {
-  if (would_do === null) return "no advice"
-  if (would_do === nodes) return "none to spare"
-  return would_do ? `${count(would_do)} would do at the same waiting time` : "none is needed"
+  if (would_do === null) return "no recommendation"
+  if (would_do === nodes) return "no spare nodes"
+  return would_do ? `${count(would_do)} would be enough for the same queue time` : "no nodes are needed"
 }
 
 function Nodes() {

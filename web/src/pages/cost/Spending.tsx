@@ -2,7 +2,7 @@
 
 import { useState } from "react"
 import { count, pluralize } from "../../format"
-import { renderInlineCode, CopyButton, Empty, Fact, ProblemNote } from "../../components/basics"
+import { renderInlineCode, Empty, Fact, ProblemNote } from "../../components/basics"
 import { updateQueryParams, useRoute } from "../../route"
 import { usePermission, useSession } from "../../session"
 import { useAnalyticsQuery } from "../analytics/queries"
@@ -13,22 +13,14 @@ import { Freshness, DataGapWarning } from "../analytics/components"
 import { CostFilters } from "./CostFilters"
 import { DailyCostTable, seriesKey, CostTable, lineLabel, colorClassOf } from "./CostTable"
 import { decimalPlaces, isZeroAmount, moneyText, fractionOf, sumText } from "./money"
+import { PricesDialog } from "./PricesDialog"
 import { costPath, daysOf, type CostScope } from "./scope"
 import type { CostLine, CostReport } from "./types"
 
 const SERIES_MAX = 5 // the number of workflows that get their own color
 const GROUPINGS = ["workflow", "tenant", "day", "tag", "step", "execution"]
-const EXAMPLE_PRICES = `currency = "EUR"
 
-[[nodes]]
-per_hour = "0.20"
-
-[[meters]]
-name = "llm_tokens"
-price = "3.00"
-per = 1000000`
-
-export function Spending({ scope }: { scope: CostScope }) {
+export function Spending({ scope, onPricesSet }: { scope: CostScope; onPricesSet: () => void }) {
   const { query } = useRoute()
   const { who } = useSession()
   const requestedGrouping = query.get("by") ?? ""
@@ -46,7 +38,7 @@ export function Spending({ scope }: { scope: CostScope }) {
   )
   const own = useAnalyticsQuery<CostReport>(tablePath === overviewPath || lacksTag ? null : tablePath)
   const table = tablePath === overviewPath ? all : own
-  if (all.data?.currency === null) return <NoPrices />
+  if (all.data?.currency === null) return <NoPrices onSaved={onPricesSet} />
   const isOfSeveral = who.everywhere && !scope.tenant
   const charted = [...new Set(days.data?.lines.filter(({ what }) => what === "used").map(seriesKey))].sort()
   const groupings = GROUPINGS.filter((one) => one !== "tenant" || isOfSeveral || one === grouping)
@@ -62,17 +54,17 @@ export function Spending({ scope }: { scope: CostScope }) {
           {days.data.lines.length ? (
             <>
               <Chart report={days.data} charted={charted} />
-              <section className="card" aria-label="In figures">
+              <section className="card" aria-label="Cost breakdown">
                 <div className="filters choice">
                   <FilterSelect
-                    label="Sum by"
+                    label="Group by"
                     value={grouping}
                     options={groupings.map((one) => [one, one])}
                     onPick={(next) => updateQueryParams({ by: next, limit: undefined })}
                   />
                   {grouping === "tag" && (
                     <FilterForm key={tag} onSend={(name) => updateQueryParams({ by: `tag:${name}` })}>
-                      <FilterInput label="Name of the tag" required placeholder="team" defaultValue={tag} />
+                      <FilterInput label="Tag name" required placeholder="team" defaultValue={tag} />
                     </FilterForm>
                   )}
                 </div>
@@ -89,7 +81,9 @@ export function Spending({ scope }: { scope: CostScope }) {
               </section>
             </>
           ) : (
-            <Empty title="Nothing was counted in this period">An attempt is counted when it ends.</Empty>
+            <Empty title="No usage in this period">
+              Usage is recorded when an attempt ends. Try a longer period.
+            </Empty>
           )}
           <small className="freshness">
             {days.data.since} to {days.data.until}, as of {minuteText(days.data.as_of)} UTC
@@ -102,36 +96,25 @@ export function Spending({ scope }: { scope: CostScope }) {
 
 export const CostLoadingNote = () => (
   <p className="hint" role="status">
-    It is being priced…
+    Loading…
   </p>
 )
 
-function NoPrices() {
+function NoPrices({ onSaved }: { onSaved: () => void }) {
+  const [isSetting, setSetting] = useState(false)
   const maySet = usePermission("cluster:admin")
   return (
-    <Empty title="No price list yet">
-      <p>What steps occupy is counted already, and a price list holds for the past as well.</p>
+    <Empty title="No prices set">
+      <p>Usage is already being recorded. Prices also apply to past usage.</p>
       {maySet ? (
-        <>
-          <p>
-            Write what an hour of a node costs into a file, and run{" "}
-            <code>thaiyyal-node cost prices set prices.toml</code>
-          </p>
-          <CopyableSnippet text={EXAMPLE_PRICES} label="Copy the price list" />
-        </>
+        <button onClick={() => setSetting(true)}>Set prices</button>
       ) : (
-        <p>An admin of the cluster can set one.</p>
+        "Ask a cluster admin to set prices."
       )}
+      {isSetting && <PricesDialog onSaved={onSaved} onClose={() => setSetting(false)} />}
     </Empty>
   )
 }
-
-export const CopyableSnippet = ({ text, label }: { text: string; label: string }) => (
-  <div className="pasted">
-    <pre className="command">{text}</pre>
-    <CopyButton text={text} label={label} />
-  </div>
-)
 
 function Totals({ report: { total, currency, lines } }: { report: CostReport }) {
   const money = (amounts: string[]) => `${sumText(amounts, decimalPlaces(total.rounded))} ${currency}`
@@ -176,17 +159,17 @@ function MissingCostWarnings({ report: { unpriced, since, kept_since } }: { repo
     <>
       {lacking.length > 0 && (
         <p className="note wait">
-          Without a price, and so counted as 0: {renderInlineCode(lacking.join("; "))}.{" "}
+          These items have no price and are counted as 0: {renderInlineCode(lacking.join("; "))}.{" "}
           {maySet && (
             <>
-              Add what is lacking to the file that <code>thaiyyal-node cost prices show</code> prints, and set
-              it again.
+              Add them to the output of <code>thaiyyal-node cost prices show</code>, and load it with{" "}
+              <code>thaiyyal-node cost prices set</code>.
             </>
           )}
         </p>
       )}
       {since < kept_since && (
-        <p className="note wait">Days before {kept_since} are not kept, and count as 0.</p>
+        <p className="note wait">Usage before {kept_since} is no longer retained and is counted as 0.</p>
       )}
     </>
   )
@@ -223,12 +206,12 @@ function Chart({ report, charted }: { report: CostReport; charted: string[] }) {
         {total.idle !== null && (
           <label className="line">
             <input type="checkbox" checked={hasIdle} onChange={({ target }) => setHasIdle(target.checked)} />
-            With idle
+            Include idle capacity
           </label>
         )}
       </header>
       <ColumnChart
-        label={`The cost of each day from ${report.since} to ${report.until}; for its numbers, sum by day`}
+        label={`Daily cost from ${report.since} to ${report.until}. For the data, group the table by day.`}
         ends={[days[0], days.length > 1 ? days.at(-1)! : ""]}
         format={(value) => (value ?? 0).toLocaleString("en", { maximumSignificantDigits: 3 })}
         tones={shown.map((line) => colorClassOf(line, charted))}

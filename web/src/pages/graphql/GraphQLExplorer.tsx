@@ -30,7 +30,7 @@ import { isRunning, useRun } from "./useRun"
 import "./page.css"
 
 const TABS = [
-  ["answer", "Answer"],
+  ["answer", "Response"],
   ["schema", "Schema"],
 ] as const
 
@@ -140,7 +140,10 @@ function ExplorerContent() {
   function copyCurl(button: HTMLElement) {
     const next = buildRequest()
     const to = { origin: location.origin, tenant: who.tenant, needsLogin: who.method !== "none" }
-    if (next) void runWithToast("Copied, without your login", () => copy(asCurl(next, to), button))
+    if (next)
+      void runWithToast("Copied. The command does not contain your credentials.", () =>
+        copy(asCurl(next, to), button),
+      )
   }
   function onKey(event: KeyboardEvent) {
     const isHere = event.currentTarget.contains(event.target as Node) // false for events from a dialog
@@ -153,9 +156,9 @@ function ExplorerContent() {
     <div className="page api-page" onKeyDown={onKey}>
       <header className="top">
         <div>
-          <h1>API</h1>
+          <h1>GraphQL explorer</h1>
           <span className="hint">
-            GraphQL at <code>/v1/graphql</code>, with your rights
+            Sends requests to <code>/v1/graphql</code> with your permissions
           </span>
         </div>
         <div className="actions">
@@ -207,7 +210,7 @@ function ExplorerContent() {
               })
             }
           >
-            Back to what you wrote
+            Restore your draft
           </button>
         )}
       </div>
@@ -243,9 +246,15 @@ function ExplorerContent() {
             </small>
           </div>
         </section>
-        <section ref={results} className="results" aria-label="Answer and schema">
-          <Tabs label="What is shown" tabs={TABS} chosen={tab} onChoose={setTab} />
-          <div className="answers" role="tabpanel" aria-label="Answer" tabIndex={0} hidden={tab !== "answer"}>
+        <section ref={results} className="results" aria-label="Response and schema">
+          <Tabs label="Result views" tabs={TABS} chosen={tab} onChoose={setTab} />
+          <div
+            className="answers"
+            role="tabpanel"
+            aria-label="Response"
+            tabIndex={0}
+            hidden={tab !== "answer"}
+          >
             <ResponsePanel run={run} goTo={goTo} />
           </div>
           <div className="schema" role="tabpanel" aria-label="Schema" hidden={tab !== "schema"}>
@@ -254,7 +263,7 @@ function ExplorerContent() {
             ) : error ? (
               <ProblemNote problem={error} />
             ) : (
-              <Empty title="The schema is being read" />
+              <Empty title="Loading schema…" />
             )}
           </div>
         </section>

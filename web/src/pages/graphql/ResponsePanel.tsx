@@ -21,9 +21,9 @@ type GoTo = EditorHandle["goTo"]
 export function ResponsePanel({ run, goTo }: { run: Run | undefined; goTo: GoTo }) {
   if (!run)
     return (
-      <Empty title="Nothing is asked yet">
-        Choose an example, or write a query: <kbd>Ctrl Space</kbd> shows what may stand there,{" "}
-        <kbd>Ctrl Enter</kbd> runs it.
+      <Empty title="No response yet">
+        Choose an example or write a query. Press <kbd>Ctrl Space</kbd> for suggestions and{" "}
+        <kbd>Ctrl Enter</kbd> to run it.
       </Empty>
     )
   const { request, messages, state } = run
@@ -33,7 +33,9 @@ export function ResponsePanel({ run, goTo }: { run: Run | undefined; goTo: GoTo 
       <RunStats run={run} />
       <ProblemNote problem={run.problem} />
       {state === "stopped" && request.kind === "mutation" && (
-        <p className="note wait">Only the waiting has stopped: the node may have done it all the same.</p>
+        <p className="note wait">
+          Stopped waiting for the response. The mutation may still have been applied.
+        </p>
       )}
       {request.kind === "subscription" && !isRefused ? (
         <ol className="stream" key={run.id}>
@@ -42,20 +44,20 @@ export function ResponsePanel({ run, goTo }: { run: Run | undefined; goTo: GoTo 
           ))}
         </ol>
       ) : (
-        messages[0] && <Content key={run.id} message={messages[0]} name="the answer" goTo={goTo} />
+        messages[0] && <Content key={run.id} message={messages[0]} name="the response" goTo={goTo} />
       )}
     </>
   )
 }
 
 function stateOf({ state, request, messages: [newest], problem }: Run): [tone: string, text: string] {
-  if (state === "asking") return ["running", "asking"]
+  if (state === "asking") return ["running", "running"]
   if (state === "live") return ["running", "live"]
-  if (state === "broken") return ["waiting", "no connection, trying again"]
+  if (state === "broken") return ["waiting", "reconnecting"]
   if (state === "stopped") return ["cancelled", "stopped"]
   if (problem || (newest && !newest.response.data)) return ["failed", "failed"]
   if (request.kind === "subscription") return ["completed", "complete"]
-  return newest.response.errors?.length ? ["waiting", "answered, with errors"] : ["completed", "answered"]
+  return newest.response.errors?.length ? ["waiting", "completed with errors"] : ["completed", "succeeded"]
 }
 
 function RunStats({ run }: { run: Run }) {
@@ -79,7 +81,7 @@ function RunStats({ run }: { run: Run }) {
         <span key={place}>{figure}</span>
       ))}
       {cost !== undefined && (
-        <span title="How many objects it could have given at most">cost {count(cost)}</span>
+        <span title="The maximum number of objects that this request can return">cost {count(cost)}</span>
       )}
     </div>
   )
@@ -95,7 +97,7 @@ function summarizeMessage(data: Json | undefined): string {
   const parts = entries.flatMap(([name, part]) =>
     !Array.isArray(part) ? `${name}: ${brief(part)}` : part.length ? `${name}: ${count(part.length)}` : [],
   )
-  return parts.join(", ") || "nothing new"
+  return parts.join(", ") || "no changes"
 }
 
 /** A subscription message. Only the newest is expanded, except for rows that the user has interacted with. */
@@ -172,10 +174,10 @@ function ErrorNote({ error, times, goTo }: { error: ResponseError; times: number
         {error.path && (
           <span>
             at <code>{error.path.join(".")}</code>
-            {times > 1 && ` and ${pluralize(times - 1, "other place")}`}
+            {times > 1 && ` and ${pluralize(times - 1, "other path")}`}
           </span>
         )}
-        {id && <span title="By this the node's log knows the request">request id {id}</span>}
+        {id && <span title="Use this ID to find the request in the node's log">Request ID {id}</span>}
       </small>
     </div>
   )

@@ -79,10 +79,10 @@ export const SchemaBrowser = memo(({ schema, requestedLocation, onDraft }: Schem
           {kind && (
             <button
               className="link"
-              aria-label={`Write a ${kind} of ${name}`}
+              aria-label={`Generate ${kind} for ${name}`}
               onClick={() => onDraft(draftFor(kind, entry))}
             >
-              Write a {kind}
+              Generate {kind}
             </button>
           )}
         </div>
@@ -119,15 +119,15 @@ export const SchemaBrowser = memo(({ schema, requestedLocation, onDraft }: Schem
         <input
           type="search"
           data-filter=""
-          placeholder="Find a field"
-          aria-label="Find a field"
+          placeholder="Search fields"
+          aria-label="Search fields"
           value={searchText}
           onChange={({ target }) => {
             setSearchText(target.value)
             setTrail([])
           }}
         />
-        <div className="chips" role="group" aria-label="Where a document begins">
+        <div className="chips" role="group" aria-label="Root types">
           {[...roots.keys()].map((name) => (
             <button
               key={name}
@@ -165,7 +165,11 @@ export const SchemaBrowser = memo(({ schema, requestedLocation, onDraft }: Schem
         )}
         <ul>{(isSearch ? entries.slice(0, RESULTS_MAX) : entries).map(renderEntry)}</ul>
         {isSearch && <More left={entries.length - RESULTS_MAX} of="field" />}
-        {isSearch && !entries.length && <Empty title="No field has these words" />}
+        {isSearch && !entries.length && (
+          <Empty title="No matching fields">
+            <button onClick={() => setSearchText("")}>Clear search</button>
+          </Empty>
+        )}
       </div>
     </>
   )

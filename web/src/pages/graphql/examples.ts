@@ -31,7 +31,7 @@ export const EXAMPLES: Example[] = [
   {
     title: "Failed executions",
     may: ["executions:read"],
-    text: `# The newest that have failed, with their steps and what those printed.
+    text: `# The most recent failed executions, with their failed steps and logs.
 query Failed($after: String) {
   executions(first: 20, after: $after, status: FAILED) {
     nodes {
@@ -44,7 +44,7 @@ query Failed($after: String) {
         logs(last: 5) { text }
       }
     }
-    # As the variable "after", endCursor gives the next page.
+    # To get the next page, pass endCursor as the variable "after".
     pageInfo { hasNextPage endCursor }
   }
 }
@@ -68,7 +68,7 @@ query Workflows {
 `,
   },
   {
-    title: "Members and queues",
+    title: "Nodes and queues",
     may: ["cluster:read"],
     text: `query Cluster {
   members { id role status version slots running }
@@ -77,10 +77,10 @@ query Workflows {
 `,
   },
   {
-    title: "Start",
+    title: "Start a workflow",
     may: ["executions:start", "workflows:write"],
-    text: `# Starts the workflow in the variables, and waits up to 5 s for its end.
-# A registered one is started by workflowId: "…" instead.
+    text: `# Starts the workflow in the variables, and waits up to 5 seconds for it to end.
+# To start a registered workflow, pass workflowId: "…" instead.
 mutation Start($workflow: Value, $inputs: Value) {
   startExecution(workflow: $workflow, inputs: $inputs, waitS: 5) {
     id
@@ -92,9 +92,9 @@ mutation Start($workflow: Value, $inputs: Value) {
     variables: () => ({ inputs: { name: "world" }, workflow: GREETING }),
   },
   {
-    title: "Follow changes",
+    title: "Watch changes",
     may: ["executions:read"],
-    text: `# What you select is what you are told of.
+    text: `# Streams changes to the fields that you select.
 subscription Changes {
   changes {
     cursor
@@ -106,9 +106,9 @@ subscription Changes {
 `,
   },
   {
-    title: "Events of an execution",
+    title: "Execution events",
     may: ["executions:read"],
-    text: `# Every event of the execution in the variables, until it has ended.
+    text: `# Streams the events of the execution in the variables until it ends.
 subscription Events($execution: ID!) {
   events(execution: $execution) { seq type step time detail }
 }
@@ -116,7 +116,7 @@ subscription Events($execution: ID!) {
     variables: latestExecutionVariables,
   },
   {
-    title: "Who am I",
+    title: "Current user",
     may: ["look"],
     text: `query Me {
   whoAmI { subject tenant role permissions }

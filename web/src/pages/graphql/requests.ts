@@ -62,9 +62,9 @@ export function parseVariables(text: string): { value?: Json; problem?: string }
   try {
     const value = fromJson(text)
     if (text.trim().startsWith("{")) return { value }
-    return { problem: 'Variables are one object, such as {"first": 10}.' }
+    return { problem: 'Variables must be a JSON object, such as {"first": 10}.' }
   } catch (error) {
-    return { problem: `This is no JSON: ${(error as Error).message}` }
+    return { problem: `Invalid JSON: ${(error as Error).message}` }
   }
 }
 
@@ -93,9 +93,9 @@ export async function sendOperation(
     if (options.signal?.aborted || (error instanceof Problem && error.status !== 0)) throw error
     const advice =
       request.kind === "mutation"
-        ? "It may be restarting, and may have done it: look, or try again in a moment."
-        : "It may be restarting: try again in a moment."
-    throw new Problem(0, "unreachable", "The node does not answer.", advice)
+        ? "It may be restarting. The mutation may have been applied, so check its result or try again in a moment."
+        : "It may be restarting. Try again in a moment."
+    throw new Problem(0, "unreachable", "The node is not responding.", advice)
   }
 }
 

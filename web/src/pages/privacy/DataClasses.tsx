@@ -16,33 +16,39 @@ export function DataClasses() {
   const { data, error } = useQuery<{ items: DataClass[]; history_keep_s: number | null }>("/v1/data/classes")
   const [changing, setChanging] = useState<DataClass>()
   if (!data) return <ProblemNote problem={error} />
-  const history = data.history_keep_s ? `, ${duration(data.history_keep_s * 1000)}` : ""
+  const history = data.history_keep_s ? ` (${duration(data.history_keep_s * 1000)})` : ""
   return (
     <>
       <ProblemNote problem={error} />
       <ScrollableTable
-        label="Classes"
-        head={["Class", "Kept after the end", "Reason to see it", "You see", ""]}
+        label="Data classes"
+        head={["Data class", "Retention", "Reason to view", "Your access", ""]}
       >
         {data.items.map((one) => (
           <tr key={one.name}>
             <td>
               <span className="strong">{one.name}</span> <em>{one.about}</em>
             </td>
-            <td>{one.keep_s === null ? <em>as the history{history}</em> : duration(one.keep_s * 1000)}</td>
-            <td>{one.needs_reason ? "needed" : <em>optional</em>}</td>
-            <td>{one.may_read ? "values" : "masks"}</td>
             <td>
-              <button className="link" aria-label={`Change ${one.name}`} onClick={() => setChanging(one)}>
-                Change…
+              {one.keep_s === null ? (
+                <em>same as execution history{history}</em>
+              ) : (
+                duration(one.keep_s * 1000)
+              )}
+            </td>
+            <td>{one.needs_reason ? "required" : <em>optional</em>}</td>
+            <td>{one.may_read ? "can reveal" : "masked"}</td>
+            <td>
+              <button className="link" aria-label={`Edit ${one.name}`} onClick={() => setChanging(one)}>
+                Edit…
               </button>
             </td>
           </tr>
         ))}
       </ScrollableTable>
       <p className="hint">
-        Admins see every class, others by a rule that permits <code>data:read</code> on{" "}
-        <code>Class::"payment"</code>.
+        Admins can view every data class. Other users need a policy that permits <code>data:read</code> on the
+        class, such as <code>Class::"payment"</code>.
       </p>
       {changing && <DataClassDialog before={changing} onClose={() => setChanging(undefined)} />}
     </>
@@ -62,7 +68,7 @@ export function DataClassDialog({ before, onClose }: { before?: DataClass; onClo
     const body = { about, needs_reason: needsReason, keep_s: days ? Math.round(Number(days) * DAY_S) : null }
     if (!before) {
       await loadDataClasses({ isDue: true })
-      if (classNamed(name)) throw new Error(`There is a class ${name}: change it in the list.`)
+      if (classNamed(name)) throw new Error(`A data class named ${name} already exists. Edit it in the list.`)
     }
     if (days !== daysBefore && !warning?.isAccepted) {
       const loss = formatErasureCounts(
@@ -74,7 +80,7 @@ export function DataClassDialog({ before, onClose }: { before?: DataClass; onClo
       }
     }
     await send("PUT", path, body)
-    return days === daysBefore || warning ? "Saved" : "Saved; nothing is that old"
+    return days === daysBefore || warning ? "Saved" : "Saved. No data is old enough to be erased."
   }
   const work = async (button: string) => {
     const done = await (button === "delete" ? send("DELETE", path).then(() => "Deleted") : put())
@@ -82,7 +88,7 @@ export function DataClassDialog({ before, onClose }: { before?: DataClass; onClo
     return done
   }
   return (
-    <Dialog title={before ? `The class ${name}` : "New class"} onClose={onClose}>
+    <Dialog title={before ? `Edit data class ${name}` : "New data class"} onClose={onClose}>
       <Form work={work} onDone={onClose}>
         {!before && (
           <TextField
@@ -91,28 +97,28 @@ export function DataClassDialog({ before, onClose }: { before?: DataClass; onClo
             onText={setName}
             required
             pattern="[a-z][a-z0-9_\-]{0,31}"
-            hint="Small letters, digits, _ and -"
+            hint="Use lowercase letters, digits, underscores and hyphens."
           />
         )}
         <TextField
-          label="Days to keep it"
+          label="Retention (days)"
           type="number"
           min={0}
           step="any"
           value={days}
           onText={setDays}
-          placeholder="as long as the history"
-          hint="After the end of an execution. Then its values of this class are erased; steps and times stay."
+          placeholder="Same as execution history"
+          hint="Values of this class are erased this many days after an execution ends. Steps and timestamps are retained."
         />
-        <TextField label="What it is" value={about} onText={setAbout} />
-        <Checkbox label="Seeing it needs a reason" isOn={needsReason} onChange={setNeedsReason} />
+        <TextField label="Description" value={about} onText={setAbout} />
+        <Checkbox label="Require a reason to view values" isOn={needsReason} onChange={setNeedsReason} />
         {warning && (
           <>
             <p className="note bad" role="alert">
-              Not saved yet: this erases {name} in {warning.loss} at once, for good.
+              Not saved yet. This change immediately and permanently erases {name} data in {warning.loss}.
             </p>
             <Checkbox
-              label="Erase them"
+              label="Erase this data"
               required
               isOn={warning.isAccepted}
               onChange={(isAccepted) => setDryRun({ ...warning, isAccepted })}
@@ -123,7 +129,7 @@ export function DataClassDialog({ before, onClose }: { before?: DataClass; onClo
           <button className="primary">Save</button>
           {before && !before.built_in && (
             <button className="danger" value="delete" formNoValidate>
-              Delete it
+              Delete
             </button>
           )}
         </footer>

@@ -58,7 +58,7 @@ export function EraseDialog({
     const { id } = await response.json()
     onRequested()
     go(["privacy"], { tab: "requests", erasure: id })
-    return `Erasure ${id} is asked for`
+    return `Erasure ${id} requested`
   }
   return (
     <Dialog title="Erase this person's data" onClose={onClose}>
@@ -67,26 +67,32 @@ export function EraseDialog({
           {preview ? <ErasureImpact subject={subject} preview={preview} /> : !problem && <p>Counting…</p>}
         </div>
         <ProblemNote problem={problem} />
-        <JustificationField value={why} onText={setWhy} placeholder="request of 3 March" />
+        <JustificationField value={why} onText={setWhy} placeholder="Request of 3 March" />
         {!!preview?.found.shared && (
-          <Checkbox label="Erase what is about others too" required isOn={shared} onChange={setShared} />
+          <Checkbox
+            label="Also erase data that is shared with other data subjects"
+            required
+            isOn={shared}
+            onChange={setShared}
+          />
         )}
         <Checkbox
-          label="At once"
-          hint="Terminates executions that have not ended, and scrubs the disks without waiting for other erasures."
+          label="Erase immediately"
+          hint="Terminates running executions and scrubs the disks without waiting for other erasures."
           isOn={now}
           onChange={setNow}
         />
         {preview && (
           <p>
             <small>
-              Where somebody has to agree, they see <code>{preview.fingerprint}</code> in place of the name.
+              If approval is required, approvers see <code>{preview.fingerprint}</code> instead of the
+              person's identifier.
             </small>
           </p>
         )}
         <footer>
           <button className="danger" disabled={!preview}>
-            Erase for good
+            Erase permanently
           </button>
         </footer>
       </Form>
@@ -104,30 +110,33 @@ function ErasureImpact({
   if (!formatErasureCounts(found))
     return (
       <p>
-        Nothing is marked as data of <b>{subject}</b>. An erasure gives a receipt that says so.
+        No classified data was found for <b>{subject}</b>. You can still run the erasure to get a receipt that
+        confirms this.
       </p>
     )
   return (
     <>
       <p>
-        Of <b>{subject}</b> this erases <ClassTags classes={found.classes} /> in{" "}
+        This erases the <ClassTags classes={found.classes} /> data of <b>{subject}</b> in{" "}
         <b>{formatErasureCounts(found)}</b>. It cannot be undone.
       </p>
-      {found.hosts.length > 0 && <p>It was sent to {formatHosts(found)}: they have to be told too.</p>}
+      {found.hosts.length > 0 && (
+        <p>The data was sent to {formatHosts(found)}. Notify these recipients of the erasure.</p>
+      )}
       {live > 0 && (
         <p className="note wait">
-          It waits for the end of {pluralize(live, "execution")}, unless it is done at once.
+          The erasure waits for {pluralize(live, "running execution")} to end, unless you erase immediately.
         </p>
       )}
       {held > 0 && (
         <p className="note wait">
-          Held by {holds.join(", ")}: {count(held)} of them. These are masked for everybody, and go when the
-          last hold ends.
+          Under legal hold ({holds.join(", ")}): {count(held)} of these. Their data is masked now, and erased
+          when the last hold is released.
         </p>
       )}
       {found.shared > 0 && (
         <div className="note wait">
-          Other people's data goes along in:
+          Data of other data subjects will also be erased in:
           <ul>
             {shared.slice(0, SHARED_SHOWN).map(({ execution, workflow_id, key }, place) => (
               <li key={place}>
@@ -135,7 +144,7 @@ function ErasureImpact({
               </li>
             ))}
           </ul>
-          <More left={found.shared - SHARED_SHOWN} of="place" />
+          <More left={found.shared - SHARED_SHOWN} of="location" />
         </div>
       )}
     </>

@@ -45,8 +45,8 @@ export function ExportDialog({
       throw new Problem(
         0,
         "page",
-        "The export broke off, and nothing was saved.",
-        "Try it again, or use `thaiyyal-node privacy export`, which says why and takes more than a browser holds.",
+        "The export was interrupted, and no file was saved.",
+        "Try again, or use `thaiyyal-node privacy export`, which reports the cause and supports larger exports.",
       )
     // The file name omits the subject, because browsers retain the names of downloads.
     const name = `export-${new Date().toISOString().slice(0, 10)}.zip`
@@ -57,25 +57,26 @@ export function ExportDialog({
     <Dialog title="Export this person's data" onClose={onClose}>
       <Form work={work} onDone={onClose}>
         <p>
-          A ZIP with the data of <b>{subject}</b>, unmasked: <code>index.html</code> to read,{" "}
-          <code>data.json</code> for machines. It is recorded as a read.
+          Download a ZIP file with the unmasked data of <b>{subject}</b>, as <code>index.html</code> and{" "}
+          <code>data.json</code>. The export is recorded in the audit log.
         </p>
         <ReasonField classes={totals.classes} reason={reason} onText={setReason} />
         {totals.executions + totals.shared > 0 && (
           <Checkbox
-            label="Also values that are about others too"
-            hint="Read them before you hand it out."
+            label="Include data that is shared with other data subjects"
+            hint="Review this data before you share the export."
             isOn={shared}
             onChange={setShared}
           />
         )}
         <p>
           <small>
-            Where somebody has to agree, they see <code>{fingerprint}</code> in place of the name.
+            If approval is required, approvers see <code>{fingerprint}</code> instead of the person's
+            identifier.
           </small>
         </p>
         <footer>
-          {isDownloading && <em role="status">It is being made…</em>}
+          {isDownloading && <em role="status">Preparing the export…</em>}
           <button className="primary">Export</button>
         </footer>
       </Form>

@@ -27,28 +27,33 @@ const idOf = ({ name }: LegalHold) => name
 
 function HoldTarget({ workflow, execution }: LegalHold) {
   if (workflow) return <a href={href(["executions"], { workflow })}>workflow {workflow}</a>
-  return execution ? <a href={href(["executions", execution])}>execution {shortId(execution)}</a> : "a person"
+  return execution ? (
+    <a href={href(["executions", execution])}>execution {shortId(execution)}</a>
+  ) : (
+    "a data subject"
+  )
 }
 
-export function LegalHolds() {
+export function LegalHolds({ onCreate }: { onCreate: () => void }) {
   const { rows, isLoading, hasMore, error, onView, reload } = useRows("/v1/data/holds", HOLDS)
   const [ending, setEnding] = useState<LegalHold>()
   const close = () => setEnding(undefined)
   const end = async () => {
     await send("DELETE", apiPath("data", "holds", ending!.name))
     reload()
-    return "The hold has ended"
+    return "Legal hold released"
   }
   return (
     <>
       <ProblemNote problem={error} />
       {!rows.length && !isLoading && !error ? (
-        <Empty title="Nothing is held">
-          A hold keeps the data of a person, a workflow or an execution from erasure, retention and purge.
+        <Empty title="No legal holds">
+          <p>A legal hold prevents the data of a person, workflow or execution from being deleted.</p>
+          <button onClick={onCreate}>Create a legal hold</button>
         </Empty>
       ) : (
         <Table<LegalHold>
-          label="Holds"
+          label="Legal holds"
           className="holds"
           rows={rows}
           id={idOf}
@@ -56,7 +61,7 @@ export function LegalHolds() {
           onOpen={setEnding}
           head={
             <>
-              {["Hold", "For", "Why", "Made by"].map((title) => (
+              {["Name", "Applies to", "Reason", "Created by"].map((title) => (
                 <span key={title} role="columnheader">
                   {title}
                 </span>
@@ -86,29 +91,29 @@ export function LegalHolds() {
               <span role="gridcell">
                 <button
                   className="link"
-                  aria-label={`End the hold ${hold.name}`}
+                  aria-label={`Release legal hold ${hold.name}`}
                   onClick={() => setEnding(hold)}
                 >
-                  End…
+                  Release…
                 </button>
               </span>
             </>
           )}
         />
       )}
-      <Count of="hold" rows={rows.length} hasMore={hasMore} first="first" />
+      <Count of="legal hold" rows={rows.length} hasMore={hasMore} first="first" />
       {ending && (
-        <Dialog title={`End the hold ${ending.name}`} onClose={close}>
+        <Dialog title={`Release legal hold ${ending.name}`} onClose={close}>
           <Form work={end} onDone={close}>
             <p>
-              It is for <HoldTarget {...ending} />: “{ending.why}”.
+              This hold applies to <HoldTarget {...ending} />. Reason: “{ending.why}”.
             </p>
             <p>
-              What only this hold has kept goes for good: erasures that wait for it go on, and so does
-              retention.
+              Pending erasures and retention periods will take effect. Data that only this hold protects from
+              them will be permanently deleted.
             </p>
             <footer>
-              <button className="danger">End it</button>
+              <button className="danger">Release hold</button>
             </footer>
           </Form>
         </Dialog>
@@ -118,9 +123,9 @@ export function LegalHolds() {
 }
 
 const KINDS: [string, string][] = [
-  ["subject", "a person"],
-  ["workflow", "a workflow"],
-  ["execution", "an execution"],
+  ["subject", "A data subject"],
+  ["workflow", "A workflow"],
+  ["execution", "An execution"],
 ]
 
 export function LegalHoldDialog({ subject = "", onClose }: { subject?: string; onClose: () => void }) {
@@ -132,25 +137,29 @@ export function LegalHoldDialog({ subject = "", onClose }: { subject?: string; o
     // The node rejects this too, but by then the name would have appeared in a request URL.
     const normalize = (text: string) => text.toLowerCase().replace(/\s/g, "")
     if (kind === "subject" && normalize(name).includes(normalize(what)))
-      throw new Error("The name of a hold is kept, so it must not name the person: give a case number.")
+      throw new Error(
+        "The name of a legal hold is retained, so it must not identify the person. Use a case number.",
+      )
     await send("PUT", apiPath("data", "holds", name), { [kind]: what.trim(), why })
-    return `It is held as ${name}`
+    return `Legal hold ${name} created`
   }
   return (
-    <Dialog title="New hold" onClose={onClose}>
+    <Dialog title="New legal hold" onClose={onClose}>
       <Form work={hold} onDone={onClose}>
-        <p>Until it is ended, nothing of this is erased, purged, or removed for its age.</p>
+        <p>
+          Data under a legal hold cannot be erased or purged, and does not expire, until you release the hold.
+        </p>
         <TextField
-          label="Name of the hold"
+          label="Name"
           value={name}
           onText={setName}
           required
           pattern="[A-Za-z0-9][A-Za-z0-9._\-]{0,99}"
           placeholder="case-17"
-          hint="Letters, digits and ._- The list shows this, and never the person."
+          hint="Use letters, digits, periods, underscores and hyphens. Do not identify the person."
         />
         <SelectField
-          label="For"
+          label="Applies to"
           value={kind}
           options={KINDS}
           onText={(next) => {
@@ -159,14 +168,14 @@ export function LegalHoldDialog({ subject = "", onClose }: { subject?: string; o
           }}
         />
         <TextField
-          label={kind === "subject" ? "Person" : `Id of the ${kind}`}
+          label={kind === "subject" ? "Data subject" : kind === "workflow" ? "Workflow ID" : "Execution ID"}
           value={what}
           onText={setWhat}
           required
         />
-        <JustificationField value={why} onText={setWhy} placeholder="court, 2026/881" />
+        <JustificationField value={why} onText={setWhy} placeholder="Court order 2026/881" />
         <footer>
-          <button className="primary">Hold it</button>
+          <button className="primary">Create hold</button>
         </footer>
       </Form>
     </Dialog>

@@ -51,16 +51,18 @@ interface Erasure {
 const ERASURES = listOf<Erasure>("items")
 const idOf = ({ id }: Erasure) => id
 const describeBlocker = ({ kind, text }: Blocker) =>
-  kind === "shared" ? "another erasure of this person, which takes what is about others too" : text
+  kind === "shared"
+    ? "another erasure for this person that includes data shared with other data subjects"
+    : text
 
 const OPERATION_LABELS: Record<string, string> = {
-  eraseSubject: "An erasure",
-  withdrawErasure: "The withdrawal of an erasure",
-  exportPerson: "An export",
-  putHold: "A hold",
-  releaseHold: "The end of a hold",
-  putClass: "A change of a class",
-  deleteClass: "The deletion of a class",
+  eraseSubject: "Erasure",
+  withdrawErasure: "Erasure withdrawal",
+  exportPerson: "Export",
+  putHold: "Legal hold",
+  releaseHold: "Legal hold release",
+  putClass: "Data class change",
+  deleteClass: "Data class deletion",
 }
 
 export function SubjectRequests() {
@@ -71,14 +73,14 @@ export function SubjectRequests() {
   return (
     <>
       {!!open?.length && (
-        <ul className="note wait unagreed" aria-label="Requests that wait for people">
+        <ul className="note wait unagreed" aria-label="Pending change requests">
           {open.map((one) => (
             <li key={one.id}>
-              <a href={href(["approvals", one.id])}>{one.id}</a> {OPERATION_LABELS[one.operation]}, asked for
+              <a href={href(["approvals", one.id])}>{one.id}</a> {OPERATION_LABELS[one.operation]}, requested
               by {nameOf(one.by)},{" "}
               {needsResubmit(one)
-                ? "is agreed to, and has to be sent again"
-                : `waits for ${joinApprovers(one.waits_for)}`}
+                ? "is approved and must be resubmitted"
+                : `needs approval from ${joinApprovers(one.waits_for)}`}
             </li>
           ))}
         </ul>
@@ -86,8 +88,8 @@ export function SubjectRequests() {
       {usePermission("data:erase") ? (
         <Erasures />
       ) : (
-        <Empty title="Erasures are shown to those who may erase">
-          That takes <code>data:erase</code>.
+        <Empty title="You do not have permission to view erasures">
+          Ask an admin for the <code>data:erase</code> permission.
         </Empty>
       )}
     </>
@@ -107,8 +109,11 @@ function Erasures() {
   const now = useNow(5000)
   if (!rows.length && !isLoading && !error)
     return (
-      <Empty title="No erasure has begun">
-        <a href={href(["privacy"])}>Find a person</a> to erase their data.
+      <Empty title="No erasure requests">
+        <p>To erase a person's data, search for them first.</p>
+        <a className="button" href={href(["privacy"])}>
+          Find a data subject
+        </a>
       </Empty>
     )
   return (
@@ -123,7 +128,7 @@ function Erasures() {
           onView={onView}
           onOpen={({ id }) => updateQueryParams({ erasure: id })}
           marked={new Set(chosen ? [chosen] : [])}
-          head={["Erasure", "Status", "Why", "Asked", "Waits for"].map((title) => (
+          head={["Erasure", "Status", "Reason", "Requested", "Waiting for"].map((title) => (
             <span key={title} role="columnheader">
               {title}
             </span>
@@ -184,20 +189,18 @@ function ErasureDetails({ erasure }: { erasure: Erasure }) {
               save({ name: `${id}.receipt.json`, content: () => JSON.stringify(receipt, null, 2) })
             }
           >
-            <Download size={14} aria-hidden="true" /> Signed receipt
+            <Download size={14} aria-hidden="true" /> Download receipt
           </button>
         )}
         {mayScrub && (
-          <button
-            onClick={() => void runWithToast("The disks are being scrubbed", () => post("/v1/data:scrub"))}
-          >
-            Scrub at once
+          <button onClick={() => void runWithToast("Disk scrub started", () => post("/v1/data:scrub"))}>
+            Scrub disks now
           </button>
         )}
         {erasure.may_withdraw && (
           <button
             onClick={() =>
-              void runWithToast("Withdrawn", () => post(apiPath("data", "erasures", id, "withdraw")))
+              void runWithToast("Erasure withdrawn", () => post(apiPath("data", "erasures", id, "withdraw")))
             }
           >
             Withdraw
@@ -206,21 +209,24 @@ function ErasureDetails({ erasure }: { erasure: Erasure }) {
       </p>
       {waits.map((wait) => (
         <p key={wait.kind} className="note wait">
-          It waits for {describeBlocker(wait)}.{" "}
-          {wait.kind === "holds" && <a href={href(["privacy"], { tab: "holds" })}>See the holds</a>}
+          Waiting for {describeBlocker(wait)}.{" "}
+          {wait.kind === "holds" && <a href={href(["privacy"], { tab: "holds" })}>View legal holds</a>}
         </p>
       ))}
       {!!receipt?.receipt.removed.length && (
         <p className="note bad">
-          Destroy the disks of {receipt.receipt.removed.join(", ")}: they left the cluster unscrubbed.
+          Destroy the disks of {receipt.receipt.removed.join(", ")}. These nodes left the cluster before their
+          disks were scrubbed.
         </p>
       )}
       {receipt?.receipt.restored && (
-        <p className="note wait">The cluster was restored meanwhile: the counts may be too low.</p>
+        <p className="note wait">
+          The cluster was restored during the erasure, so the counts may be too low.
+        </p>
       )}
       <dl className="facts">
-        <Fact name="Why">{erasure.why}</Fact>
-        <Fact name="Asked">
+        <Fact name="Reason">{erasure.why}</Fact>
+        <Fact name="Requested">
           <DateLabel time={erasure.asked_at} isExact /> by{" "}
           <span title={erasure.by}>{nameOf(erasure.by)}</span>
         </Fact>
@@ -230,7 +236,7 @@ function ErasureDetails({ erasure }: { erasure: Erasure }) {
           </Fact>
         )}
         {erasure.ended_at && (
-          <Fact name="Over since">
+          <Fact name="Ended">
             <DateLabel time={erasure.ended_at} isExact />
           </Fact>
         )}
@@ -241,7 +247,7 @@ function ErasureDetails({ erasure }: { erasure: Erasure }) {
         {erasure.terminated > 0 && (
           <Fact name="Terminated">{pluralize(erasure.terminated, "execution")}</Fact>
         )}
-        {erased.hosts.length > 0 && <Fact name="Sent to, and to be told">{formatHosts(erased)}</Fact>}
+        {erased.hosts.length > 0 && <Fact name="Recipients to notify">{formatHosts(erased)}</Fact>}
         {receipt && (
           <Fact name="Disks scrubbed on">{receipt.receipt.voters.map((voter) => voter.id).join(", ")}</Fact>
         )}

@@ -86,8 +86,8 @@ export function SubjectSearch({ requester }: { requester: string }) {
         <input
           type="search"
           data-filter=""
-          aria-label="Find a person"
-          placeholder="Mail address, customer number…"
+          aria-label="Data subject"
+          placeholder="Email address, customer number…"
           autoComplete="off"
           autoCapitalize="off"
           spellCheck={false}
@@ -97,14 +97,14 @@ export function SubjectSearch({ requester }: { requester: string }) {
             if (!target.value) find("")
           }}
         />
-        <button className="primary">Find</button>
+        <button className="primary">Search</button>
       </form>
       {submitted.subject ? (
         <SubjectDetails key={submitted.times} subject={submitted.subject} onErased={() => find("")} />
       ) : (
-        <Empty title="Whose data do you look for?">
-          Give all of what workflows have as their <code>subject</code>. Then you can export, hold or erase
-          it.
+        <Empty title="Search for a data subject">
+          Enter the full identifier that your workflows use as their <code>subject</code>. You can then export
+          or erase the person's data, or place a legal hold.
         </Empty>
       )}
     </>
@@ -123,14 +123,14 @@ function SubjectDetails({ subject, onErased }: { subject: string; onErased: () =
   const isKnown = totals.executions + totals.kept_values + totals.calls > 0
   return (
     <>
-      <section className="card" aria-label="What is known">
+      <section className="card" aria-label="Summary">
         <div className="top">
           <h2>{subject}</h2>
           <div className="actions">
             <button onClick={() => setDialog("export")}>
               <Download size={14} aria-hidden="true" /> Export…
             </button>
-            <button onClick={() => setDialog("hold")}>Hold…</button>
+            <button onClick={() => setDialog("hold")}>Place legal hold…</button>
             <IfPermitted may="data:erase">
               <button className="danger" onClick={() => setDialog("erase")}>
                 Erase…
@@ -143,23 +143,23 @@ function SubjectDetails({ subject, onErased }: { subject: string; onErased: () =
             <TotalsSummary totals={totals} />
           ) : (
             <p className="hint">
-              Nothing is marked as this person's. Try their other addresses and numbers, and search the
-              unmarked places.
+              No classified data was found for this person. Try their other identifiers, or search
+              unclassified data.
             </p>
           )}
         </div>
         <HiddenExecutionsNote executions={totals.hidden} />
       </section>
       <div>
-        <Collapsible title="Search unmarked places">
+        <Collapsible title="Search unclassified data">
           <UnclassifiedSearch subject={subject} />
         </Collapsible>
         {isKnown && (
           <>
-            <Collapsible title="Who has read it">
+            <Collapsible title="Access history">
               <AccessHistory subject={subject} />
             </Collapsible>
-            <Collapsible title="Where it is" open>
+            <Collapsible title="Data locations" open>
               <LocationTable traces={[...traces.values()]} />
               <Progress of={found} />
             </Collapsible>
@@ -182,12 +182,12 @@ function SubjectDetails({ subject, onErased }: { subject: string; onErased: () =
 
 const COUNTS = [
   ["executions", "Executions"],
-  ["running", "Not ended"],
-  ["kept_values", "Kept values"],
-  ["calls", "Waiting calls"],
+  ["running", "Running"],
+  ["kept_values", "Stored values"],
+  ["calls", "Pending change requests"],
   ["dead_letters", "Dead letters"],
-  ["shared", "Also about others"],
-  ["barred", "Kept only by a hold"],
+  ["shared", "Shared with other subjects"],
+  ["barred", "Retained only by a legal hold"],
 ] as const
 
 function TotalsSummary({ totals }: { totals: SubjectTotals }) {
@@ -204,10 +204,10 @@ function TotalsSummary({ totals }: { totals: SubjectTotals }) {
       <Fact name="Workflows">
         {totals.workflows.map((one) => one.workflow_id || "unnamed").join(", ") || "–"}
       </Fact>
-      <Fact name="Since">
+      <Fact name="First seen">
         <DateLabel time={totals.since} />
       </Fact>
-      <Fact name="Classes">
+      <Fact name="Data classes">
         <ClassTags classes={totals.classes} />
       </Fact>
       {totals.hosts.length > 0 && <Fact name="Sent to">{totals.hosts.join(", ")}</Fact>}
@@ -217,12 +217,12 @@ function TotalsSummary({ totals }: { totals: SubjectTotals }) {
 
 const notesOf = ({ kind, presence, dead_letters, shared, barred }: DataLocation) =>
   [
-    kind === "execution" && presence === "live" && "not ended",
-    kind === "call" && "waits for an agreement",
+    kind === "execution" && presence === "live" && "running",
+    kind === "call" && "awaiting approval",
     presence === "in_backups" && "in backups only",
     dead_letters && pluralize(dead_letters, "dead letter"),
-    shared && "also about others",
-    barred && "kept only by a hold",
+    shared && "shared with other subjects",
+    barred && "retained only by a legal hold",
   ]
     .filter(Boolean)
     .join(", ")
@@ -232,7 +232,7 @@ function LocationCell({ kind, id, workflow_id }: DataItem) {
   return (
     <td>
       <span className="strong">
-        {isKeyValue ? "kept value" : workflow_id || (kind === "call" ? "call" : "unnamed")}
+        {isKeyValue ? "stored value" : workflow_id || (kind === "call" ? "change request" : "unnamed")}
       </span>{" "}
       {kind === "call" ? (
         <a href={href(["approvals", id])}>{id}</a>
@@ -245,7 +245,7 @@ function LocationCell({ kind, id, workflow_id }: DataItem) {
 
 function LocationTable({ traces }: { traces: DataLocation[] }) {
   return (
-    <ScrollableTable label="Where it is" head={["Since", "In", "Classes", "Notes"]}>
+    <ScrollableTable label="Data locations" head={["Stored since", "Location", "Data classes", "Notes"]}>
       {traces.map((trace) => (
         <tr key={trace.kind + trace.id}>
           <td>
@@ -291,7 +291,7 @@ function AccessHistory({ subject }: { subject: string }) {
   return (
     <>
       {reads.size > 0 && (
-        <ScrollableTable label="Who has read it" head={["When", "Who", "In", "Classes", "Reason"]}>
+        <ScrollableTable label="Access history" head={["Time", "User", "Location", "Data classes", "Reason"]}>
           {[...reads].map(([key, read]) => (
             <tr key={key}>
               <td>
@@ -309,9 +309,9 @@ function AccessHistory({ subject }: { subject: string }) {
           ))}
         </ScrollableTable>
       )}
-      {found.isWhole && !reads.size && <p className="hint">Nobody has opened it.</p>}
+      {found.isWhole && !reads.size && <p className="hint">No one has viewed this data.</p>}
       {found.pages.some(({ cut }) => cut) && (
-        <p className="hint">Some were read more often than is told here; the audit log has all.</p>
+        <p className="hint">This list is incomplete. The audit log has every read.</p>
       )}
       <Progress of={found} />
     </>
@@ -337,10 +337,10 @@ function UnclassifiedSearch({ subject }: { subject: string }) {
       {places.size > 0 && (
         <>
           <p className="note wait">
-            These places have no class, so they are neither masked nor erased. Mark them in the workflow;{" "}
-            <code>thaiyyal-node privacy reclassify</code> then seals what is there.
+            These values have no data class, so they are neither masked nor erased. Classify them in the
+            workflow, then run <code>thaiyyal-node privacy reclassify</code> to encrypt the existing data.
           </p>
-          <ScrollableTable label="Unmarked places" head={["Workflow", "Place", "Times", "Such as"]}>
+          <ScrollableTable label="Unclassified data" head={["Workflow", "Location", "Count", "Examples"]}>
             {[...places].map(([key, one]) => (
               <tr key={key}>
                 <td className="strong">{one.workflow_id || (one.place === "kept" ? "–" : "unnamed")}</td>
@@ -358,8 +358,8 @@ function UnclassifiedSearch({ subject }: { subject: string }) {
       )}
       {found.pages.length > 0 && (
         <p className="hint" role="status">
-          {places.size ? "Looked at" : "Nothing unmarked in"} {pluralize(sum("executions"), "execution")} and{" "}
-          {pluralize(sum("kept_values"), "kept value")}
+          {places.size ? "Searched" : "No unclassified matches in"}{" "}
+          {pluralize(sum("executions"), "execution")} and {pluralize(sum("kept_values"), "stored value")}
           {found.isWhole ? "." : " so far."}
         </p>
       )}
@@ -370,7 +370,9 @@ function UnclassifiedSearch({ subject }: { subject: string }) {
 }
 
 const HiddenExecutionsNote = ({ executions }: { executions: number }) =>
-  executions > 0 && <p className="wait">Rules hide {pluralize(executions, "more execution")} from you.</p>
+  executions > 0 && (
+    <p className="wait">Access policies hide {pluralize(executions, "more execution")} from you.</p>
+  )
 
 function Progress({
   of: { problem, isBusy, isWhole, goOn, stop },
@@ -382,10 +384,8 @@ function Progress({
     <>
       <ProblemNote problem={problem} />
       <p className="line">
-        <button onClick={isBusy ? stop : goOn}>
-          {isBusy ? "Stop" : problem ? "Try again" : "Look further"}
-        </button>
-        {isBusy && <em>Looking…</em>}
+        <button onClick={isBusy ? stop : goOn}>{isBusy ? "Stop" : problem ? "Retry" : "Load more"}</button>
+        {isBusy && <em>Searching…</em>}
       </p>
     </>
   )

@@ -22,7 +22,7 @@ export const formatErasureCounts = ({ executions, items, values }: Partial<Erasu
   [
     executions && pluralize(executions, "execution"),
     items && pluralize(items, "loop item"),
-    values && pluralize(values, "kept value"),
+    values && pluralize(values, "stored value"),
   ]
     .filter(Boolean)
     .join(", ")
@@ -100,8 +100,8 @@ export const JustificationField = (props: {
 }) => (
   <TextField
     {...props}
-    label="Why"
+    label="Reason"
     required
-    hint="A date or a case number. It is kept, so do not name the person."
+    hint="For example, a date or case number. The reason is retained, so do not identify the person."
   />
 )

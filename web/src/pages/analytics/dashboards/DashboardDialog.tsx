@@ -12,6 +12,12 @@ import { OverwriteWarning } from "../components"
 import { type Dashboard, NAME_VALIDATION, type Panel, type SavedQuery } from "../types"
 
 const PANELS_MAX = 24
+const CHART_TYPES: [Panel["show"], string][] = [
+  ["table", "Table"],
+  ["bars", "Bar chart"],
+  ["lines", "Line chart"],
+  ["number", "Number"],
+]
 
 interface Draft extends Panel {
   key: number
@@ -58,13 +64,13 @@ export function DashboardDialog({ known, taken, queries, onSaved, onClose }: Das
   const move = (from: number, to: number) =>
     to >= 0 && to < panels.length && setPanels(panels.with(from, panels[to]).with(to, panels[from]))
   return (
-    <Dialog wide title={known ? `Dashboard ${known.name}` : "New dashboard"} onClose={onClose}>
+    <Dialog wide title={known ? `Edit dashboard ${known.name}` : "New dashboard"} onClose={onClose}>
       <Form work={work} onDone={onClose}>
         <div className="side-by-side">
           {!known && <TextField label="Name" required {...NAME_VALIDATION} value={name} onText={setName} />}
           <TextField label="Title" maxLength={200} placeholder={name} value={title} onText={setTitle} />
         </div>
-        {!known && taken.includes(name) && <OverwriteWarning what="dashboard" />}
+        {!known && taken.includes(name) && <OverwriteWarning what="A dashboard" />}
         {panels.map((panel, place) => {
           const change = (changes: Partial<Panel>) => setPanels(panels.with(place, { ...panel, ...changes }))
           const panelLabel = `panel ${place + 1}`
@@ -73,26 +79,23 @@ export function DashboardDialog({ known, taken, queries, onSaved, onClose }: Das
               <legend>Panel {place + 1}</legend>
               <div className="side-by-side">
                 <TextField
-                  label="Heading"
+                  label="Panel title"
                   required
                   maxLength={200}
                   value={panel.title}
                   onText={(title) => change({ title })}
                 />
                 <SelectField
-                  label="Rows of"
+                  label="Query"
                   value={panel.query ?? ""}
                   onText={(query) => change({ query })}
-                  options={[
-                    ["", "its own SQL"],
-                    ...queries.map(({ name }): [string, string] => [name, name]),
-                  ]}
+                  options={[["", "Custom SQL"], ...queries.map(({ name }): [string, string] => [name, name])]}
                 />
                 <SelectField
-                  label="Shown as"
+                  label="Chart type"
                   value={panel.show}
                   onText={(show) => change({ show: show as Panel["show"] })}
-                  options={Object.keys(PANEL_REQUIREMENTS).map((form) => [form, form])}
+                  options={CHART_TYPES}
                 />
               </div>
               {!panel.query && (
@@ -106,7 +109,7 @@ export function DashboardDialog({ known, taken, queries, onSaved, onClose }: Das
                 />
               )}
               <div className="line">
-                <small>It takes {PANEL_REQUIREMENTS[panel.show]}.</small>
+                <small>The query must return {PANEL_REQUIREMENTS[panel.show]}.</small>
                 <IconButton
                   label={`Move ${panelLabel} up`}
                   onClick={() => move(place, place - 1)}
@@ -137,7 +140,7 @@ export function DashboardDialog({ known, taken, queries, onSaved, onClose }: Das
             disabled={panels.length >= PANELS_MAX}
             onClick={() => setPanels([...panels, draftOf()])}
           >
-            <Plus size={14} aria-hidden="true" /> Add a panel
+            <Plus size={14} aria-hidden="true" /> Add panel
           </button>
           <button className="primary">Save</button>
         </footer>

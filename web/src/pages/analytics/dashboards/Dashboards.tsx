@@ -62,9 +62,18 @@ export function Dashboards() {
       </div>
       <ProblemNote problem={error ?? queries.error} />
       {all && !shown && !isBusy && (
-        <Empty title={requestedName ? `There is no dashboard ${requestedName}` : "No dashboards yet"}>
-          A dashboard shows queries as tables, bars, lines and numbers.{" "}
-          {mayWrite ? "Make one with New dashboard." : "An author can make one."}
+        <Empty title={requestedName ? `Dashboard ${requestedName} not found` : "No dashboards yet"}>
+          <p>A dashboard shows the results of SQL queries as tables and charts.</p>
+          {mayWrite ? (
+            <button onClick={() => setDialog("new")}>Create a dashboard</button>
+          ) : (
+            "Ask an author to create one."
+          )}
+        </Empty>
+      )}
+      {shown?.panels.length === 0 && (
+        <Empty title="This dashboard has no panels">
+          {mayWrite && <button onClick={() => setDialog("edit")}>Add panels</button>}
         </Empty>
       )}
       {shown && queries.data && <Panels key={shown.name} dashboard={shown} queries={queries.data} />}
@@ -79,7 +88,7 @@ export function Dashboards() {
       )}
       {dialog === "delete" && shown && (
         <DeleteDialog of="analytics/dashboards" name={shown.name} onDone={show} onClose={onClose}>
-          The saved queries that it shows stay.
+          This deletes the dashboard. Its saved queries are not deleted.
         </DeleteDialog>
       )}
     </>
@@ -91,7 +100,6 @@ function Panels({ dashboard: { panels }, queries }: { dashboard: Dashboard; quer
   const texts = panels.map((panel) => panel.sql ?? queries.find(({ name }) => name === panel.query)?.sql)
   const names = [...new Set(texts.flatMap((sql) => findParameterNames(sql ?? "")))]
   const valueOf = (name: string) => query.get(`$${name}`) ?? ""
-  if (!panels.length) return <Empty title="This dashboard has no panels" />
   return (
     <>
       {names.length > 0 && (

@@ -11,9 +11,9 @@ import type { Panel, ResultSet } from "../types"
 import { findParameterNames, buildParams } from "../sql/syntax"
 
 export const PANEL_REQUIREMENTS: Record<Panel["show"], string> = {
-  table: "any rows",
-  bars: `up to ${BARS_MAX} rows of a name and a number that is not negative`,
-  lines: `a column for across, and up to ${LINES_MAX} of numbers; or across, the name of the line, and a number`,
+  table: "at least one column",
+  bars: `up to ${BARS_MAX} rows, each with a name and a non-negative number`,
+  lines: `an x-axis column, followed by either up to ${LINES_MAX} numeric columns or a series name and a number`,
   number: "one row",
 }
 
@@ -33,11 +33,9 @@ export function PanelCard({ panel: { title, query, show }, sql, valueOf }: Panel
         <h2>{title}</h2>
         {query && <a href={href(["analytics"], { tab: "sql", query })}>{query}</a>}
       </header>
-      {sql === undefined && (
-        <p className="bad">The saved query {query} is not known here: refresh the page.</p>
-      )}
+      {sql === undefined && <p className="bad">The saved query {query} was not found. Refresh the page.</p>}
       {missing.length > 0 && (
-        <p className="hint">It needs a value for {missing.map((name) => `$${name}`).join(", ")}, above.</p>
+        <p className="hint">Enter a value for {missing.map((name) => `$${name}`).join(", ")} above.</p>
       )}
       <AnalyticsResult to={request}>
         {(response) => <PanelContent title={title || "Panel"} show={show} of={response} />}
@@ -68,7 +66,7 @@ function PanelContent({ title, show, of }: { title: string; show: Panel["show"];
     return (
       <StatsTable
         label={`Bars of ${title}`}
-        head={[`<${columns[0].name}`, ` ${columns[1].name}`, "<In proportion"]}
+        head={[`<${columns[0].name}`, ` ${columns[1].name}`, "<Relative size"]}
       >
         {bars.map(({ name, text, share }, place) => (
           <tr key={place}>
@@ -85,17 +83,15 @@ function PanelContent({ title, show, of }: { title: string; show: Panel["show"];
   if (plot)
     return (
       <>
-        <LineChart label={`${title}; its numbers are below`} plot={plot} format={axisText} />
-        <Collapsible title="As numbers">{table}</Collapsible>
+        <LineChart label={`${title}. The data is in the table below.`} plot={plot} format={axisText} />
+        <Collapsible title="View as table">{table}</Collapsible>
       </>
     )
   return (
     <>
       {table}
       {show !== "table" && (
-        <small>
-          This is a table, since the form <code>{show}</code> takes {PANEL_REQUIREMENTS[show]}.
-        </small>
+        <small>Shown as a table, because this chart type requires {PANEL_REQUIREMENTS[show]}.</small>
       )}
     </>
   )

@@ -103,7 +103,7 @@ export function DirectlyFollowsGraph({
     const step = steps.get(id)
     if (step === undefined) return { value: count((variant ?? found).executions) }
     const [own, again] = [lookOf(step), counts.get(edgeKey({ source: step, target: step }))]
-    return again ? { ...own, note: `${own.note}, ${count(again)} after itself` } : own
+    return again ? { ...own, note: `${own.note}, repeated ${count(again)}×` } : own
   }
   return (
     <Canvas

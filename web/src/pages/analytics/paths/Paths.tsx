@@ -41,7 +41,7 @@ export function Paths(props: TabProps) {
                 <Steps found={found} />
               </Collapsible>
               {found.follows.length > 0 && (
-                <Collapsible title="What follows what">
+                <Collapsible title="Transitions">
                   <DirectlyFollowsTable found={found} />
                 </Collapsible>
               )}
@@ -78,22 +78,23 @@ function GraphSection({ found, variant }: { found: PathsResponse; variant: PathV
         )}
       </div>
       <p className="hint">
-        A step has its executions, and the mean time of an attempt: quick <i className="heats" /> slow.
+        Each step shows its executions and its mean time per attempt: fast <i className="heats" /> slow.
         Dashed: {variant ? "not on this path" : "never taken"}.{" "}
         {usesDefinition ? (
           <>
-            Drawn on <a href={href(["workflows", workflow], { version: `${version}` })}>version {version}</a>
+            Shown on <a href={href(["workflows", workflow], { version: `${version}` })}>version {version}</a>
             {versions.length > 1 && `, with the executions of ${versions.length} versions`}.
           </>
         ) : isImportedLog(workflow) ? (
-          "An edge says how often one activity came right after another."
+          "Each edge shows how often one activity directly followed another."
         ) : (
-          "Its definition cannot be had, so an edge says how often one step began right after another, in the paths below."
+          "The workflow definition is unavailable, so each edge shows how often one step directly followed another in the paths below."
         )}
         {!usesDefinition &&
           follows.length > FOLLOWS_MAX &&
-          ` These are the ${FOLLOWS_MAX} most frequent of ${count(follows.length)}.`}
-        {!found.is_graph_whole && " It has too many steps to count all edges: rare ones may be too high."}
+          ` Showing the ${FOLLOWS_MAX} most frequent of ${count(follows.length)} edges.`}
+        {!found.is_graph_whole &&
+          " The workflow has too many steps to count every edge, so the counts of rare edges may be too high."}
       </p>
     </section>
   )
@@ -110,8 +111,8 @@ function Variants({ found, chosen, hasMore }: VariantsProps) {
   return (
     <>
       <h2>
-        {pluralize(variants.length + rare.variants, "path")} of {pluralize(found.executions, "execution")}{" "}
-        <small>Choose one to see it on the graph.</small>
+        {pluralize(variants.length + rare.variants, "path")} in {pluralize(found.executions, "execution")}{" "}
+        <small>Select a path to highlight it in the graph.</small>
       </h2>
       <StatsTable label="Paths" head={["<Path", "Count", "Share", "Failed", "Median", "p95", "<Example"]}>
         {variants.map((variant, place) => {
@@ -126,7 +127,7 @@ function Variants({ found, chosen, hasMore }: VariantsProps) {
                   aria-pressed={isChosen}
                   onClick={() => updateQueryParams({ path: isChosen ? undefined : variantId(variant) })}
                 >
-                  {parts.slice(0, parts.length - left).join(" › ") || "(no step began)"}
+                  {parts.slice(0, parts.length - left).join(" › ") || "(no steps started)"}
                   {left > 0 && ` › … ${pluralize(left, "more step")}`}
                 </button>
               </th>
@@ -151,7 +152,7 @@ function Variants({ found, chosen, hasMore }: VariantsProps) {
                 <button className="link" onClick={() => updateQueryParams({ rare: "1" })}>
                   {variants.length + rare.variants > EXPANDED_LIMIT
                     ? `Show ${EXPANDED_LIMIT} paths`
-                    : "Show them"}
+                    : "Show all paths"}
                 </button>
               )}
             </th>
@@ -165,7 +166,7 @@ function Variants({ found, chosen, hasMore }: VariantsProps) {
         )}
       </StatsTable>
       {!found.are_quantiles_exact && (
-        <small>Median and p95 are approximate; those of a shorter period are exact.</small>
+        <small>Median and p95 are approximate. Choose a shorter period for exact values.</small>
       )}
     </>
   )
@@ -173,24 +174,21 @@ function Variants({ found, chosen, hasMore }: VariantsProps) {
 
 const DirectlyFollowsTable = ({ found: { follows } }: { found: PathsResponse }) => (
   <>
-    <StatsTable label="What follows what" head={["<After", "<Came", "Count"]}>
+    <StatsTable label="Transitions" head={["<From", "<To", "Count"]}>
       {follows.slice(0, EXPANDED_LIMIT).map(({ source, target, count: times }, place) => (
         <tr key={place}>
-          <th scope="row">{source ?? <em>the start</em>}</th>
-          <td className="words">{target ?? <em>the end</em>}</td>
+          <th scope="row">{source ?? <em>start</em>}</th>
+          <td className="words">{target ?? <em>end</em>}</td>
           <td>{count(times)}</td>
         </tr>
       ))}
     </StatsTable>
-    <More left={follows.length - EXPANDED_LIMIT} of="pair" />
+    <More left={follows.length - EXPANDED_LIMIT} of="transition" />
   </>
 )
 
 const Steps = ({ found }: { found: PathsResponse }) => (
-  <StatsTable
-    label="Steps"
-    head={["<Step", "Executions", "Share", "Attempts", "Failed", "Mean of an attempt"]}
-  >
+  <StatsTable label="Steps" head={["<Step", "Executions", "Share", "Attempts", "Failed", "Mean per attempt"]}>
     {found.steps.map((step) => (
       <tr key={step.step}>
         <th scope="row">{step.step}</th>

@@ -87,18 +87,20 @@ export default function Sql() {
               </button>
             )}
           </IfPermitted>
-          {saved && draft.from === chosen && savedText !== draft.text && <span className="tag">changed</span>}
+          {saved && draft.from === chosen && savedText !== draft.text && (
+            <span className="tag">unsaved changes</span>
+          )}
           {saved?.about && <span className="hint">{saved.about}</span>}
           {evidence === draft.text && (
             <span className="hint">
-              The evidence for{" "}
+              Evidence for{" "}
               <a href={href(["workflows", workflow!], { tab: "suggestions", suggestion: number })}>
                 suggestion {number} of {workflow}
               </a>
             </span>
           )}
           {chosen && !saved && queries.data && !queries.isBusy && (
-            <span className="bad">There is no saved query {chosen}.</span>
+            <span className="bad">Saved query {chosen} not found.</span>
           )}
         </div>
         {/* Ignore 403: a policy may allow querying some workflows but not listing saved queries. */}
@@ -135,7 +137,9 @@ export default function Sql() {
                 onChange={({ target }) => put({ values: new Map(draft.values).set(name, target.value) })}
               />
             ))}
-            {names.length > 0 && <small>A text, or JSON: 7 is a number, "7" a text.</small>}
+            {names.length > 0 && (
+              <small>Enter text or JSON. For example, 7 is a number and "7" is a string.</small>
+            )}
           </div>
         </form>
         <Outcome outcome={outcome} isBusy={isBusy} />
@@ -164,7 +168,7 @@ export default function Sql() {
           }}
           onClose={() => setDialog(undefined)}
         >
-          Only one that no dashboard shows can be deleted. A step that runs it fails from then on.
+          Workflow steps that run this query will fail. You cannot delete a query that a dashboard uses.
         </DeleteDialog>
       )}
     </div>
@@ -216,9 +220,9 @@ function Outcome({ outcome, isBusy }: { outcome: RunOutcome | undefined; isBusy:
     return isBusy ? (
       <LoadingNote />
     ) : (
-      <Empty title="One SELECT, in the dialect of DuckDB">
-        Of the tables executions, steps and waits. <kbd>Ctrl Space</kbd> offers their columns, and{" "}
-        <code>$name</code> is a parameter.
+      <Empty title="Run a query to see results">
+        Write a DuckDB SELECT statement on the executions, steps and waits tables. Press <kbd>Ctrl Space</kbd>{" "}
+        for column names, and use <code>$name</code> for parameters.
       </Empty>
     )
   const { number, response, problem } = outcome
@@ -255,14 +259,14 @@ function SaveDialog({ sql, known, all, onSaved, onClose }: SaveProps) {
     return "Saved"
   }
   return (
-    <Dialog title="Save the query" onClose={onClose}>
+    <Dialog title="Save query" onClose={onClose}>
       <Form work={work} onDone={onClose}>
         <p>
-          All who read the executions of this tenant see its text. The values of parameters are not saved.
+          Everyone who can view this tenant's executions can see the query. Parameter values are not saved.
         </p>
         <TextField label="Name" required {...NAME_VALIDATION} value={name} onText={setName} />
-        <TextField label="What it is for" maxLength={2000} value={about} onText={setAbout} />
-        {name !== known?.name && all.some((one) => one.name === name) && <OverwriteWarning what="query" />}
+        <TextField label="Description" maxLength={2000} value={about} onText={setAbout} />
+        {name !== known?.name && all.some((one) => one.name === name) && <OverwriteWarning what="A query" />}
         <footer>
           <button className="primary">Save</button>
         </footer>

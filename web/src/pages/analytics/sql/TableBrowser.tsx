@@ -40,7 +40,7 @@ export function TableBrowser({
             {renderInlineCode(activeColumn.about)}
           </>
         ) : (
-          "Point at a column for what it is. A click puts it into the query."
+          "Hover over a column to see its description. Click it to insert it into the query."
         )}
       </p>
     </aside>
