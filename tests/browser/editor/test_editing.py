@@ -48,16 +48,16 @@ def test_renaming_a_step_updates_all_references_and_can_be_undone(editor: Page, 
         client.register_workflow(READERS, workflow_id="readers")
     page.goto("/#/editor/readers")
     page.locator(".react-flow__node", has_text="order").first.click()
-    name = page.get_by_label("Id", exact=True)
+    name = page.get_by_label("ID", exact=True)
     name.fill("order_2")
-    expect(page.get_by_text("Another step has this id.")).to_be_visible()
+    expect(page.get_by_text("Another step has this ID.")).to_be_visible()
     name.press("Enter")
-    expect(page.get_by_text("order keeps its id: another step is called order_2.")).to_be_visible()
+    expect(page.get_by_text("Cannot rename order: another step has the ID order_2.")).to_be_visible()
     expect(name).to_have_value("order")
     name.fill("the order")
     name.press("Enter")
     expect(page.get_by_role("heading", name="the order")).to_be_visible()
-    expect(page.locator(".verdict")).to_have_text("It runs")
+    expect(page.locator(".verdict")).to_have_text("No validation errors")
     page.get_by_role("button", name="Undo").click()
     expect(page.get_by_role("heading", name="the order")).to_have_count(0)
     page.get_by_role("button", name="Redo").click()
@@ -77,9 +77,9 @@ def test_an_unparsable_expression_is_reported_when_a_step_is_renamed(editor: Pag
         client.register_workflow(READERS, workflow_id="unread")
     page.goto("/#/editor/unread")
     page.locator(".react-flow__node", has_text="big").click()
-    page.get_by_label("condition *").fill("node.order >")
+    page.get_by_label("Condition *").fill("node.order >")
     page.locator(".react-flow__node", has_text="order").first.click()
-    page.get_by_label("Id", exact=True).fill("first")
+    page.get_by_label("ID", exact=True).fill("first")
     page.locator(".react-flow__node", has_text="both").click()  # leaving the field is enough
     expect(page.locator(".verdict")).to_contain_text(
         "big condition: may still contain an old ID, because it cannot be parsed"
@@ -157,7 +157,7 @@ def test_steps_paste_across_windows_and_from_files_and_text_paste_works_in_field
     expect(other.locator(".react-flow__node")).to_have_count(1)
     expect(other.locator(".verdict")).to_contain_text("there is no step with this id")
 
-    field = other.get_by_label("condition *")
+    field = other.get_by_label("Condition *")
     field.fill("1 > 0")
     field.press("Control+a")
     field.press("Control+c")
@@ -173,7 +173,7 @@ def test_steps_paste_across_windows_and_from_files_and_text_paste_works_in_field
     expect(other.locator(".react-flow__node")).to_have_count(3)
     assert step_ids(other) == ["big", "big_2", "small"]
     other.locator('.react-flow__node[data-id="small"]').click()
-    expect(other.get_by_label("expression *")).to_have_text("node.big_2.a")
+    expect(other.get_by_label("Expression *")).to_have_text("node.big_2.a")
 
 
 BY_HAND = """\

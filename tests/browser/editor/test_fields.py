@@ -32,7 +32,7 @@ def open_chain(page: Page, *steps: dict[str, Any], **rest: Any) -> None:
 
 def choose(page: Page, step: str) -> None:
     page.locator(f'.react-flow__node[data-id="{step}"]').dispatch_event("click")
-    expect(page.get_by_label("Id", exact=True)).to_have_value(step)
+    expect(page.get_by_label("ID", exact=True)).to_have_value(step)
 
 
 def field(page: Page, label: str) -> Locator:
@@ -57,7 +57,7 @@ def shows(box: Locator, value: str) -> None:
 
 def saved(page: Page, name: str) -> dict[str, Any]:
     """Save with Ctrl+S, and return the steps that were sent, by id."""
-    expect(page.locator(".verdict")).to_contain_text("It runs")
+    expect(page.locator(".verdict")).to_contain_text("No validation errors")
     page.keyboard.press("Control+s")
     page.get_by_role("dialog").get_by_label("Id", exact=True).fill(name)
     with page.expect_request("**/v1/workflows") as request:
@@ -79,10 +79,10 @@ def test_a_value_is_dragged_into_a_field_previewed_while_typing_and_matches_the_
     order = {"id": "order", "type": "set", "data": {"values": ORDER | {"seen": "{{ input.found }}"}}}
     open_chain(page, ask, order, {"id": "letter", "type": "set", "data": {"values": {"text": "Dear "}}})
     choose(page, "letter")
-    expect(page.get_by_text(re.compile("No value yet of .*order"))).to_be_visible()
+    expect(page.get_by_text(re.compile("No data yet from .*order"))).to_be_visible()
     text = field(page, "Value of text")
     text.press("Control+Enter")
-    result = page.get_by_role("region", name="value of letter", exact=True)
+    result = page.get_by_role("region", name="output of letter", exact=True)
     expect(result).to_contain_text('text: "Dear "')
 
     drag(page, 'input.customer["first name"]', text)
@@ -101,7 +101,8 @@ def test_a_value_is_dragged_into_a_field_previewed_while_typing_and_matches_the_
     page.keyboard.type("+ 1 }}")
     shows(text, '"Dear Ann 😀 31"')
 
-    page.get_by_role("button", name="Add to values").click()
+    page.get_by_role("group", name="Input format").get_by_role("button", name="JSON").click()
+    page.get_by_role("button", name="Add to Values").click()
     page.keyboard.type("price")
     field(page, "Value of price").focus()
     page.keyboard.press("Alt+ArrowUp")  # without a mouse
@@ -123,7 +124,8 @@ def test_expressions_of_an_array_step_refer_to_its_element(editor: Page) -> None
     dear = {"id": "dear", "type": "filter", "data": {"condition": ""}}
     open_chain(page, lines, dear, _samples={"results": {"lines": ORDER["lines"]}})
     choose(page, "dear")
-    condition = field(page, "condition *")
+    condition = field(page, "Condition *")
+    page.get_by_role("group", name="Input format").get_by_role("button", name="JSON").click()
     drag(page, "input[0].price", condition)
     expect(condition).to_have_text("item.price")
     expect(condition).to_have_accessible_description(re.compile("true or false, this gives number"))
@@ -156,47 +158,47 @@ def test_forms_are_filled_without_json_and_preserve_unknown_keys(editor: Page) -
     choose(page, "made")
     field(page, "Value of zip").press_sequentially("0")
     for name, typed in (("n", "1.50"), ("ok", "true"), ("zip2", "[1] see {{ 1 }}"), ("pair", "[1, 2]")):
-        page.get_by_role("button", name="Add to values").click()
+        page.get_by_role("button", name="Add to Values").click()
         page.keyboard.type(name)
         field(page, f"Value of {name}").press_sequentially(typed)
         expect(field(page, f"Value of {name}")).to_have_text(typed)
-    field(page, "Name 3 in values").fill("zip")
+    field(page, "Name 3 in Values").fill("zip")
     expect(page.get_by_text("Another row has this name.")).to_be_visible()
-    field(page, "Name 3 in values").fill("n")
+    field(page, "Name 3 in Values").fill("n")
     field(page, "Value of list 1").fill("{{ 1 + }}")
     expect(field(page, "Value of list 1")).to_have_attribute("aria-invalid", "true")
     field(page, "Value of list 1").fill("7")
 
     choose(page, "each")
-    field(page, "items").press_sequentially("{{ [{a: 1}] }}")
+    field(page, "Items").press_sequentially("{{ [{a: 1}] }}")
 
     choose(page, "way")
-    page.get_by_role("button", name="Add a case").click()
+    page.get_by_role("button", name="Add case").click()
     page.keyboard.type("item.a > 0")
     field(page, "Port of case 1").fill("")
     expect(field(page, "Port of case 1")).to_have_attribute("aria-invalid", "true")
     field(page, "Port of case 1").fill("some")
-    field(page, "Port otherwise").press_sequentially("something")  # the edge must follow the rename
+    field(page, "Port of the default case").press_sequentially("something")  # the edge must follow the rename
 
     choose(page, "boss")
     page.get_by_role("button", name="Remove url").click()
-    field(page, "choices").fill("refund\nnothing")
-    page.get_by_role("button", name="Add a question").click()
+    field(page, "Choices").fill("refund\nnothing")
+    page.get_by_role("button", name="Add field").click()
 
     choose(page, "call")
-    page.locator(".field", has=field(page, "method")).get_by_role("button", name="As a template").click()
+    page.locator(".field", has=field(page, "Method")).get_by_role("button", name="Use template").click()
     page.keyboard.type('{{ "GET" }}')
-    page.get_by_role("button", name="Add to headers").click()
+    page.get_by_role("button", name="Add to Headers").click()
     page.keyboard.type("X-Shop")
     field(page, "Value of X-Shop").fill("7")
-    page.get_by_text("Retries, limits, queue").click()
-    page.get_by_label("Try again when it fails").check()
-    field(page, "Attempts in all").fill("0")
-    expect(field(page, "Attempts in all")).to_have_attribute("aria-invalid", "true")
+    page.get_by_text("Retries, limits and queue").click()
+    page.get_by_label("Retry on failure").check()
+    field(page, "Maximum attempts").fill("0")
+    expect(field(page, "Maximum attempts")).to_have_attribute("aria-invalid", "true")
     assert_accessible(page)
-    field(page, "Attempts in all").fill("5")
+    field(page, "Maximum attempts").fill("5")
 
-    field(page, "url *").focus()
+    field(page, "URL *").focus()
     steps = saved(page, "by-forms")
     values = {"zip": "101150", "deep": {"list": [7, None]}, "n": 1.5, "ok": True}
     values |= {"zip2": "[1] see {{ 1 }}", "pair": [1, 2]}
@@ -208,9 +210,9 @@ def test_forms_are_filled_without_json_and_preserve_unknown_keys(editor: Page) -
     ]
     assert steps["boss"]["data"] == {
         "choices": ["refund", "nothing"],
-        "form": {"question_1": {"type": "string"}},
+        "form": {"field_1": {"type": "string"}},
     }
-    assert steps["call"]["data"]["method"] == '{{ "GET" }}'
+    assert steps["call"]["data"]["Method"] == '{{ "GET" }}'
     assert steps["call"]["data"]["headers"] == {"X-Shop": "7"}
     assert steps["call"]["policy"] == {"retry": {"max_attempts": 5}}
 
@@ -239,7 +241,7 @@ def test_late_responses_do_not_push_the_focused_field_out_of_view(editor: Page) 
         _samples={"results": {"order": dict.fromkeys("abcdefg", 1)}},
     )
     choose(editor, "total")
-    written = field(editor, "expression *")
+    written = field(editor, "Expression *")
     written.focus()
     let_look()
     expect(input_value(editor, "input.g")).to_be_attached()

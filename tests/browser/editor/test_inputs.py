@@ -16,7 +16,7 @@ pytestmark = pytest.mark.timeout(300)
 
 
 def declare(page: Page, name: str, kind: str) -> None:
-    page.get_by_role("button", name="Add an input").click()
+    page.get_by_role("button", name="Add input").click()
     page.keyboard.type(name)
     page.keyboard.press("Tab")
     field(page, f"Type of {name}").select_option(kind)
@@ -34,17 +34,17 @@ def test_inputs_are_declared_renamed_prompted_for_and_reach_the_run(editor: Page
     declare(page, "day", "date")
     declare(page, "at", "date and time")
     field(page, "at is required").check()
-    declare(page, "note", "several lines")
+    declare(page, "note", "multiline text")
     declare(page, "photo", "file")
     declare(page, "size", "text")
-    field(page, "Shown as").fill("Size of the shirt")
+    field(page, "Label").fill("Size of the shirt")
     field(page, "Choices").fill("S\nS")
-    expect(field(page, "Choices")).to_have_accessible_description("S is there twice.")
+    expect(field(page, "Choices")).to_have_accessible_description("S is listed twice.")
     field(page, "Choices").fill("S\nM")
     field(page, "Default").select_option("M")
-    page.get_by_text("How many run at once").click()
-    page.get_by_label("Only so many at once").check()
-    expect(page.locator(".verdict")).to_have_text("It runs")
+    page.get_by_text("Concurrency, rate limit and placement").click()
+    page.get_by_label("Limit concurrency").check()
+    expect(page.locator(".verdict")).to_have_text("No validation errors")
     assert_accessible(page)
 
     page.get_by_role("button", name="Run with other inputs").click()
@@ -60,7 +60,7 @@ def test_inputs_are_declared_renamed_prompted_for_and_reach_the_run(editor: Page
         page.get_by_role("dialog").get_by_role("button", name="Run", exact=True).click()
     assert started.value.post_data_json["workflow"]["policy"] == {"concurrency": {"max": 1}}
     choose(page, "say")
-    expect(field(page, "value of say")).to_contain_text("Ann M 2026-02-28 2026-10-25T02:30:00+01:00")
+    expect(field(page, "output of say")).to_contain_text("Ann M 2026-02-28 2026-10-25T02:30:00+01:00")
 
 
 def test_a_blocker_is_shown_at_its_field_and_clears_when_the_cluster_changes(
@@ -72,18 +72,18 @@ def test_a_blocker_is_shown_at_its_field_and_clears_when_the_cluster_changes(
         open_chain(
             page, {"id": "one", "type": "number", "data": {"value": 1}, "policy": {"queue": "resting"}}
         )
-        expect(verdict).to_contain_text("would not run here at present")
+        expect(verdict).to_contain_text("Cannot run on this cluster right now")
         expect(page.get_by_role("button", name="Save…")).to_be_enabled()
         choose(page, "one")
         expect(field(page, "Queue")).to_have_accessible_description(
             re.compile("is paused.*queues resume resting")
         )
         client.pause_queue("resting", on=False)
-    expect(verdict).to_have_text("It runs")
+    expect(verdict).to_have_text("No validation errors")
 
     page.route("**/v1/workflows:validate", lambda route: route.abort())
     field(page, "Queue").fill("other")
     expect(verdict).to_contain_text("Not checked yet")
-    expect(verdict).not_to_contain_text("It runs")
+    expect(verdict).not_to_contain_text("No validation errors")
     page.unroute("**/v1/workflows:validate")
-    expect(verdict).to_have_text("It runs")
+    expect(verdict).to_have_text("No validation errors")

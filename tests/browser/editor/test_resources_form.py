@@ -19,10 +19,10 @@ def test_resources_are_shown_changed_and_checked(editor: Page) -> None:
     policy = {"resources": {"cpu": "500m", "gpu": 1}}
     open_chain(page, {"id": "one", "type": "number", "data": {"value": 1}, "policy": policy})
     choose(page, "one")
-    expect(field(page, "Processors")).to_have_value("500m")
+    expect(field(page, "CPU cores")).to_have_value("500m")
     field(page, "Memory").fill("3 gigs")
     expect(field(page, "Memory")).to_have_accessible_description(re.compile("unknown unit 'gigs'"))
-    field(page, "Processors").fill("0.25")
+    field(page, "CPU cores").fill("0.25")
     field(page, "Value of gpu").fill("2")
     with page.expect_request(lambda sent: '"128MiB"' in (sent.post_data or "")) as checked:
         field(page, "Memory").fill("128MiB")

@@ -22,7 +22,7 @@ def bank() -> Iterator[Ledger]:
 
 
 def refund(bank: Ledger, *, receipt: str = "input.receipt") -> dict[str, Any]:
-    pay = {"method": "POST", "url": bank.url("pay"), "body": {"amount": "{{ input.amount }}"}}
+    pay = {"Method": "POST", "url": bank.url("pay"), "body": {"amount": "{{ input.amount }}"}}
     return {
         "language": 2,
         "workflow_id": "refund",
@@ -49,30 +49,30 @@ def run_with_price(page: Page, price: str) -> None:
 def test_a_test_run_uses_pinned_values_and_writes_only_after_confirmation(editor: Page, bank: Ledger) -> None:
     open_workflow(editor, refund(bank))
     choose(editor, "order")
-    press(editor, "Type a result…")
-    dialog(editor).get_by_label("Result").fill('{"amount": 77}')
-    press(dialog(editor), "Pin it")
+    press(editor, "Mock output…")
+    dialog(editor).get_by_label("Output").fill('{"amount": 77}')
+    press(dialog(editor), "Pin output")
     choose(editor, "told")
-    press(editor, "Try")
-    expect(dialog(editor).get_by_role("button", name="Type the value of pay")).to_be_visible()
-    press(dialog(editor), "Run up to here")
+    press(editor, "Test step")
+    expect(dialog(editor).get_by_role("button", name="Enter value of pay")).to_be_visible()
+    press(dialog(editor), "Run to here")
     dialog(editor).get_by_label("price").fill("1")
-    press(dialog(editor), "Go on")
+    press(dialog(editor), "Continue")
     expect(dialog(editor)).to_contain_text(f"POST {bank.url('pay')}")
-    press(dialog(editor), "Give pay its answer instead")
-    dialog(editor).get_by_label("Result").fill('{"receipt": 5}')
-    press(dialog(editor), "Pin it")
+    press(dialog(editor), "Mock output of pay")
+    dialog(editor).get_by_label("Output").fill('{"receipt": 5}')
+    press(dialog(editor), "Pin output")
     expect(result_of(editor, "told")).to_contain_text("receipt 5")
     assert bank.attempts == []
 
     choose(editor, "pay")
     press(editor, "Unpin")
-    press(editor, "Try")
-    press(dialog(editor), "Send nothing")
-    press(editor, "Try")
+    press(editor, "Test step")
+    press(dialog(editor), "Cancel")
+    press(editor, "Test step")
     expect(dialog(editor)).to_contain_text("Nothing has been sent yet")
     assert bank.attempts == []
-    press(dialog(editor), "Send it")
+    press(dialog(editor), "Allow and run")
     expect(result_of(editor, "pay")).to_contain_text("receipt")
     assert [attempt.body for attempt in bank.attempts] == [{"amount": 77}]
 
@@ -90,8 +90,8 @@ def test_a_rerun_from_a_failed_step_does_not_repeat_the_earlier_payment(editor: 
     expect(step_on(editor, "told")).to_contain_text("no field 'reciept'")
 
     choose(editor, "told")
-    editor.get_by_label("expression *").fill('"receipt " + input.receipt')
-    press(editor, "Correct")
+    editor.get_by_label("Expression *").fill('"receipt " + input.receipt')
+    press(editor, "Rerun from here")
     expect(last_run(editor)).to_have_text("completed")
     expect(result_of(editor, "told")).to_contain_text("receipt 1")
     assert len(bank.attempts) == 1
@@ -99,8 +99,8 @@ def test_a_rerun_from_a_failed_step_does_not_repeat_the_earlier_payment(editor: 
     editor.reload()
     expect(step_on(editor, "told")).to_contain_text("receipt 1")
     choose(editor, "order")
-    press(editor, "Correct")
-    expect(dialog(editor)).to_contain_text("Send it again?")
+    press(editor, "Rerun from here")
+    expect(dialog(editor)).to_contain_text("Repeat these writes?")
     assert len(bank.attempts) == 1
 
 
@@ -114,11 +114,11 @@ def test_an_execution_opens_with_its_workflow_and_is_not_rerun_without_confirmat
     editor.get_by_role("link", name="Edit").click()
     expect(step_on(editor, "order")).to_contain_text('{"amount":8}')
 
-    press(editor, "Values of another run…")
+    press(editor, "Load execution data…")
     dialog(editor).get_by_role("button", name=other.id[-10:]).click()
     expect(step_on(editor, "order")).to_contain_text('{"amount":1000}')
     press(editor, "Run")
-    expect(dialog(editor)).to_contain_text("started elsewhere")
+    expect(dialog(editor)).to_contain_text("started outside the editor")
     expect(dialog(editor).get_by_label("price")).to_have_value("500")
     assert len(bank.attempts) == 2
 
@@ -132,18 +132,18 @@ def test_neither_a_shortcut_nor_a_url_pays_an_edited_order_again(
         client.register_workflow(plain)
     editor.goto(f"/#/editor?execution={ran.id}")
     choose(editor, "told")
-    editor.get_by_label("expression *").fill('"paid " + input.receipt')
-    press(editor, "Correct")
+    editor.get_by_label("Expression *").fill('"paid " + input.receipt')
+    press(editor, "Rerun from here")
     expect(step_on(editor, "told")).to_contain_text("paid 1")
     editor.keyboard.press("Control+Enter")
-    expect(dialog(editor)).to_contain_text(f"{ran.id[-10:]}, which was started elsewhere")
+    expect(dialog(editor)).to_contain_text(f"{ran.id[-10:]}, which was started outside the editor")
     editor.keyboard.press("Escape")
 
     starts: list[str] = []
     editor.on("request", lambda sent: starts.append(sent.url) if sent.url.endswith("/executions") else None)
     editor.goto("/#/editor/payout?example=nothing")
     expect(editor.get_by_role("heading", level=1)).to_contain_text("payout")
-    expect(editor.locator(".verdict")).to_contain_text("It runs")
+    expect(editor.locator(".verdict")).to_contain_text("No validation errors")
     assert (starts, len(bank.attempts)) == ([], 1)
 
 
@@ -176,11 +176,11 @@ def test_a_run_awaiting_approval_can_be_cancelled_and_approving_returns_to_the_e
     open_workflow(editor, {"language": 2, "nodes": [{"id": "boss", "type": "approval", "data": {}}]})
     with editor.expect_response("**/v1/executions") as first:
         press(editor, "Run")
-    expect(step_on(editor, "boss")).to_contain_text("an answer")
+    expect(step_on(editor, "boss")).to_contain_text("approval")
     press(editor, "Run")
-    earlier = editor.get_by_text("An earlier run from here has not ended")
+    earlier = editor.get_by_text("An earlier test run is still active")
     expect(earlier).to_be_visible()
-    press(editor, "Cancel that")
+    press(editor, "Cancel earlier run")
     expect(earlier).to_have_count(0)
     expect(last_run(editor)).to_have_text("waiting")
     with studio.cluster.client() as client:

@@ -33,8 +33,8 @@ def choose(page: Page, id: str) -> None:
 
 
 def result_of(page: Page, id: str) -> Locator:
-    """Locate the result in the panel of the selected step."""
-    return page.get_by_role("region", name=f"value of {id}", exact=True)
+    """Locate the output in the view of the open step."""
+    return page.get_by_role("region", name=f"output of {id}", exact=True)
 
 
 def last_run(page: Page) -> Locator:

@@ -52,7 +52,7 @@ class Mouse:
         self.page.keyboard.press("Control+a")
         self.page.keyboard.type(text)
 
-    def declare(self, name: str, kind: str, *, adding: str = "Add an input") -> None:
+    def declare(self, name: str, kind: str, *, adding: str = "Add input") -> None:
         self.press(adding)
         self.page.keyboard.press("Control+a")
         self.page.keyboard.type(name)
@@ -70,7 +70,7 @@ class Mouse:
         expect(panel(self.page).get_by_label("Type", exact=True)).to_have_value(type)
         expect(step_on(self.page, type)).to_be_in_viewport()
         expect(panel(self.page).locator(":focus")).to_have_count(1)
-        self.write("Id", id)
+        self.write("ID", id)
         self.page.keyboard.press("Enter")
         expect(step_on(self.page, id)).to_be_in_viewport()
 

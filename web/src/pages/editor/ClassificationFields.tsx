@@ -29,11 +29,11 @@ export function DataClassField({ value, onChange, hint }: ClassificationFieldPro
   }
   return (
     <MultiChoiceField
-      label="Class"
+      label="Data class"
       choices={[...new Set([...useDataClasses(), NONE, ...names])]}
       value={names}
       onChange={choose}
-      hint={names.includes(NONE) ? "Everybody reads it, and it is never erased." : hint}
+      hint={names.includes(NONE) ? "The value is never masked or erased." : hint}
     />
   )
 }
@@ -48,10 +48,10 @@ export function SubjectField({
   const written = namesOf(value).map((one) => one.replace(/\s*\n\s*/g, " "))
   return (
     <TextArea
-      label="Subject"
+      label="Data subject"
       text={typed && typed.mark === value ? typed.text : written.join("\n")}
       placeholder={example}
-      hint={`${hint} One expression in each line.`}
+      hint={`${hint} Enter one expression per line.`}
       onText={(text) => {
         const mark = toClassificationValue(text.split("\n").flatMap((line) => line.trim() || []))
         setTyped({ text, mark })
@@ -77,17 +77,17 @@ export function StepClassification({
   const isInData = isLoop && node.data?.subject !== undefined
   const subject = isInData ? node.data!.subject : node.subject
   return (
-    <Collapsible title="Data about people" open={!!(node.class ?? subject)}>
+    <Collapsible title="Personal data" open={!!(node.class ?? subject)}>
       <DataClassField
         value={node.class}
         onChange={(mark) => onChange(withClassification(node, "class", mark))}
-        hint="Of what it brings in. Its result also has the classes of what it reads."
+        hint="Classifies the data that this step fetches. Its output also inherits the classes of the values that it reads."
       />
       {(isLoop || subject !== undefined) && (
         <SubjectField
           value={subject}
           example="item.email"
-          hint="Whom each item is about."
+          hint="Identifies the person that each item is about."
           onChange={(mark) =>
             onChange(
               isInData

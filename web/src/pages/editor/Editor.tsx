@@ -10,7 +10,6 @@ import { href, useRoute } from "../../route"
 import { usePermission } from "../../session"
 import { selectionOf, withSelection } from "./canvas/selection"
 import { EdgeForm } from "./canvas/EdgeForm"
-import { StepEdges } from "./canvas/StepEdges"
 import { NoteForm } from "./canvas/NoteForm"
 import { notesOf } from "./canvas/notes"
 import { EditorCanvas } from "./canvas/EditorCanvas"
@@ -27,10 +26,12 @@ import { RunDialogs } from "./test-runs/RunDialogs"
 import { RunButtons } from "./test-runs/RunButtons"
 import { RunStatusBar } from "./test-runs/RunStatusBar"
 import { RunContext, useRunController } from "./test-runs/useRunController"
-import { StepForm } from "./StepForm"
 import { typesForLanguage } from "./steps/catalogue"
 import { StepPalette } from "./steps/StepPalette"
 import { useCatalogue } from "./steps/useCatalogue"
+import { StepView } from "./StepView"
+import { useLoopItems } from "./useLoopItems"
+import { useStepView } from "./useStepView"
 import { ValidationBar } from "./ValidationBar"
 import { WorkflowForm } from "./WorkflowForm"
 import "./test-runs/running.css"
@@ -46,7 +47,7 @@ export const Editor = (start: EditorOptions) => (
 
 function EditorContent(start: EditorOptions) {
   const draft = useDraftHistory(start)
-  const { editHistory, setGraph, change, undo, redo } = draft
+  const { editHistory, setGraph, undo, redo } = draft
   const { base: workflow, present: graph, warnings } = editHistory
   const [dialog, setDialog] = useState<"save">()
   const mayWrite = usePermission("workflows:write")
@@ -60,9 +61,13 @@ function EditorContent(start: EditorOptions) {
   const level = graph.rest.language === 2 ? 2 : 1
   const types = useMemo(() => typesForLanguage(known?.step_types ?? [], level), [known, level])
 
+  const stepView = useStepView(graph)
   const choose = useCallback(
-    (id: string) => setGraph((before) => withSelection(before, { steps: [id] })),
-    [setGraph],
+    (id: string) => {
+      setGraph((before) => withSelection(before, { steps: [id] }))
+      stepView.open()
+    },
+    [setGraph, stepView.open],
   )
   const schemas = schema?.$defs ?? NO_SCHEMAS
   const { query } = useRoute()
@@ -75,6 +80,7 @@ function EditorContent(start: EditorOptions) {
     openedExecution,
     workflow?.id,
   )
+  const change = useLoopItems(draft.change, types, running.outcomes)
   const editing: EditorState = {
     editHistory,
     graph,
@@ -102,7 +108,7 @@ function EditorContent(start: EditorOptions) {
       event.preventDefault() // also inside a field, or the browser would offer to save the page
       if (document.querySelector("dialog[open]")) return
       if (canRun && mayWrite) setDialog("save")
-      else if (errors.length) showToast(`Not saved: ${errors[0].step} ${errors[0].message}`, { bad: true })
+      else if (errors.length) showToast(`Cannot save: ${errors[0].step} ${errors[0].message}`, { bad: true })
     }
     addEventListener("keydown", onKey)
     return () => removeEventListener("keydown", onKey)
@@ -126,7 +132,7 @@ function EditorContent(start: EditorOptions) {
               Workflows
             </a>
             <h1>{workflow?.id ?? "New workflow"}</h1>
-            <span className="tag">language {level}</span>
+            <span className="tag">Language version {level}</span>
             <DraftStatus draftSession={draft.draftSession} />
           </div>
           <div className="actions">
@@ -139,14 +145,14 @@ function EditorContent(start: EditorOptions) {
                 </button>
               </>
             ) : (
-              <em>to be saved by an author</em>
+              <em>You do not have permission to save workflows</em>
             )}
           </div>
         </header>,
       )}
       <div className="split">
         <StepPalette types={types} onAdd={steps.add} />
-        <section className="stage" aria-label="Canvas">
+        <section className="stage" aria-label="Canvas" {...(!steps.isGathering && stepView.canvasHandlers)}>
           <EditorCanvas editing={editing} steps={steps} look={running.look} />
           {withContexts(
             <>
@@ -158,6 +164,15 @@ function EditorContent(start: EditorOptions) {
         </section>
         {withContexts(<SelectionPanel steps={steps} />)}
       </div>
+      {stepView.step &&
+        withContexts(
+          <StepView
+            key={graph.steps.indexOf(stepView.step)} // not the step ID, so that a rename does not lose the focus
+            node={stepView.step.data.node}
+            steps={steps}
+            onClose={stepView.close}
+          />,
+        )}
       {withContexts(<RunDialogs />)}
       {dialog === "save" &&
         withContexts(
@@ -167,24 +182,14 @@ function EditorContent(start: EditorOptions) {
   )
 }
 
-/** The properties panel for the selected steps, note or edge, or for the workflow if nothing is selected. */
+/** The side panel for a selected note, edge or group, or else for the workflow. A single step has the step view. */
 function SelectionPanel({ steps }: { steps: CanvasActions }) {
   const { graph } = useEditor()
-  const { rename, removeSteps } = steps
+  const { removeSteps } = steps
   const selection = selectionOf(graph)
   if (selection.steps.length + selection.notes.length > 1)
     return <MultiSelectionForm onRemove={removeSteps} />
-  const step = graph.steps.find(({ selected }) => selected)
-  if (step)
-    return (
-      <StepForm
-        key={graph.steps.indexOf(step)} // not the step ID, so that a rename does not lose the focus
-        node={step.data.node}
-        onRename={(id) => rename(step.id, id)}
-        onRemove={removeSteps}
-        edges={<StepEdges step={step.id} steps={steps} />}
-      />
-    )
+  if (selection.steps.length) return null
   const note = notesOf(graph.rest).find(({ id }) => id === selection.notes[0])
   if (note) return <NoteForm key={note.id} note={note} onRemove={removeSteps} />
   const edge = graph.edges.find(({ selected }) => selected)

@@ -1,4 +1,4 @@
-/** The frame of the properties panel next to the canvas. */
+/** The frame of the side panel and of the step view. */
 
 import { Trash2 } from "lucide-react"
 import type { ReactNode, SyntheticEvent } from "react"
@@ -7,10 +7,15 @@ import { keepFocusedFieldVisible } from "./focusVisibility"
 
 export function Panel({
   title,
+  className = "",
+  actions,
   onRemove,
   children,
 }: {
   title: string
+  className?: string
+  /** Buttons at the end of the header. */
+  actions?: ReactNode
   onRemove?: () => void
   children: ReactNode
 }) {
@@ -22,7 +27,7 @@ export function Panel({
   return (
     <aside
       ref={keepFocusedFieldVisible}
-      className="panel beside"
+      className={`panel beside ${className}`}
       aria-label="Properties"
       onClickCapture={settleAt("button")}
       onChangeCapture={settleAt("select, [type=checkbox]")}
@@ -31,10 +36,11 @@ export function Panel({
       <header>
         <h2>{title}</h2>
         {onRemove && (
-          <button className="icon quiet" aria-label={`Remove ${title}`} title="Remove" onClick={onRemove}>
+          <button className="icon quiet" aria-label={`Delete ${title}`} title="Delete" onClick={onRemove}>
             <Trash2 size={14} />
           </button>
         )}
+        {actions}
       </header>
       {children}
     </aside>

@@ -1,6 +1,6 @@
-/** The properties panel of the selected step. */
+/** The settings of the selected step. */
 
-import { type ReactNode, useState } from "react"
+import { useState } from "react"
 import type { WorkflowNode } from "../../api"
 import { showToast } from "../../components/basics"
 import { StepFindings } from "../../components/Findings"
@@ -8,8 +8,6 @@ import { withStep } from "./editorGraph"
 import { useEditor } from "./editorContext"
 import { isShownAtField, StepFields } from "./fields/StepFields"
 import { ImportedSource } from "./importers/ImportedSource"
-import { Panel } from "./Panel"
-import { StepResult } from "./test-runs/StepResult"
 import { StepTypeHelp } from "./steps/StepTypeHelp"
 import { schemaOfStep } from "./steps/schemas"
 
@@ -17,11 +15,9 @@ interface StepFormProps {
   node: WorkflowNode
   /** Renames the step. Resolves to false if the rename was rejected. */
   onRename: (id: string) => Promise<boolean>
-  onRemove: () => void
-  edges: ReactNode
 }
 
-export function StepForm({ node, onRename, onRemove, edges }: StepFormProps) {
+export function StepForm({ node, onRename }: StepFormProps) {
   const { graph, level, types, schemas, verdict, change } = useEditor()
   const isTaken = (id: string) => graph.steps.some((step) => step.id === id)
   const onChange = (next: WorkflowNode) => change(`step ${node.id}`, (before) => withStep(before, next))
@@ -39,7 +35,7 @@ export function StepForm({ node, onRename, onRemove, edges }: StepFormProps) {
     if (requestedId === node.id) return setId(requestedId)
     if (!isFree)
       showToast(
-        `${node.id} keeps its id: ${requestedId ? `another step is called ${requestedId}` : "it needs one"}.`,
+        `Cannot rename ${node.id}: ${requestedId ? `another step has the ID ${requestedId}` : "an ID is required"}.`,
       )
     if (!isFree || !(await onRename(requestedId))) setId(node.id)
   }
@@ -51,16 +47,16 @@ export function StepForm({ node, onRename, onRemove, edges }: StepFormProps) {
     warnings: verdict?.warnings ?? [],
   }
   return (
-    <Panel title={node.id} onRemove={onRemove}>
+    <>
       <StepFindings verdict={generalFindings} step={node.id} />
       <StepTypeHelp node={node} onChange={onChange} />
       <ImportedSource node={node} />
       <div className="named">
         <div className="field">
-          <label htmlFor="step-id">Id</label>
+          <label htmlFor="step-id">ID</label>
           <input
             id="step-id"
-            title="Expressions that name it follow: node.<id>"
+            title="Changing the ID also updates the expressions that refer to this step"
             value={id}
             aria-invalid={!isFree}
             onChange={(event) => setId(event.target.value)}
@@ -68,7 +64,7 @@ export function StepForm({ node, onRename, onRemove, edges }: StepFormProps) {
             onBlur={() => void rename()}
           />
           {!isFree && (
-            <small className="bad">{requestedId ? "Another step has this id." : "A step needs an id."}</small>
+            <small className="bad">{requestedId ? "Another step has this ID." : "An ID is required."}</small>
           )}
         </div>
         <div className="field">
@@ -79,7 +75,7 @@ export function StepForm({ node, onRename, onRemove, edges }: StepFormProps) {
             onChange={({ target }) => onChange({ ...node, type: target.value })}
           >
             {!types.some(({ name }) => name === node.type) && (
-              <option value={node.type ?? ""}>{node.type || "not given"}</option>
+              <option value={node.type ?? ""}>{node.type || "Not set"}</option>
             )}
             {types.map(({ name }) => (
               <option key={name}>{name}</option>
@@ -88,8 +84,6 @@ export function StepForm({ node, onRename, onRemove, edges }: StepFormProps) {
         </div>
       </div>
       <StepFields node={node} schema={schema} errors={errors} onChange={onChange} />
-      {edges}
-      <StepResult step={node.id} />
-    </Panel>
+    </>
   )
 }

@@ -56,15 +56,15 @@ export function WorkflowForm() {
       {!rest.inputs && (
         <p className="field">
           <small>
-            What is asked for at each start. Steps read it as{" "}
+            Inputs are the values that an execution starts with. Steps read them as{" "}
             <code>{level === 2 ? "inputs" : "context"}.name</code>
           </small>
         </p>
       )}
       {level === 1 && unknown && (
         <p className="note wait">
-          Language 1 passes over all inputs, as one of them has <code>{unknown}</code>: defaults do not hold,
-          and nothing is checked. Take language 2.
+          Language version 1 ignores all input declarations, because one of them uses <code>{unknown}</code>.
+          Defaults and validation do not apply. Switch to language version 2.
         </p>
       )}
       <DeclarationTable
@@ -73,27 +73,27 @@ export function WorkflowForm() {
         problems={inputErrors.map(({ path, message }) => ({ path: path.slice("inputs.".length), message }))}
       />
       <SelectField
-        label="Language"
+        label="Language version"
         value={String(level)}
         onText={(text) => set("language", text === "2" ? 2 : undefined)}
         options={[
-          ["1", "1: as the original engine runs it"],
-          ["2", "2: parallel, signals, loops, strict"],
+          ["1", "1: compatible with the original engine"],
+          ["2", "2: parallel steps, signals, loops, strict validation"],
         ]}
       />
       <PackageVersions />
       {level === 2 && (
-        <Collapsible title="Data about people" open={!!rest.subject}>
+        <Collapsible title="Personal data" open={!!rest.subject}>
           <SubjectField
             value={rest.subject}
             onChange={(subject) => set("subject", subject)}
             example="inputs.email"
-            hint="Whom an execution is about: their data is found and erased by it."
+            hint="Identifies the person that an execution is about, so that their data can be found and erased."
           />
         </Collapsible>
       )}
       {level === 2 && (
-        <Collapsible title="How many run at once, how often, and where" open={!!rest.policy}>
+        <Collapsible title="Concurrency, rate limit and placement" open={!!rest.policy}>
           <PolicyForm
             isOfWorkflow
             fieldErrors={errorsAt(workflowErrors, "policy")}

@@ -11,9 +11,10 @@ export function keepFocusedFieldVisible(panel: HTMLElement): () => void {
       const { target, intersectionRatio } = entries.at(-1)!
       const isPushed = intersectionRatio < visibleRatio || !intersectionRatio
       visibleRatio = intersectionRatio
-      if (scrolledTo !== undefined && scrolledTo !== panel.scrollTop) return
+      const scrollTop = () => panel.scrollTop + (target.closest(".step-settings")?.scrollTop ?? 0)
+      if (scrolledTo !== undefined && scrolledTo !== scrollTop()) return
       if (isPushed && target === document.activeElement) target.scrollIntoView({ block: "nearest" })
-      scrolledTo = panel.scrollTop
+      scrolledTo = scrollTop()
     },
     { root: panel, threshold: [0, 1] },
   )

@@ -27,7 +27,7 @@ export function AdditionalProperties({ schema, value, onChange, fieldErrors }: A
   return others.map(([name, part]) => (
     <p key={name} className="note other">
       <span>
-        There is no field <code>{brief(name)}</code> here. It has <code>{brief(part) || '""'}</code>
+        Unknown field <code>{brief(name)}</code> with the value <code>{brief(part) || '""'}</code>
       </span>
       <button onClick={() => onChange(Object.fromEntries(entries.filter(([one]) => one !== name)))}>
         Remove <span className="unseen">{name}</span>

@@ -53,7 +53,7 @@ export function ChoiceField({
               if (given !== undefined && !offered.includes(given)) onChange(undefined)
             }}
           >
-            From the list
+            Select from list
           </button>
         }
       />
@@ -61,10 +61,10 @@ export function ChoiceField({
 
   const all = given === undefined || offered.includes(given) ? offered : [...offered, given]
   const none = isRequired
-    ? "choose…"
+    ? "Select…"
     : preset === undefined || preset === null
-      ? "not given"
-      : `default (${textOf(preset)})`
+      ? "Not set"
+      : `Default (${textOf(preset)})`
   return (
     <div
       className="field"
@@ -84,7 +84,7 @@ export function ChoiceField({
               onChange(undefined)
             }}
           >
-            As a template
+            Use template
           </button>
         )}
       </div>

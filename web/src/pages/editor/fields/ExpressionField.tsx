@@ -136,12 +136,12 @@ export function ExpressionField(props: ExpressionFieldProps) {
       const read = decodeText(new Uint8Array(await file.arrayBuffer()))
       if (read.text.length > TEXT_CHARS_MAX)
         throw new Error(
-          `it has ${count(read.text.length)} characters, and this field takes ${count(TEXT_CHARS_MAX)}. Longer texts can be inputs of the workflow.`,
+          `it has ${count(read.text.length)} characters, and the limit is ${count(TEXT_CHARS_MAX)}. Pass longer text as a workflow input.`,
         )
       onText(read.text)
       setNote(read.note ? { text: read.note } : undefined)
     } catch (failure) {
-      setNote({ text: `${file.name} was not taken: ${(failure as Error).message}`, isBad: true })
+      setNote({ text: `Could not load ${file.name}: ${(failure as Error).message}`, isBad: true })
     }
   }
   const dropped = onPathDropped((path, { target, clientX: x, clientY: y }) =>
@@ -172,10 +172,10 @@ export function ExpressionField(props: ExpressionFieldProps) {
             type="button"
             className="link"
             aria-describedby={`${id}-label`}
-            title="Or drop a file on the field"
+            title="You can also drop a file on the field"
             onClick={() => fileInput.current?.click()}
           >
-            <FileUp size={12} aria-hidden="true" /> From a file
+            <FileUp size={12} aria-hidden="true" /> Load file
           </button>
         )}
         {props.tools}
@@ -257,16 +257,16 @@ function ValuePreview({
   return (
     <div aria-busy={isOld}>
       {isOpen && isLong ? (
-        <JsonView value={value} name="Its value" />
+        <JsonView value={value} name="preview" />
       ) : (
         <samp>
           = <Masked text={line} />
         </samp>
       )}{" "}
-      {isOpen && isLong && cut && <small>It is long: this is its beginning. </small>}
+      {isOpen && isLong && cut && <small>The preview is truncated. </small>}
       {isLong && (
         <button type="button" className="link" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
-          {isOpen ? "less" : "more"}
+          {isOpen ? "Show less" : "Show more"}
         </button>
       )}
     </div>

@@ -11,7 +11,7 @@ import { type Schema, SchemaForm } from "./SchemaForm"
 import type { FieldError } from "./fieldValues"
 
 const keyField = (description: string): Schema => ({
-  title: "For each",
+  title: "Key",
   description,
   examples: ["inputs.customer"],
   "x-takes": "expression",
@@ -25,77 +25,83 @@ const advancedField = (title: string, description?: string): Schema => ({
 
 const STEP_POLICY_LABELS: Record<string, Schema> = {
   retry: {
-    title: "Try again when it fails",
+    title: "Retry on failure",
     "x-begins": { max_attempts: 3 },
     properties: {
-      max_attempts: { title: "Attempts in all" },
-      initial_interval_s: { title: "First pause, in seconds" },
-      max_interval_s: advancedField("Longest pause, in seconds"),
-      multiplier: advancedField("Each pause is so many times longer"),
-      jitter: advancedField("Share of a pause that is left to chance", "From 0 to 1."),
-      non_retryable: advancedField("Errors that are not tried again", "Their codes"),
+      max_attempts: { title: "Maximum attempts" },
+      initial_interval_s: { title: "Initial delay (seconds)" },
+      max_interval_s: advancedField("Maximum delay (seconds)"),
+      multiplier: advancedField("Backoff multiplier"),
+      jitter: advancedField("Jitter", "The fraction of each delay that is random, from 0 to 1."),
+      non_retryable: advancedField("Non-retryable errors", "Error codes that are never retried."),
     },
   },
-  timeout_s: { title: "Time for an attempt, in seconds" },
+  timeout_s: { title: "Timeout per attempt (seconds)" },
   on_exhausted: {
-    title: "When no attempt is left",
-    description:
-      "With `dead_letter` the step waits until somebody decides; with `pause` the whole execution does.",
+    title: "When retries are exhausted",
+    description: "`dead_letter` moves the step to the dead-letter queue. `pause` pauses the whole execution.",
   },
-  queue: { title: "Queue", description: "Only nodes that take this queue run the step." },
+  queue: { title: "Queue", description: "The step runs only on nodes that serve this queue." },
   concurrency: {
-    title: "Only so many at once",
+    title: "Limit concurrency",
     "x-begins": { max: 1 },
     properties: {
-      max: { title: "At once, in the whole cluster" },
-      key: keyField("An expression: each of its values has a limit of its own."),
-      on_full: advancedField("What happens to the others"),
-      scope: advancedField("Scope of the key"),
+      max: { title: "Maximum concurrent tasks in the cluster" },
+      key: keyField("An expression. Each distinct value has its own limit."),
+      on_full: advancedField("When the limit is reached"),
+      scope: advancedField("Key scope"),
     },
   },
   rate: {
-    title: "Only so often",
+    title: "Limit rate",
     "x-begins": { per_second: 10 },
     properties: {
-      per_second: { title: "Times in a second" },
-      key: keyField("An expression: each of its values has a rate of its own."),
-      burst: advancedField("Times in a burst"),
+      per_second: { title: "Tasks per second" },
+      key: keyField("An expression. Each distinct value has its own rate limit."),
+      burst: advancedField("Burst size"),
     },
   },
   resources: {
     ...advancedField(
-      "Reserve processors and memory",
-      "The step gets a runner to itself, on a node that has room.",
+      "Reserve CPU and memory",
+      "The step gets a dedicated runner on a node with enough capacity.",
     ),
     "x-begins": {},
-    "x-others": "Countable things",
+    "x-others": "Custom resources",
     properties: {
-      cpu: { title: "Processors", type: "number" },
-      memory: { title: "Memory", description: "With more, an attempt ends as `out_of_memory`." },
+      cpu: { title: "CPU cores", type: "number" },
+      memory: { title: "Memory", description: "An attempt that uses more fails with `out_of_memory`." },
       memory_max: {
-        title: "Memory at most",
-        description: "After `out_of_memory` a step that does not write gets twice as much, up to this.",
+        title: "Maximum memory",
+        description:
+          "After `out_of_memory`, a step that does not write is retried with twice the memory, up to this limit.",
       },
     },
   },
-  priority: advancedField("Priority", "From 0 to 9; 9 goes first."),
-  labels: advancedField("Node labels", "Only nodes that have all of them run the step."),
-  region: advancedField("Region", "Only nodes of this region run the step."),
-  prefer: advancedField("Preferred regions", "Tried in this order while they have room; else the nearest."),
-  effect: advancedField("Effect", "Whether it may run twice after a crash: pure and read may."),
-  schedule_to_start_s: advancedField("Wait for a worker, in seconds"),
-  heartbeat_s: advancedField("Heartbeat, in seconds", "An attempt that is silent for so long is lost."),
+  priority: advancedField("Priority", "From 0 (lowest) to 9 (highest)."),
+  labels: advancedField("Node labels", "The step runs only on nodes that have all of these labels."),
+  region: advancedField("Region", "The step runs only on nodes in this region."),
+  prefer: advancedField(
+    "Preferred regions",
+    "Regions are tried in this order. If none has capacity, the nearest region is used.",
+  ),
+  effect: advancedField("Effect", "Steps with the effect `pure` or `read` may run again after a crash."),
+  schedule_to_start_s: advancedField("Schedule-to-start timeout (seconds)"),
+  heartbeat_s: advancedField(
+    "Heartbeat timeout (seconds)",
+    "An attempt that sends no heartbeat for this long is considered lost.",
+  ),
   fairness: {
-    ...advancedField("Share the workers fairly"),
+    ...advancedField("Fair scheduling"),
     "x-begins": {},
     properties: {
-      key: keyField("An expression: each of its values has a share."),
+      key: keyField("An expression. Each distinct value gets its own share of the workers."),
       weight: { title: "Weight" },
     },
   },
   hedge: advancedField(
-    "Hedge",
-    "A second worker may run it when it takes longer than 95 of 100 did. Not for writes.",
+    "Hedging",
+    "Starts a duplicate on a second worker if the step is slower than its 95th percentile. Not available for writes.",
   ),
 }
 
@@ -103,20 +109,23 @@ const WORKFLOW_POLICY_LABELS: Record<string, Schema> = {
   labels: {
     title: "Node labels",
     description:
-      "Only nodes that have all of them run its steps: `code` and `42` for those with `--labels code=42`.",
+      "Steps run only on nodes that have all of these labels. For `--labels code=42`, enter the name `code` and the value `42`.",
   },
-  region: advancedField("Region", "Only nodes of this region run its steps."),
+  region: advancedField("Region", "Steps run only on nodes in this region."),
   prefer: STEP_POLICY_LABELS.prefer,
   concurrency: {
     ...STEP_POLICY_LABELS.concurrency,
-    properties: { ...STEP_POLICY_LABELS.concurrency.properties, max: { title: "Executions at once" } },
+    properties: {
+      ...STEP_POLICY_LABELS.concurrency.properties,
+      max: { title: "Maximum concurrent executions" },
+    },
   },
   rate: {
     ...STEP_POLICY_LABELS.rate,
     properties: {
       ...STEP_POLICY_LABELS.rate.properties,
-      per_second: { title: "Starts in a second" },
-      burst: advancedField("Starts in a burst"),
+      per_second: { title: "Executions per second" },
+      burst: advancedField("Burst size"),
     },
   },
 }

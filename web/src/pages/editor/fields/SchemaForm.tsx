@@ -3,7 +3,6 @@
 import { Plus, X } from "lucide-react"
 import { use, useId, useState } from "react"
 import type { Json } from "../../../api"
-import { words } from "../../../format"
 import { isLongNumber, textOf } from "../../../json"
 import { renderInlineCode, Collapsible } from "../../../components/basics"
 import {
@@ -19,6 +18,7 @@ import type { DeclaredFields } from "../inputs/declarations"
 import { SwitchCases } from "./SwitchCases"
 import { ChoiceField } from "./ChoiceField"
 import { AdditionalProperties } from "./AdditionalProperties"
+import { fieldLabel } from "./fieldLabel"
 import { isObject } from "./paths"
 import { StepConnection } from "./StepConnection"
 import {
@@ -123,7 +123,8 @@ export function SchemaForm({
       }}
     />
   )
-  const wrong = advanced.filter(([name]) => errorsAt(fieldErrors, name).length).map(([name]) => words(name))
+  const labelOf = (name: string) => schema.properties![name].title ?? fieldLabel(name)
+  const wrong = advanced.filter(([name]) => errorsAt(fieldErrors, name).length).map(([name]) => labelOf(name))
   return (
     <>
       {fields.filter((one) => !advanced.includes(one)).map(renderField)}
@@ -132,11 +133,11 @@ export function SchemaForm({
         <Collapsible
           title={
             <>
-              More
+              More options{" "}
               <small className={wrong.length ? "bad rare" : "rare"}>
                 {wrong.length
-                  ? `look at ${wrong.join(", ")}`
-                  : advanced.map(([name]) => words(name.replace(/_s$/, ""))).join(", ")}
+                  ? `Errors in ${wrong.join(", ")}`
+                  : advanced.map(([name]) => labelOf(name)).join(", ")}
               </small>
             </>
           }
@@ -192,10 +193,10 @@ function Field({ name, schema, within, isRequired, value, fieldErrors, onChange 
   const hintWith = (more: string) =>
     description || more ? renderInlineCode([description, more].filter(Boolean).join(" ")) : ""
   const common = {
-    label: `${schema.title ?? words(name)}${isRequired ? " *" : ""}`,
+    label: `${schema.title ?? fieldLabel(name)}${isRequired ? " *" : ""}`,
     field: within?.field ?? name,
     hint: hintWith(""),
-    placeholder: textOf(preset) || (example === undefined ? "" : `such as ${textOf(example)}`),
+    placeholder: textOf(preset) || (example === undefined ? "" : `e.g. ${textOf(example)}`),
   }
   const { label, hint, field } = common
   const problem = formatErrors(fieldErrors) || undefined
@@ -247,7 +248,9 @@ function Field({ name, schema, within, isRequired, value, fieldErrors, onChange 
       isLine: syntax === "expression" ? !!schema["x-names"] : !isLong,
       hasFiles: isLong,
       hint:
-        isNumber && name !== "version" && typeof value === "number" ? hintWith("A number is seconds.") : hint,
+        isNumber && name !== "version" && typeof value === "number"
+          ? hintWith("A number without a unit means seconds.")
+          : hint,
       onText: (next: string) =>
         onChange(next === "" && !isRequired ? undefined : isNumber ? parseNumberOrText(next, value) : next),
     }
@@ -255,7 +258,7 @@ function Field({ name, schema, within, isRequired, value, fieldErrors, onChange 
       return (
         <TextArea
           {...text}
-          hint={hintWith(/template/.test(description) ? "" : "It takes no templates.")}
+          hint={hintWith(/template/.test(description) ? "" : "Templates are not supported.")}
           isLine={false}
           rows={3}
           isCode
@@ -299,7 +302,7 @@ function Field({ name, schema, within, isRequired, value, fieldErrors, onChange 
   ) {
     const lines = { label, value, onChange, problem }
     return hasTemplates ? (
-      <ParsedField {...common} {...lines} hint={hintWith("One in each line.")} read={linesOf} />
+      <ParsedField {...common} {...lines} hint={hintWith("Enter one per line.")} read={linesOf} />
     ) : (
       <LinesField {...lines} hint={description.replaceAll("`", "").replace(/\.$/, "")} />
     )
@@ -391,7 +394,7 @@ function ParsedField({ value, onChange, read, isNumber, problem, ...common }: Pa
       isLine={isNumber}
       isWhole={isNumber}
       placeholder={isNumber ? common.placeholder : ""}
-      problem={isWrong ? "This is no number. Decimals have a point: 4.5" : problem}
+      problem={isWrong ? "Enter a number. Use a point for decimals, as in 4.5." : problem}
     />
   )
 }
@@ -412,7 +415,7 @@ function ObjectList({ label, items, within, value, fieldErrors, onChange }: Obje
         <div key={index} className="item">
           <button
             className="icon quiet"
-            aria-label={`Remove number ${index + 1}`}
+            aria-label={`Remove item ${index + 1}`}
             onClick={() => onChange(value.toSpliced(index, 1))}
           >
             <X size={13} />

@@ -31,7 +31,7 @@ export function StepConnection({
   }
   const tools = hasTemplates && (
     <button type="button" className="link" onClick={toggleMode}>
-      {isTemplateMode ? "From the list" : "Write it"}
+      {isTemplateMode ? "Select from list" : "Use template"}
     </button>
   )
   if (!isTemplateMode)

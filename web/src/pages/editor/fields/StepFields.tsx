@@ -1,6 +1,5 @@
-/** The main part of a step's panel: its input values, data fields and policy. */
+/** The data fields, policy and classification of a step. */
 
-import type { ReactNode } from "react"
 import type { Json, WorkflowNode } from "../../../api"
 import { Collapsible } from "../../../components/basics"
 import { JsonField } from "../../../components/fields/Fields"
@@ -8,11 +7,10 @@ import type { ValidationIssue } from "../../../components/useValidation"
 import { useEditor } from "../editorContext"
 import { StepClassification } from "../ClassificationFields"
 import { ExtraArguments } from "../steps/ExtraArguments"
+import { LoopItemsSuggestion } from "./LoopItemsSuggestion"
 import { PolicyForm } from "./PolicyForm"
 import { type Schema, SchemaForm } from "./SchemaForm"
-import { StepInputTree } from "./StepInputTree"
 import { errorsAt } from "./fieldValues"
-import { StepValuesProvider } from "./stepValues"
 
 interface StepFieldsProps {
   node: WorkflowNode
@@ -20,8 +18,6 @@ interface StepFieldsProps {
   /** The validation errors of this step. */
   errors: ValidationIssue[]
   onChange: (node: WorkflowNode) => void
-  /** Buttons that load other input values. */
-  actions?: ReactNode
 }
 
 /** Return whether an error is shown next to a field. Other errors appear at the top of the panel. */
@@ -35,12 +31,12 @@ export function isShownAtField(
 }
 
 const ESCALATE_SCHEMA: Schema = {
-  description: "Others may answer too, once some time is over.",
+  description: "Adds more approvers after a delay.",
   "x-begins": { after: "48h" },
   required: ["after", "to"],
   properties: {
     after: { type: ["string", "number"], examples: ["48h"] },
-    to: { type: "array", items: { type: "string" }, description: "Logins, or groups as `group:NAME`." },
+    to: { type: "array", items: { type: "string" }, description: "User names, or groups as `group:NAME`." },
   },
 }
 
@@ -56,12 +52,12 @@ function approvalSchema(schema: Schema, choices: Json | undefined): Schema {
   return { ...schema, properties }
 }
 
-export function StepFields({ node, schema, errors, onChange, actions }: StepFieldsProps) {
+export function StepFields({ node, schema, errors, onChange }: StepFieldsProps) {
   const { level } = useEditor()
   const policyErrors = errorsAt(errors, "policy")
   return (
-    <StepValuesProvider node={node}>
-      <StepInputTree actions={actions} />
+    <>
+      <LoopItemsSuggestion node={node} onChange={onChange} />
       {schema ? (
         <SchemaForm
           key={`${level} ${node.type}`}
@@ -78,13 +74,15 @@ export function StepFields({ node, schema, errors, onChange, actions }: StepFiel
           onChange={(next) => onChange({ ...node, data: next as Record<string, Json> | undefined })}
           isDefinition
           isStructure
-          hint="the fields of this type, in JSON"
+          hint="The step's settings, as JSON."
         />
       )}
       <ExtraArguments key={`others ${node.type}`} node={node} onChange={onChange} />
       <Collapsible
         title={
-          <>Retries, limits, queue {policyErrors.length > 0 && <small className="bad">look here</small>}</>
+          <>
+            Retries, limits and queue {policyErrors.length > 0 && <small className="bad">Has errors</small>}
+          </>
         }
         open={!!node.policy}
       >
@@ -98,6 +96,6 @@ export function StepFields({ node, schema, errors, onChange, actions }: StepFiel
         />
       </Collapsible>
       {level === 2 && <StepClassification node={node} onChange={onChange} />}
-    </StepValuesProvider>
+    </>
   )
 }

@@ -22,7 +22,7 @@ export function locateCaseError(error: FieldError): FieldError {
   const [, index, rest] = (!error.path && /^case (\d+),? (.*)/s.exec(error.message)) || []
   if (!index) return error
   if (rest.startsWith("when: ")) return { path: `[${index}].when`, message: rest.slice(6) }
-  const message = rest === "needs an output_path" ? "It needs a port: its edge begins there." : rest
+  const message = rest === "needs an output_path" ? "An output port is required." : rest
   return { path: `[${index}].output_path`, message }
 }
 
@@ -102,13 +102,13 @@ export function SwitchCases({ label, field, hint, value, onChange, fieldErrors }
               {one.is_default ? (
                 <div className="field">
                   <div className="head">
-                    <span>Otherwise</span>
+                    <span>Default case</span>
                     {tools}
                   </div>
                 </div>
               ) : (
                 <ExpressionField
-                  label={`Case ${index + 1}: when`}
+                  label={`Condition of case ${index + 1}`}
                   field={field}
                   tools={tools}
                   syntax="expression"
@@ -121,9 +121,9 @@ export function SwitchCases({ label, field, hint, value, onChange, fieldErrors }
                 />
               )}
               <div className="line">
-                <em aria-hidden="true">leave by port</em>
+                <em aria-hidden="true">Output port</em>
                 <input
-                  aria-label={one.is_default ? "Port otherwise" : `Port of case ${index + 1}`}
+                  aria-label={one.is_default ? "Port of the default case" : `Port of case ${index + 1}`}
                   aria-invalid={!!portError}
                   placeholder={one.is_default ? "default" : ""}
                   autoComplete="off"
@@ -141,7 +141,7 @@ export function SwitchCases({ label, field, hint, value, onChange, fieldErrors }
         })}
         <div className="line">
           <button type="button" className="quiet add-row" onClick={add}>
-            <Plus size={13} aria-hidden="true" /> Add a case
+            <Plus size={13} aria-hidden="true" /> Add case
           </button>
           {!hasDefault && (
             <button
@@ -149,7 +149,7 @@ export function SwitchCases({ label, field, hint, value, onChange, fieldErrors }
               className="quiet add-row"
               onClick={() => onChange([...value, { is_default: true }])}
             >
-              <Plus size={13} aria-hidden="true" /> Add “otherwise”
+              <Plus size={13} aria-hidden="true" /> Add default case
             </button>
           )}
         </div>

@@ -94,17 +94,17 @@ export function ValueField(props: ValueFieldProps) {
           type="button"
           className="link"
           disabled={!shown.isRows && !canSwitch}
-          title={hasTemplates && shown.isRows ? "Or one template for all of it" : undefined}
+          title={hasTemplates && shown.isRows ? "Enter JSON, or one template for the whole value" : undefined}
           onClick={() => setShown({ ...show(value), isRows: !shown.isRows }, value)}
         >
-          {shown.isRows ? "As JSON" : "As rows"}
+          {shown.isRows ? "Edit as JSON" : "Edit as rows"}
         </button>
       )}
       {!only && (
         <select
           className="kind"
-          aria-label="Kind"
-          title={`The kind of ${common.label}`}
+          aria-label="Value type"
+          title={`Type of ${common.label}`}
           value={kind}
           onChange={({ target }) =>
             put(convertToKind(value, target.value as ValueKind), { isText: target.value === "text" })
@@ -150,8 +150,8 @@ export function ValueField(props: ValueFieldProps) {
   const isJson = !shown.isText && (kind === "object" || kind === "array") && looksLikeJson(shown.text)
   const changed = !shown.isText && findRoundedInteger(shown.text, level)
   const unfinished = isStructure
-    ? `This is no JSON yet: write ${only === "array" ? "[1, 2]" : '{"name": "value"}'}${hasTemplates ? ", or a template" : ""}.`
-    : "This is no JSON yet: texts in it stand in double quotes. For a text that begins so, choose the kind text."
+    ? `Invalid JSON. Enter a value such as ${only === "array" ? "[1, 2]" : '{"name": "value"}'}${hasTemplates ? ", or a template" : ""}.`
+    : "Invalid JSON. Strings need double quotes. To enter plain text, set the type to text."
   return (
     <ExpressionField
       {...common}
@@ -176,7 +176,7 @@ export function ValueField(props: ValueFieldProps) {
       }
       warning={
         changed &&
-        `${changed[0]} has more digits than a number keeps: steps get ${changed[1]}. As a text it stays whole.`
+        `${changed[0]} has too many digits for a number and is rounded to ${changed[1]}. Set the type to text to preserve it.`
       }
     />
   )
@@ -260,7 +260,7 @@ function Rows({
             : !row.name &&
                 row.savedName !== "" &&
                 (row.savedName !== undefined || row.value !== blank().value)
-              ? "It needs a name."
+              ? "A name is required."
               : ""
         const own = errorsAt(fieldErrors, isArray ? index : (row.savedName ?? ""), row.value)
         const head = isArray ? (
@@ -270,7 +270,7 @@ function Rows({
             className="name"
             aria-label={`Name ${index + 1} in ${of}`}
             aria-invalid={!!nameError}
-            placeholder="name"
+            placeholder="Name"
             autoComplete="off"
             spellCheck={false}
             autoFocus={row.isNew}
@@ -308,7 +308,7 @@ function Rows({
             key={row.key}
             {...{ label, field, head, hasTemplates }}
             tools={remove}
-            placeholder={hasTemplates ? "value, or {{ expression }}" : "value"}
+            placeholder={hasTemplates ? "Value or {{ expression }}" : "Value"}
             depth={depth + 1}
             only={holds?.isText && typeof row.value === "string" ? "text" : undefined}
             hasFocus={isArray && row.isNew}

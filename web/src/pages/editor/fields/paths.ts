@@ -143,7 +143,8 @@ export const ARRAY_STEPS = new Set(
 const ARRAY_KEYS =
   "range filtered results sorted sliced reversed unique flattened chunks compacted sample zipped passed transposed items data values array"
 
-function arrayIn(input: Json | undefined): { path: Path; items: Json[] } | undefined {
+/** Return the array that the engine finds in the input of a loop or an array step. */
+export function arrayIn(input: Json | undefined): { path: Path; items: Json[] } | undefined {
   if (Array.isArray(input)) return { path: ["input"], items: input }
   const key = ARRAY_KEYS.split(" ").find((one) => Array.isArray(childOf(input, one)))
   return key ? { path: ["input", key], items: childOf(input, key) as Json[] } : undefined

@@ -1,13 +1,14 @@
 /** Placeholders for the results of steps that have not run: the schema's fields, with type names as values. */
 
-import type { Json } from "../../../api"
+import type { Json, WorkflowNode } from "../../../api"
 import { describeSchemaType } from "../../../packages/api"
+import { type StepType, typeOfStep } from "../steps/catalogue"
 import type { Schema } from "./SchemaForm"
 
 const PLACEHOLDER_PREFIX = "\0kind "
 const placeholderArrays = new WeakSet<Json[]>()
 
-export function placeholderFor(schema: Schema): Json {
+function placeholderFor(schema: Schema): Json {
   if (schema.properties)
     return Object.fromEntries(
       Object.entries(schema.properties).map(([name, one]) => [name, placeholderFor(one)]),
@@ -16,6 +17,12 @@ export function placeholderFor(schema: Schema): Json {
   const array = [placeholderFor(schema.items)]
   placeholderArrays.add(array)
   return array
+}
+
+/** Return a placeholder for a step's output, or undefined if its type declares no fields. */
+export function declaredOutputOf(types: StepType[], node: WorkflowNode): Json | undefined {
+  const result = typeOfStep(types, node)?.result
+  return result && (result.items ?? result).properties ? placeholderFor(result) : undefined
 }
 
 /** Return the type name to show for a placeholder, or undefined for a real value. */

@@ -5,10 +5,12 @@ import { type Json, post, type Problem, type WorkflowNode } from "../../../api"
 import { useQuery } from "../../../live"
 import type { EditorGraph } from "../editorGraph"
 import { useEditor } from "../editorContext"
-import { type StepType, typeOfStep } from "../steps/catalogue"
+import { itemsTemplateFor } from "../loopItems"
+import type { StepType } from "../steps/catalogue"
 import { type CompletionScope, LANGUAGE_1_BUILTINS } from "./completion"
-import { ARRAY_STEPS, elementVariables, type Variables, type Path } from "./paths"
-import { placeholderFor } from "./resultPlaceholders"
+import { findList } from "./lists"
+import { ARRAY_STEPS, arrayIn, elementVariables, type Variables, type Path } from "./paths"
+import { declaredOutputOf } from "./resultPlaceholders"
 
 const DEBOUNCE_MS = 150
 const RETRY_MS = 2000
@@ -67,25 +69,31 @@ function readableSteps({ steps, edges }: EditorGraph, id: string): string[] {
 }
 
 /** Add placeholders, based on the result schemas, for the steps that have no value yet. */
-function withPlaceholders(
-  look: StepScope,
-  { steps, edges }: EditorGraph,
-  step: string,
-  types: StepType[],
-): StepScope {
+function withPlaceholders(look: StepScope, graph: EditorGraph, step: string, types: StepType[]): StepScope {
   const missing = new Set(look.missing)
   const placeholders = new Map(
-    steps.flatMap(({ id, data }) => {
-      const result = missing.has(id) ? typeOfStep(types, data.node)?.result : undefined
-      return result && (result.items ?? result).properties ? [[id, placeholderFor(result)] as const] : []
+    graph.steps.flatMap(({ id, data }) => {
+      const output = missing.has(id) ? declaredOutputOf(types, data.node) : undefined
+      return output ? [[id, output] as const] : []
     }),
   )
   if (!placeholders.size) return look
-  const edge = edges.find(({ target }) => target === step)
-  const input = edge && !edge.sourceHandle && !("input" in look.names) && placeholders.get(edge.source)
-  const node = { ...(look.names.node as object), ...Object.fromEntries(placeholders) }
-  const names = { ...look.names, node }
-  return input ? { ...look, names: { ...names, input }, from: [edge.source] } : { ...look, names }
+  const edgeInto = (id: string | undefined) => graph.edges.find(({ target }) => target === id)
+  const inputOf = (id: string | undefined) => {
+    const edge = edgeInto(id)
+    return edge && !edge.sourceHandle ? placeholders.get(edge.source) : undefined
+  }
+  const loop = graph.steps.find(({ id }) => id === enclosingLoop(graph, step))?.data.node
+  const loopInput = inputOf(loop?.id)
+  const readsMainList = loop?.type === "for_each" && loop.data?.items === itemsTemplateFor(loopInput)
+  const item = readsMainList ? (arrayIn(loopInput) ?? findList(loopInput))?.items[0] : undefined
+  const names = {
+    ...(item !== undefined && { item, index: 0, loop: { item, index: 0 } }),
+    ...look.names,
+    node: { ...(look.names.node as object), ...Object.fromEntries(placeholders) },
+  }
+  const input = "input" in look.names ? undefined : inputOf(step)
+  return input ? { ...look, names: { ...names, input }, from: [edgeInto(step)!.source] } : { ...look, names }
 }
 
 export function StepValuesProvider({ node, children }: { node: WorkflowNode; children: ReactNode }) {
@@ -145,7 +153,10 @@ export function StepValuesProvider({ node, children }: { node: WorkflowNode; chi
       level === 1
         ? ["input", "item", "node", "variables", "context"]
         : ["input", "inputs", "node", "item", "variables", "context", "execution"]
-    if (level === 2) roots.push(...["index", "loop"].filter(() => "loop" in given || isInLoop(graph, step)))
+    if (level === 2)
+      roots.push(
+        ...["index", "loop"].filter(() => "loop" in given || enclosingLoop(graph, step) !== undefined),
+      )
     if (readsSecrets) roots.push("secrets")
     const names: Variables = Object.fromEntries(roots.map((name) => [name, given[name]]))
     const declared = Object.keys(graph.rest.inputs ?? {})
@@ -183,17 +194,17 @@ export function StepValuesProvider({ node, children }: { node: WorkflowNode; chi
   return <ValuesContext value={values}>{children}</ValuesContext>
 }
 
-/** Return whether the step is downstream of a loop's body port. */
-function isInLoop({ edges }: EditorGraph, id: string): boolean {
+/** Return the nearest loop whose body port leads to the step. */
+function enclosingLoop({ edges }: EditorGraph, id: string): string | undefined {
   const into = new Map<string, typeof edges>()
   for (const edge of edges) into.set(edge.target, [...(into.get(edge.target) ?? []), edge])
   const upstream = new Set([id])
   for (const one of upstream)
     for (const { source, sourceHandle } of into.get(one) ?? []) {
-      if (sourceHandle === "item" || sourceHandle === "body") return true
+      if (sourceHandle === "item" || sourceHandle === "body") return source
       upstream.add(source)
     }
-  return false
+  return undefined
 }
 
 let activeRequests = 0
@@ -226,7 +237,7 @@ export function useEvaluation(text: string | undefined, kind: string, field: str
         } catch (error) {
           if (!isCurrent) return
           const { message, isPassing } = error as Problem
-          setFound({ error: { message: `no value: ${message}`, position: null, missing: true }, text })
+          setFound({ error: { message: `No preview: ${message}`, position: null, missing: true }, text })
           if (isPassing) timer = setTimeout(load, RETRY_MS)
         }
       })

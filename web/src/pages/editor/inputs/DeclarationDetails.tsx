@@ -50,7 +50,7 @@ export function DeclarationDetails(props: DeclarationDetailsProps) {
           </p>
         ))}
       <TextField
-        label="Shown as"
+        label="Label"
         value={title}
         placeholder={name}
         problem={titleLengthError(title) || problemOf("title")}
@@ -59,7 +59,7 @@ export function DeclarationDetails(props: DeclarationDetailsProps) {
         }
       />
       <TextArea
-        label="Text below it"
+        label="Help text"
         text={textOf(declaration.description)}
         onText={(text) => set({ description: text || undefined })}
       />
@@ -83,12 +83,12 @@ export function DeclarationDetails(props: DeclarationDetailsProps) {
         <DataClassField
           value={declaration.class}
           onChange={(dataClass) => set({ class: dataClass })}
-          hint="Who may not see the class gets a mask."
+          hint="The value is masked for users who cannot view this class."
         />
       )}
       {hasPorts && (
         <MultiChoiceField
-          label="Required when the answer is"
+          label="Required when the decision is"
           choices={ports}
           value={[required_when ?? []].flat()}
           problem={problemOf("required_when")}
@@ -105,7 +105,7 @@ export function DeclarationDetails(props: DeclarationDetailsProps) {
             type="button"
             className="icon quiet"
             aria-label={`Move ${name} ${by < 0 ? "up" : "down"}`}
-            title={by < 0 ? "Earlier in the form" : "Later in the form"}
+            title={by < 0 ? "Move up" : "Move down"}
             disabled={!mayMove(by)}
             onClick={({ currentTarget }) => {
               const row = currentTarget.closest("tbody")
@@ -146,7 +146,7 @@ function Choices({ declaration, problem, onChange }: ChoicesProps) {
         onChange(next)
       }}
       problem={problem}
-      hint={`one in each line; ${type === "array" ? "several can be chosen" : "without any, all values are taken"}`}
+      hint={`Enter one per line. ${type === "array" ? "Users can select several." : "Leave empty to allow any value."}`}
     />
   )
 }

@@ -38,7 +38,7 @@ export function DeclarationTable({ value, onChange, ports, problems = [] }: Decl
   const [open, setOpen] = useState<number>()
   const [added, setAdded] = useState<string>()
   const rows = inputsOf({ inputs: value })
-  const [noun, rowsMax] = ports ? ["question", FORM_FIELDS_MAX] : ["input", INPUTS_MAX]
+  const [noun, rowsMax] = ports ? ["field", FORM_FIELDS_MAX] : ["input", INPUTS_MAX]
   const put = (next: typeof rows, rename?: FieldRename) =>
     onChange(next.length ? Object.fromEntries(next) : undefined, rename)
   const add = () => {
@@ -50,11 +50,11 @@ export function DeclarationTable({ value, onChange, ports, problems = [] }: Decl
   return (
     <div className="declarations">
       {rows.length > 0 && (
-        <table aria-label={ports ? "Questions" : "Inputs"}>
+        <table aria-label={ports ? "Form fields" : "Inputs"}>
           <thead>
             <tr>
               <th>
-                <span className="unseen">More</span>
+                <span className="unseen">Details</span>
               </th>
               <th>Name</th>
               <th>Type</th>
@@ -78,8 +78,8 @@ export function DeclarationTable({ value, onChange, ports, problems = [] }: Decl
                     <button
                       type="button"
                       className="icon quiet"
-                      aria-label={`More of ${name}`}
-                      title="Title, text, default, choices"
+                      aria-label={`Details of ${name}`}
+                      title="Label, help text, default and choices"
                       aria-expanded={isOpen}
                       onClick={toggle}
                     >
@@ -160,11 +160,11 @@ export function DeclarationTable({ value, onChange, ports, problems = [] }: Decl
         </table>
       )}
       <button type="button" id={id} onClick={add} disabled={rows.length >= rowsMax}>
-        <Plus size={13} aria-hidden="true" /> Add {ports ? "a question" : "an input"}
+        <Plus size={13} aria-hidden="true" /> Add {noun}
       </button>{" "}
       {rows.length >= rowsMax && (
         <small role="status">
-          There may be {count(rowsMax)} {noun}s.
+          You have reached the limit of {count(rowsMax)} {noun}s.
         </small>
       )}
     </div>
@@ -198,7 +198,13 @@ function NameInput({ label, name, isNew, isTaken, onRename }: NameProps) {
   const [typed, setTyped] = useState<string>()
   const newName = typed?.trim() ?? name
   const nameError =
-    newName === name ? "" : !newName ? "It needs a name." : isTaken(newName) ? "Another has this name." : ""
+    newName === name
+      ? ""
+      : !newName
+        ? "A name is required."
+        : isTaken(newName)
+          ? "This name is already in use."
+          : ""
   const commit = () => {
     if (newName !== name && !nameError) onRename(newName)
     setTyped(undefined)
@@ -216,9 +222,12 @@ function NameInput({ label, name, isNew, isTaken, onRename }: NameProps) {
         aria-describedby={nameError ? id : undefined}
         onFocus={({ target }) => isNew && target.select()}
         onChange={({ target }) => setTyped(target.value)}
-        onKeyDown={({ key }) =>
-          key === "Enter" && !nameError ? commit() : key === "Escape" && setTyped(undefined)
-        }
+        onKeyDown={(event) => {
+          if (event.key === "Enter" && !nameError) commit()
+          if (event.key !== "Escape" || typed === undefined) return
+          event.preventDefault() // discards the typed name without closing the step view
+          setTyped(undefined)
+        }}
         onBlur={commit}
       />
       {nameError && (

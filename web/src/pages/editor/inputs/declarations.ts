@@ -14,7 +14,7 @@ export const TITLE_MAX = 200
 
 export const INPUT_KINDS: { word: string; type: string; format?: string; level: number }[] = [
   { word: "text", type: "string", level: 1 },
-  { word: "several lines", type: "string", format: "lines", level: 2 },
+  { word: "multiline text", type: "string", format: "lines", level: 2 },
   { word: "number", type: "number", level: 1 },
   { word: "yes or no", type: "boolean", level: 1 },
   { word: "date", type: "string", format: "date", level: 2 },
@@ -22,7 +22,7 @@ export const INPUT_KINDS: { word: string; type: string; format?: string; level: 
   { word: "file", type: "bytes", level: 2 },
   { word: "list", type: "array", level: 1 },
   { word: "object", type: "object", level: 1 },
-  { word: "anything", type: "any", level: 1 },
+  { word: "any type", type: "any", level: 1 },
 ]
 
 /** Return the user-facing name of a declaration's type. An unknown type is shown as written. */
@@ -35,7 +35,7 @@ export function kindOf({ type, format }: InputDeclaration): string {
 }
 
 export const takesChoices = (declaration: InputDeclaration) =>
-  ["text", "number", "list", "anything"].includes(kindOf(declaration))
+  ["text", "number", "list", "any type"].includes(kindOf(declaration))
 
 /** Apply changes, and drop undefined keys. Language version 1 ignores all inputs if one has an unknown key. */
 export const updateDeclaration = (
@@ -77,19 +77,19 @@ export function parseChoices(text: string, { type, choices }: InputDeclaration):
 
 export const titleLengthError = (text: string) =>
   [...text].length > TITLE_MAX
-    ? `This has ${count([...text].length)} characters, and may have ${TITLE_MAX}.`
+    ? `This text has ${count([...text].length)} characters. The limit is ${TITLE_MAX}.`
     : ""
 
 export function choicesError({ type, choices }: InputDeclaration): string {
   if (!Array.isArray(choices)) return ""
   if (choices.length > CHOICES_MAX)
-    return `These are ${count(choices.length)} choices, and there may be ${count(CHOICES_MAX)}.`
+    return `There are ${count(choices.length)} choices. The limit is ${count(CHOICES_MAX)}.`
   const seen = new Set<string>()
   for (const choice of choices) {
     const written = JSON.stringify(choice)
-    if (seen.has(written)) return `${textOf(choice)} is there twice.`
-    if (type === "number" && typeof choice === "string") return `${choice} is no number.`
-    if (titleLengthError(textOf(choice))) return `A choice may have ${TITLE_MAX} characters.`
+    if (seen.has(written)) return `${textOf(choice)} is listed twice.`
+    if (type === "number" && typeof choice === "string") return `${choice} is not a number.`
+    if (titleLengthError(textOf(choice))) return `A choice can have at most ${TITLE_MAX} characters.`
     seen.add(written)
   }
   return ""

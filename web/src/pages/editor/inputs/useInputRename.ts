@@ -24,7 +24,7 @@ export function useInputRename() {
         inputs: { [name]: next },
       })
     } catch (error) {
-      const message = `Expressions that read ${name} do not read ${next}: ${(error as Problem).message}`
+      const message = `Could not update the expressions that refer to ${name}: ${(error as Problem).message}`
       return change(changeName, (before) => before, [toValidationIssue({ path: "", message }, definition)])
     }
     const { workflow, left } = response

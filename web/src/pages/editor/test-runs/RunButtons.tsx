@@ -11,7 +11,8 @@ export function RunButtons({ atOnce }: { atOnce: boolean }) {
   const { graph, verdict } = useEditor()
   const { start, isStarting, setRunPrompt, source } = useRun()
   const isEmpty = !graph.steps.length
-  const run = () => (isEmpty ? showToast("There is no step to run yet.") : void start({ kind: "run" }))
+  const run = () =>
+    isEmpty ? showToast("Add a step before you run the workflow.") : void start({ kind: "run" })
   useEffect(() => {
     const onKey = (event: KeyboardEvent) => {
       const isRunShortcut = event.key === "Enter" && (event.ctrlKey || event.metaKey)
@@ -31,12 +32,12 @@ export function RunButtons({ atOnce }: { atOnce: boolean }) {
   })
   const isDisabled = isEmpty || !!verdict?.errors.length
   return (
-    <span className="run-buttons">
+    <span className="joined">
       <button
         onClick={run}
         disabled={isDisabled}
         aria-busy={isStarting}
-        title="Run the drawing as it is (Ctrl Enter)"
+        title="Run the workflow without saving it (Ctrl+Enter)"
       >
         <Play size={14} aria-hidden="true" /> Run
       </button>

@@ -67,12 +67,12 @@ function InputsDialog({ runRequest, onClose }: RunDialogProps) {
     return ""
   }
   return (
-    <Dialog title="Inputs of this run" onClose={onClose}>
+    <Dialog title="Workflow inputs" onClose={onClose}>
       <Form work={work} onDone={onClose}>
         {foreign && runRequest.kind === "run" && (
           <p className="note wait">
-            These are the inputs of execution {shortId(foreign)}, which was started elsewhere. What steps
-            write is sent for real, once more.
+            These are the inputs of execution {shortId(foreign)}, which was started outside the editor.
+            Running the workflow will repeat its writes to external systems.
           </p>
         )}
         {masked.length > 0 && <p className="note">Masked inputs are not filled in: {masked.join(", ")}.</p>}
@@ -80,18 +80,18 @@ function InputsDialog({ runRequest, onClose }: RunDialogProps) {
         <div className="field">
           <label>
             <input type="checkbox" checked={isPinned} onChange={({ target }) => setPinned(target.checked)} />{" "}
-            Pin them
+            Pin these inputs
           </label>
           <small className={pinError ? "bad" : ""}>
             {pinError ||
-              "Pinned values are saved with the drawing, unmasked. Others are taken from the last run."}
+              "Pinned inputs are saved with the workflow, unmasked. Otherwise, the inputs of the last run are reused."}
           </small>
         </div>
         <footer>
           <button type="button" className="quiet" onClick={() => setRunPrompt({ about: "source" })}>
-            Values of another run…
+            Load execution data…
           </button>
-          <button className="primary">{runRequest.kind === "run" ? "Run" : "Go on"}</button>
+          <button className="primary">{runRequest.kind === "run" ? "Run" : "Continue"}</button>
         </footer>
       </Form>
     </Dialog>
@@ -108,16 +108,21 @@ function ConfirmWritesDialog({ runRequest, steps, onClose }: RunDialogProps & { 
     return ""
   }
   return (
-    <Dialog title={isAgain ? "Send it again?" : "Send it for real?"} onClose={onClose}>
+    <Dialog title={isAgain ? "Repeat these writes?" : "Allow these writes?"} onClose={onClose}>
       <Form work={send} onDone={onClose}>
-        <p>This may change something outside, which cannot be taken back here. Nothing has been sent yet.</p>
+        <p>
+          These steps may change data in external systems, and the editor cannot undo that. Nothing has been
+          sent yet.
+        </p>
         {runRequest.kind === "correct" && whole && !ENDED.has(whole.execution.status) && (
           <p className="note wait">
-            The run before has not ended, and may send the same. Cancel it first if it should not.
+            The previous run has not ended and may make the same writes. Cancel it first to avoid duplicates.
           </p>
         )}
         {runRequest.kind === "correct" && !isAgain && whole && ENDED.has(whole.execution.status) && (
-          <p className="note wait">An earlier run may have sent the same, also by a step of another name.</p>
+          <p className="note wait">
+            An earlier run may have made the same writes, possibly in a step with a different ID.
+          </p>
         )}
         <ul className="asked">
           {steps.map(({ path, message }) => (
@@ -127,19 +132,19 @@ function ConfirmWritesDialog({ runRequest, steps, onClose }: RunDialogProps & { 
               </span>
               <button
                 type="button"
-                aria-label={`Give ${path} its answer instead`}
+                aria-label={`Mock output of ${path}`}
                 onClick={() => setRunPrompt({ about: "pin", step: path, then: runRequest })}
               >
-                Give its answer instead…
+                Mock output…
               </button>
             </li>
           ))}
         </ul>
         <footer>
           <button type="button" onClick={onClose}>
-            Send nothing
+            Cancel
           </button>
-          <button className="danger">Send it</button>
+          <button className="danger">Allow and run</button>
         </footer>
       </Form>
     </Dialog>
@@ -155,7 +160,7 @@ function MissingValuesDialog({ runRequest, steps, onClose }: RunDialogProps & { 
     return ""
   }
   return (
-    <Dialog title="It needs values that are not there yet" onClose={onClose}>
+    <Dialog title="Missing input data" onClose={onClose}>
       <Form work={runBefore} onDone={onClose}>
         <ul className="asked">
           {steps.map(({ path, message }) => (
@@ -165,7 +170,7 @@ function MissingValuesDialog({ runRequest, steps, onClose }: RunDialogProps & { 
               </span>
               <button
                 type="button"
-                aria-label={`Type the value of ${path}`}
+                aria-label={`Enter value of ${path}`}
                 onClick={() =>
                   setRunPrompt(
                     isStep(path)
@@ -174,16 +179,16 @@ function MissingValuesDialog({ runRequest, steps, onClose }: RunDialogProps & { 
                   )
                 }
               >
-                Type it…
+                Enter value…
               </button>
             </li>
           ))}
         </ul>
         <footer>
           <button type="button" className="quiet" onClick={() => setRunPrompt({ about: "source" })}>
-            Values of another run…
+            Load execution data…
           </button>
-          <button className="primary">Run up to here</button>
+          <button className="primary">Run to here</button>
         </footer>
       </Form>
     </Dialog>
@@ -203,22 +208,22 @@ function PinDialog({ step, onPinned, onClose }: { step: string; onPinned: () => 
     if (pinError || value === undefined) return ""
     change("", (before) => ({ ...before, rest: withPinnedResult(before.rest, step, value) }))
     onPinned()
-    return `${step} is pinned`
+    return `Pinned the output of ${step}`
   }
   return (
-    <Dialog title={`The result of ${step}`} onClose={onClose}>
+    <Dialog title={`Mock output of ${step}`} onClose={onClose}>
       <Form work={pin} onDone={onClose}>
         <JsonField
-          label="Result"
+          label="Output"
           value={value}
           onChange={setValue}
           rows={8}
           required
           problem={pinError}
-          hint="In the editor the step gives this instead of running. It is saved with the drawing; executions that are started elsewhere pass it over."
+          hint="Runs in the editor use this output instead of running the step. It is saved with the workflow, but executions that start outside the editor ignore it."
         />
         <footer>
-          <button className="primary">Pin it</button>
+          <button className="primary">Pin output</button>
         </footer>
       </Form>
     </Dialog>
@@ -243,12 +248,12 @@ function SourceDialog({ onClose }: { onClose: () => void }) {
     .slice(0, EXECUTIONS_SHOWN_MAX)
   const hasPins = Object.keys(definition._samples ?? {}).length > 0
   return (
-    <Dialog title="Values of another run" onClose={onClose}>
+    <Dialog title="Load execution data" onClose={onClose}>
       <div className="field">
-        <label htmlFor="run-search">Find an execution</label>
+        <label htmlFor="run-search">Search executions</label>
         <input id="run-search" type="search" value={text} onChange={({ target }) => setText(target.value)} />
         <small>
-          By a part of its id, workflow, tags or error.{hasPins && " Pinned values go before its own."}
+          Search by ID, workflow, tag or error.{hasPins && " Pinned data overrides the execution's data."}
         </small>
       </div>
       <ProblemNote problem={error} />
@@ -263,14 +268,14 @@ function SourceDialog({ onClose }: { onClose: () => void }) {
                 onClose()
               }}
             >
-              <span className="mono">{shortId(id)}</span> <b>{workflow_id || "unnamed"}</b>
+              <span className="mono">{shortId(id)}</span> <b>{workflow_id || "Unnamed workflow"}</b>
               <StatusMark status={status} />
               <time title={formatUtcTime(created_at)}>{formatTime(created_at)}</time>
             </button>
           </li>
         ))}
       </ul>
-      {found?.length === 0 && <p className="hint">None of the latest executions has that.</p>}
+      {found?.length === 0 && <p className="hint">No recent executions match your search.</p>}
     </Dialog>
   )
 }

@@ -22,7 +22,7 @@ export function RunStatusBar() {
   const [run] = runs
   const otherRunButton = (
     <button className="quiet" onClick={() => setRunPrompt({ about: "source" })}>
-      Values of another run…
+      Load execution data…
     </button>
   )
   if (!run)
@@ -30,7 +30,7 @@ export function RunStatusBar() {
       editHistory.base && (
         <section className="run-line" aria-label="Last run">
           <p className="line">
-            <span className="hint">Not run here yet</span>
+            <span className="hint">No test runs yet</span>
             <span className="end">{otherRunButton}</span>
           </p>
         </section>
@@ -43,13 +43,14 @@ export function RunStatusBar() {
   return (
     <section className="run-line" aria-label="Last run">
       <p className="line" role="status">
-        <b>{step ? `Trial of ${step}` : tags.corrects ? "Corrected run" : "Run"}</b>
+        <b>{step ? `Test of ${step}` : tags.corrects ? "Rerun" : "Run"}</b>
         <StatusMark status={status} />
         {finished_at && <span className="hint">{executionDuration(execution, 0)}</span>}
         {pinnedCount > 0 && (
           <span className="hint" title={testRun!.given.join(", ")}>
             {pluralize(pinnedCount, "step")} did not run:{" "}
-            {pinnedCount === 1 ? "its result was" : "their results were"} {tags.corrects ? "kept" : "pinned"}
+            {pinnedCount === 1 ? "its output was" : "their outputs were"}{" "}
+            {tags.corrects ? "reused" : "pinned"}
           </span>
         )}
         <ExecutionId id={id} href={href(["executions", id])} />
@@ -73,14 +74,14 @@ export function RunStatusBar() {
         <Collapsible
           title={
             <>
-              Result{" "}
+              Output{" "}
               <code>
                 <Masked text={brief(final_output, 200)} />
               </code>
             </>
           }
         >
-          <JsonView value={final_output} name="result of the run" />
+          <JsonView value={final_output} name="workflow output" />
         </Collapsible>
       )}
     </section>
@@ -98,11 +99,11 @@ function EarlierRun({ id }: { id: string }) {
   if (!data || hasEnded) return null
   return (
     <p className="line">
-      <span className="hint">An earlier run from here has not ended:</span>
+      <span className="hint">An earlier test run is still active:</span>
       <ExecutionId id={id} href={href(["executions", id])} />
       <IfPermitted may="executions:operate">
         <button className="link" onClick={() => void stop([id])}>
-          Cancel that
+          Cancel earlier run
         </button>
       </IfPermitted>
     </p>

@@ -36,9 +36,9 @@ export function withPinnedResult(definition: Definition, step: string, value: Js
 
 /** Return an error message if a result may be classified, or else an empty string. Pinned data is not encrypted. */
 export function pinPrivacyError({ value, run }: StepOutcome): string {
-  if (run.isOpened) return "Nothing is pinned while masked values are shown: Hide them first."
+  if (run.isOpened) return "You cannot pin output while personal data is revealed. Hide it first."
   return hasMasks(value)
-    ? "This result has a class, and everybody reads what is pinned: type a made-up one."
+    ? "This output contains classified data, and pinned data is not masked. Use mock output instead."
     : ""
 }
 
@@ -47,6 +47,7 @@ export function pinSizeError(value: Json | undefined): string {
   if (value === undefined) return ""
   const size = new Blob([JSON.stringify(value)]).size
   if (size <= PINNED_BYTES_MAX && !findNested(value, isStored, 1).length) return ""
-  const reason = size > PINNED_BYTES_MAX ? `It has ${bytes(size)}` : "It lies in the store of big values"
-  return `${reason}, and a pinned value may have ${bytes(PINNED_BYTES_MAX)}: pin a part of it.`
+  const reason =
+    size > PINNED_BYTES_MAX ? `This value is ${bytes(size)}` : "This value is stored as a large payload"
+  return `${reason}. Pinned values are limited to ${bytes(PINNED_BYTES_MAX)}, so pin only part of it.`
 }

@@ -147,7 +147,9 @@ export function useRunController(draft: string, definition: Definition, first?: 
       if (!(error instanceof Problem)) throw error
       const { code, places: steps } = error
       if (error.status === 403 && error.message.includes("reason needed]"))
-        throw new Error("This takes a value whose class needs a reason: give it by Show, below the canvas.")
+        throw new Error(
+          "This run uses classified data that requires a reason. Reveal the data below the canvas, and enter a reason.",
+        )
       const paths = steps.map(({ path }) => path)
       const isOfInputs = steps.every(({ path }) => /^inputs\b/.test(path))
       const wantsInputs = code === "inputs_invalid" || (code === "values_missing" && isOfInputs)
@@ -185,7 +187,7 @@ export function useRunController(draft: string, definition: Definition, first?: 
         status,
         took,
         attempt,
-        note: waitsFor === `signal approval:${id}` ? "waits for an answer" : waitsFor,
+        note: waitsFor === `signal approval:${id}` ? "waiting for approval" : waitsFor,
         runs: rounds?.join("/"),
         value: value === undefined ? undefined : brief(value),
         // The canvas already shows which step failed.
