@@ -225,6 +225,7 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/importers.md
       - Triggers, approvals and integrations:
           - reference/schedules.md
+          - reference/webhook-signatures.md
           - reference/triggers.md
           - reference/approvals.md
           - reference/connections.md

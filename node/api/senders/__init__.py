@@ -3,4 +3,5 @@
 Start with `deliveries.py`, which reads a webhook request. `cloud_events.py` reads CloudEvents. Before that,
 `signatures.py` authenticates the sender, and `challenges.py` responds to the URL verification of providers. `slack.py`
 builds the responses that Slack expects. `parsing.py` decodes headers, forms and bodies for all of them.
+`hmac_schemes.py` validates the descriptions of custom signature schemes.
 """

@@ -38,11 +38,14 @@ def challenge_reply(
     query: str,
     body: bytes,
     now: float,
+    *,
+    url: str = "",
 ) -> Reply | None:
     """Return the reply to a challenge, which starts no execution, or None for any other request.
 
     Call this before `verify_signature`, because most challenges are unsigned. Signed ones are verified here, so that a
-    wrong secret is noticed during setup. Raises `SignatureInvalid` or `TooManyFormFields`.
+    wrong secret is noticed during setup. `url` is passed on to `verify_signature`. Raises `SignatureInvalid` or
+    `TooManyFormFields`.
     """
     if method == "OPTIONS" and "webhook-request-origin" in headers:
         allowed = {"Allow": "POST", "WebHook-Allowed-Origin": "*", "WebHook-Allowed-Rate": "*"}
@@ -66,7 +69,7 @@ def challenge_reply(
     else:
         reply = _slack_challenge_reply(body)
     if reply is not None and scheme is not None:
-        verify_signature(scheme, secrets, headers, body, now)
+        verify_signature(scheme, secrets, headers, body, now, url=url)
     return reply
 
 

@@ -13,12 +13,18 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
 
-from node.api.senders.parsing import begins_as_json, parse_body_leniently, parse_multipart, parse_urlencoded
+from node.api.senders.parsing import (
+    FORM,
+    is_urlencoded_form,
+    parse_body_leniently,
+    parse_multipart,
+    parse_urlencoded,
+)
 from node.api.senders.signatures import SignatureScheme, standard_header_prefix
 from node.language.steps.json_text import decode_whole
 from node.language.v2.steps.http_response_bodies import media_type
@@ -26,17 +32,25 @@ from node.language.values import Value
 
 delivery_id_chars_max: Final = 200
 
-_FORM: Final = "application/x-www-form-urlencoded"
-_MAY_BE_JSON: Final = frozenset({"", "text/plain", "text/json", _FORM})
+_MAY_BE_JSON: Final = frozenset({"", "text/plain", "text/json", FORM})
 """The content types that clients use by default, even for JSON. Amazon SNS always does."""
 _CREDENTIALS: Final = re.compile("authorization|cookie|token|secret|password|api-?key")
-_DELIVERY_ID_HEADERS: Final = (
-    ("idempotency-key",),
+_SHOPIFY_ID_HEADERS: Final = (
     ("x-shopify-event-id", "x-shopify-topic"),  # one event is delivered once for each of its topics
     ("x-shopify-webhook-id",),
+)
+_TWILIO_ID_HEADERS: Final = (("i-twilio-idempotency-token",),)
+_ID_HEADERS_BY_SCHEME: Final = {
+    "shopify": _SHOPIFY_ID_HEADERS,
+    "bitbucket": (("x-request-uuid",),),
+    "twilio": _TWILIO_ID_HEADERS,
+}
+_DELIVERY_ID_HEADERS: Final = (
+    ("idempotency-key",),
+    *_SHOPIFY_ID_HEADERS,
     ("x-atlassian-webhook-identifier",),
     ("x-amz-sns-message-id",),
-    ("i-twilio-idempotency-token",),
+    *_TWILIO_ID_HEADERS,
 )
 """The headers that stay the same when a sender retries.
 
@@ -81,9 +95,9 @@ def _parse_content(body: bytes, content_type: str) -> Value:
     kind = media_type(content_type)
     if kind == "multipart/form-data" and (parts := parse_multipart(body)) is not None:
         return _unwrap_payload(parts)
-    if kind == _FORM and b"=" in body and not begins_as_json(body):  # `curl -d` labels JSON as a form
+    if is_urlencoded_form(body, content_type):
         return _unwrap_payload(parse_urlencoded(body, content_type))
-    value = parse_body_leniently(body, "text/plain" if kind == _FORM else content_type)
+    value = parse_body_leniently(body, "text/plain" if kind == FORM else content_type)
     return _parse_if_json(value) if kind in _MAY_BE_JSON else value
 
 
@@ -118,18 +132,19 @@ def _delivery_id(scheme: SignatureScheme | None, headers: Mapping[str, str], con
     if ids_by_scheme["slack"] is None:
         ids_by_scheme["slack"] = headers.get("x-slack-signature", "").lower()
     if isinstance(scheme, str):
-        found = [ids_by_scheme[scheme]]
+        found = [ids_by_scheme.get(scheme), *_header_ids(headers, _ID_HEADERS_BY_SCHEME.get(scheme, ()))]
     else:
         event = body if "specversion" in body else {key: headers.get(f"ce-{key}") for key in ("source", "id")}
         is_event = isinstance(event.get("id"), str) and isinstance(event.get("source"), str)
         found = [*ids_by_scheme.values(), f"{event['source']} {event['id']}" if is_event else None]
-        found += [
-            " ".join([headers.get(name, "") for name in names])
-            for names in _DELIVERY_ID_HEADERS
-            if names[0] in headers
-        ]
+        found += _header_ids(headers, _DELIVERY_ID_HEADERS)
     for text in found:
         if text and isinstance(text, str):
             is_short = len(text) <= delivery_id_chars_max and text.isprintable()
             return text if is_short else hashlib.sha256(text.encode("utf-8", "replace")).hexdigest()
     return None
+
+
+def _header_ids(headers: Mapping[str, str], groups: Iterable[Sequence[str]]) -> list[str]:
+    """Return an id for each group of headers whose first header is present."""
+    return [" ".join([headers.get(name, "") for name in names]) for names in groups if names[0] in headers]

@@ -18,6 +18,7 @@ from node.language.v2.formats.encodings import InvalidEncoding, text_of
 from node.language.v2.steps.http_response_bodies import body_value, charset, media_type
 from node.language.values import Bytes, Value
 
+FORM: Final = "application/x-www-form-urlencoded"
 _BINARY: Final = "application/octet-stream"
 form_fields_max: Final = 1000
 """The most fields in a form or query. A two-byte field takes a hundred times that in memory."""
@@ -72,21 +73,28 @@ def begins_as_json(body: bytes) -> bool:
 # --- fields --------------------------------------------------------------------------------------------------
 
 
+def is_urlencoded_form(body: bytes, content_type: str) -> bool:
+    """Return whether a body is a form. The content type is not enough, because `curl -d` labels JSON as a form."""
+    return media_type(content_type) == FORM and b"=" in body and not begins_as_json(body)
+
+
+def urlencoded_pairs(encoded: bytes) -> list[tuple[bytes, bytes]]:
+    """Return the unescaped names and values of a query or form, in order. Raises `TooManyFormFields`."""
+    fields = [
+        each.replace(b"+", b" ").partition(b"=") for each in _split(encoded, b"&", form_fields_max) if each
+    ]
+    return [(percent_decoded(name), percent_decoded(value)) for name, _, value in fields]
+
+
 def parse_urlencoded(encoded: bytes, content_type: str = "") -> dict[str, Value]:
     """Parse a query or form such as `a=1&b=x+y`. A repeated name gets a list. Raises `TooManyFormFields`."""
-    halves = [
-        percent_decoded(half)
-        for field in _split(encoded, b"&", form_fields_max)
-        if field
-        for half in field.replace(b"+", b" ").partition(b"=")[::2]
-    ]
+    pairs = urlencoded_pairs(encoded)
     declared = charset(content_type)
-    for name, value in zip(halves[::2], halves[1::2], strict=True):
+    for name, value in pairs:
         if name in (b"charset", b"_charset_"):  # PayPal and browsers declare the charset in a field
             declared = declared or codec_for_charset(value.decode("latin-1"))
-    codec = _detect_codec(b"&".join(halves), declared)
-    texts = [half.decode(codec, "replace") for half in halves]
-    return _by_name(zip(texts[::2], texts[1::2], strict=True))
+    codec = _detect_codec(b"&".join(half for pair in pairs for half in pair), declared)
+    return _by_name((name.decode(codec, "replace"), value.decode(codec, "replace")) for name, value in pairs)
 
 
 _BARE_PERCENT: Final = re.compile(rb"%(?![0-9A-Fa-f]{2})")

@@ -1,12 +1,14 @@
 """Verifies webhook signatures against a shared secret, using the raw bytes of the request.
 
-    Scheme                                        Signed with HMAC-SHA256             Has a timestamp
-    github (also Meta)                            BODY                                no
-    stripe                                        TIME.BODY                           yes
-    slack                                         v0:TIME:BODY                        yes
-    standard-webhooks (also Svix)                 ID.TIME.BODY                        yes
-    {"header": "X-Token"}                         nothing; the header is the secret   no
-    {"header": "X-Signature", "hmac": "sha256"}   BODY, with the named hash           no
+    Scheme                               Signed text                         Has a timestamp
+    github (also Meta)                   BODY                                no
+    stripe                               TIME.BODY                           yes
+    slack                                v0:TIME:BODY                        yes
+    standard-webhooks (also Svix)        ID.TIME.BODY                        yes
+    shopify, bitbucket                   BODY                                no
+    twilio                               URL and sorted form fields          no
+    {"header": "X-Token"}                nothing; the header is the secret   no
+    {"header": …, "hmac": …, …}          as described (`hmac_schemes.py`)    optional
 
 During a secret rotation, a webhook may have several secrets, and a sender may send several signatures.
 """
@@ -20,8 +22,11 @@ import re
 from base64 import urlsafe_b64decode
 from binascii import a2b_base64, unhexlify
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import UTC, datetime
 from typing import Any, Final, NamedTuple, TypeAlias
 
+from node.api.senders.hmac_schemes import HASHES, HEADER_NAME, HmacScheme, parse_hmac_scheme
+from node.api.senders.parsing import is_urlencoded_form, urlencoded_pairs
 from node.language.durations import format_duration
 
 SignatureScheme: TypeAlias = str | Mapping[str, str]
@@ -30,11 +35,19 @@ SignatureScheme: TypeAlias = str | Mapping[str, str]
 signature_chars_max: Final = 4096
 """The longest signature header. Stripe and Svix include one signature for each secret."""
 
-
-_HEADER_NAME: Final = re.compile(r"[A-Za-z0-9_-]{1,100}")
-_HASHES: Final = ("sha256", "sha512")
+_DESCRIBED_PRESETS: Final = {
+    "shopify": parse_hmac_scheme({"header": "X-Shopify-Hmac-Sha256", "hmac": "sha256", "encoding": "base64"}),
+    "bitbucket": parse_hmac_scheme(
+        {"header": "X-Hub-Signature", "hmac": "sha256", "encoding": "hex", "prefix": "sha256="}
+    ),
+    "twilio": parse_hmac_scheme(
+        {"header": "X-Twilio-Signature", "hmac": "sha1", "encoding": "base64", "text": "{url}{form}"}
+    ),
+}
+_URL: Final = re.compile(r"(https?://(?:\[[^]/]*\]|[^:/?]*))(:[0-9]+)?(.*)")
+"""Splits a URL into its scheme and host, its port, and the rest."""
 _SIGNATURE_PREFIX: Final = re.compile(r"\A[\w-]{1,20}[= ]")
-"""Matches a label such as `sha256=` or `v1=`. Base64 padding cannot match, because it comes after 43 characters."""
+"""Matches a label such as `sha256=`. Base64 padding cannot match, because it follows 27 or more characters."""
 
 
 class SignatureInvalid(ValueError):
@@ -47,35 +60,35 @@ class _Signed(NamedTuple):
     signatures: list[bytes]
     prefix: str = ""  # the signed text that precedes the body
     at: int | None = None  # Unix seconds
-    hash_name: str = "sha256"
 
 
-def check_scheme(scheme: Any, secrets: Sequence[str]) -> None:
-    """Raise a `ValueError` for the webhook's owner if the scheme or its secrets are invalid."""
-    if isinstance(scheme, Mapping):
-        header = scheme.get("header")
-        is_known = (
-            scheme.keys() <= {"header", "hmac"}
-            and isinstance(header, str)
-            and _HEADER_NAME.fullmatch(header) is not None
-            and scheme.get("hmac", "sha256") in _HASHES
-        )
-    else:
-        is_known = isinstance(scheme, str) and scheme in _SCHEMES
-    if not is_known:
-        named = ", ".join(_SCHEMES)
+def check_scheme(scheme: Any, secrets: Sequence[str] | None) -> None:
+    """Raise a `ValueError` for the webhook's owner if the scheme or its secrets are invalid.
+
+    If `secrets` is None, only the scheme is checked.
+    """
+    if not isinstance(scheme, (str, Mapping)) or not (_description(scheme) or is_released_scheme(scheme)):
+        named = ", ".join([*_SCHEMES, *_DESCRIBED_PRESETS])
         raise ValueError(
             f'must be {named}; or a header that contains the secret: {{"header": "X-Token"}}; or a header that '
-            f'contains an HMAC of the body ({", ".join(_HASHES)}): {{"header": "X-Signature", "hmac": "sha256"}}'
+            f'contains an HMAC ({", ".join(HASHES)}): {{"header": "X-Signature", "hmac": "sha256"}}'
         )
-    if not secrets:
+    if secrets is not None and not secrets:
         raise ValueError("a signed webhook needs a secret")
-    for secret in secrets:
-        _key(scheme, secret)
+    for secret in secrets or ():
+        _key(secret, _secret_encoding(scheme, _description(scheme)))
+
+
+def is_released_scheme(scheme: SignatureScheme | None) -> bool:
+    """Return whether release 0.22.0 accepts the scheme. None, which means an unsigned webhook, is accepted."""
+    if isinstance(scheme, Mapping):
+        header = scheme.get("header")
+        return len(scheme) == 1 and isinstance(header, str) and HEADER_NAME.fullmatch(header) is not None
+    return scheme in (None, "github", "stripe", "slack", "standard-webhooks")
 
 
 def is_custom_hmac(scheme: SignatureScheme | None) -> bool:
-    """Return whether the scheme names a header that contains an HMAC of the body."""
+    """Return whether the scheme names a header that contains an HMAC."""
     return isinstance(scheme, Mapping) and "hmac" in scheme
 
 
@@ -86,29 +99,40 @@ def verify_signature(
     body: bytes,
     now: float,
     tolerance_s: float = 300.0,
+    *,
+    method: str = "POST",
+    url: str = "",
 ) -> None:
     """Raise `SignatureInvalid` unless the request is signed with one of the secrets.
 
-    If the scheme has a timestamp, it must be within `tolerance_s` of `now` (Unix seconds). `headers` comes from
-    `header_map`.
+    If the scheme has a timestamp, it must be within the scheme's tolerance of `now` (Unix seconds), or within
+    `tolerance_s` if the scheme sets none. `headers` comes from `header_map`. `url` is the public URL with the query
+    string as it was sent. A scheme that signs a form can also raise `TooManyFormFields`.
     """
-    if isinstance(scheme, str):
-        signed = _SCHEMES[scheme](headers)
-    elif is_custom_hmac(scheme):
-        signed = _custom_hmac(scheme["header"].lower(), scheme["hmac"], headers)
+    hash_name, url_hint = "sha256", ""
+    at: float | None
+    if described := _description(scheme):
+        signatures = _described_signatures(described, headers)
+        timestamp, at = _described_timestamp(described, headers)
+        texts = _described_texts(described, method, url, headers, body, timestamp)
+        hash_name, tolerance_s = described.hash_name, described.tolerance_s or tolerance_s
+        if "url" in described.text:
+            url_hint = "; the URL is signed too, so the sender must call the node's public URL"
+    elif isinstance(scheme, str):
+        signatures, prefix, at = _SCHEMES[scheme](headers)
+        texts = [[prefix.encode(), body]]
     else:
         _check_header(scheme["header"].lower(), secrets, headers, body)
         return
-    prefix = signed.prefix.encode()
-    digests = [_digest(_key(scheme, secret), prefix, body, signed.hash_name) for secret in secrets]
-    if not _any_equal(digests, signed.signatures):
+    keys = [_key(secret, _secret_encoding(scheme, described)) for secret in secrets]
+    if not _any_equal([_digest(key, text, hash_name) for key in keys for text in texts], signatures):
         raise SignatureInvalid(
             "the signature does not match: the sender uses a different secret, or the body was changed in "
-            "transit, for example by a proxy"
+            f"transit, for example by a proxy{url_hint}"
         )
-    if signed.at is not None and abs(now - signed.at) > tolerance_s:
-        age = format_duration(round(abs(now - signed.at)) * 10**9)
-        when = f"{age} ago" if now > signed.at else f"{age} in the future"
+    if at is not None and abs(now - at) > tolerance_s:
+        age = format_duration(round(abs(now - at)) * 10**9)
+        when = f"{age} ago" if now > at else f"{age} in the future"
         allowed = format_duration(round(tolerance_s * 10**9))
         raise SignatureInvalid(
             f"the request was signed {when}, but the tolerance is {allowed}: it was delayed or replayed, or a "
@@ -118,29 +142,39 @@ def verify_signature(
 
 def matches_secret(secrets: Iterable[str], sent: str) -> bool:
     """Return whether a string is one of the secrets, using constant-time comparison."""
-    return _any_equal([_key("", secret) for secret in secrets], [sent.encode()])
+    return _any_equal([_key(secret) for secret in secrets], [sent.encode()])
 
 
 def _any_equal(ours: Iterable[bytes], theirs: Sequence[bytes]) -> bool:
     return any(hmac.compare_digest(one, other) for one in ours for other in theirs)
 
 
-def _digest(key: bytes, prefix: bytes, body: bytes, hash_name: str) -> bytes:
-    mac = hmac.new(key, prefix, hash_name)
-    mac.update(body)
+def _digest(key: bytes, text: Iterable[bytes], hash_name: str) -> bytes:
+    mac = hmac.new(key, digestmod=hash_name)
+    for part in text:
+        mac.update(part)
     return mac.digest()
 
 
-def _key(scheme: SignatureScheme, secret: str) -> bytes:
+def _secret_encoding(scheme: SignatureScheme, described: HmacScheme | None) -> str:
+    return described.secret_encoding if described else "whsec" if scheme == "standard-webhooks" else ""
+
+
+def _key(secret: str, encoding: str = "") -> bytes:
     """Convert a secret to an HMAC key, or raise `SignatureInvalid`."""
     key = secret.strip("\r\n").encode()  # a secret from a file may end with a newline
-    if scheme == "standard-webhooks":
-        try:
+    try:
+        if encoding == "hex":
+            key = unhexlify(key)
+        elif encoding:
             key = a2b_base64(key.removeprefix(b"whsec_"), strict_mode=True)
-        except ValueError:
-            raise SignatureInvalid(
-                "a secret of the webhook is not in the Standard Webhooks format (whsec_ followed by Base64)"
-            ) from None
+    except ValueError:
+        expected = (
+            "the Standard Webhooks format (whsec_ followed by Base64)"
+            if encoding == "whsec"
+            else f"{encoding}; store the secret as the sender shows it, or change `secret_encoding`"
+        )
+        raise SignatureInvalid(f"a secret of the webhook is not in {expected}") from None
     if not key:
         raise SignatureInvalid("a secret of the webhook is empty")
     return key
@@ -186,26 +220,6 @@ def _standard(headers: Mapping[str, str]) -> _Signed:
     return _Signed(_decoded(name, a2b_base64, signatures), prefix, _seconds(f"{sender}-timestamp", at))
 
 
-def _custom_hmac(name: str, hash_name: str, headers: Mapping[str, str]) -> _Signed:
-    signatures = _digests_in(_header(headers, name), hash_name)
-    if not signatures:
-        raise SignatureInvalid(
-            f"the header {name} contains no {hash_name} signature in hex or Base64; "
-            "check which hash function the sender uses"
-        )
-    return _Signed(signatures, hash_name=hash_name)
-
-
-def _digests_in(value: str, hash_name: str) -> list[bytes]:
-    """Return the digests in a comma-separated header value. The length of each tells hex from Base64."""
-    size, found = hashlib.new(hash_name).digest_size, []
-    for item in value.split(","):
-        text = _SIGNATURE_PREFIX.sub("", item.strip())
-        with contextlib.suppress(ValueError):
-            found.append(unhexlify(text) if len(text) == 2 * size else urlsafe_b64decode(f"{text}=="))
-    return [digest for digest in found if len(digest) == size]
-
-
 _SCHEMES: Final[dict[str, Callable[[Mapping[str, str]], _Signed]]] = {
     "github": _github,
     "stripe": _stripe,
@@ -218,7 +232,107 @@ _SIGNED_BY: Final = {
     "x-slack-signature": "slack",
     "webhook-signature": "standard-webhooks",
     "svix-signature": "standard-webhooks",
+    **{scheme.header: name for name, scheme in _DESCRIBED_PRESETS.items()},
 }
+
+
+# --- described schemes --------------------------------------------------------------------------------------
+
+
+def _description(scheme: SignatureScheme) -> HmacScheme | None:
+    if isinstance(scheme, str):
+        return _DESCRIBED_PRESETS.get(scheme)
+    return parse_hmac_scheme(scheme) if scheme.keys() - {"header"} else None
+
+
+def _described_signatures(scheme: HmacScheme, headers: Mapping[str, str]) -> list[bytes]:
+    signatures = _digests_in(
+        _header(headers, scheme.header), scheme.hash_name, scheme.encoding, scheme.prefix
+    )
+    if not signatures:
+        after = f" after {scheme.prefix!r}" if scheme.prefix else ""
+        raise SignatureInvalid(
+            f"the header {scheme.header} contains no {scheme.hash_name} signature in "
+            f"{scheme.encoding or 'hex or Base64'}{after}; check the sender's hash function, encoding and prefix"
+        )
+    return signatures
+
+
+def _digests_in(value: str, hash_name: str, encoding: str = "", prefix: str = "") -> list[bytes]:
+    """Return the digests in a header value. Without an `encoding`, the length of each tells hex from Base64."""
+    size, found = hashlib.new(hash_name).digest_size, []
+    if prefix:
+        texts = _header_fields(value, prefix)
+    else:
+        texts = [_SIGNATURE_PREFIX.sub("", item.strip()) for item in value.split(",")]
+    for text in texts:
+        is_hex = encoding == "hex" if encoding else len(text) == 2 * size
+        with contextlib.suppress(ValueError):
+            found.append(unhexlify(text) if is_hex else urlsafe_b64decode(f"{text}=="))
+    return [digest for digest in found if len(digest) == size]
+
+
+def _header_fields(value: str, prefix: str) -> list[str]:
+    """Return the values that follow a prefix, in a header whose fields are separated by `,`, `;` or spaces."""
+    return re.findall(rf"(?<![^,;\s]){re.escape(prefix)}([^,;\s]*)", value)
+
+
+def _described_timestamp(scheme: HmacScheme, headers: Mapping[str, str]) -> tuple[str, float | None]:
+    """Return the request's timestamp as it was sent and in Unix seconds, if the scheme has one."""
+    if "timestamp" not in scheme.text:
+        return "", None
+    text = _header(headers, scheme.timestamp_header, beside=scheme.header)
+    if scheme.timestamp_prefix:
+        text = ", ".join(_header_fields(text, scheme.timestamp_prefix))
+    # No leading zeros: with `{body}{timestamp}`, they could have been cut from the end of the body.
+    if re.fullmatch("[1-9][0-9]{0,13}", text):
+        return text, int(text) / (1000 if len(text) > 11 else 1)
+    try:
+        time = datetime.fromisoformat(text)
+    except ValueError:
+        after = f" after {scheme.timestamp_prefix!r}" if scheme.timestamp_prefix else ""
+        raise SignatureInvalid(
+            f"the header {scheme.timestamp_header} must contain one timestamp{after}, in Unix seconds, Unix "
+            "milliseconds or ISO 8601"
+        ) from None
+    return text, time.replace(tzinfo=time.tzinfo or UTC).timestamp()
+
+
+def _described_texts(
+    scheme: HmacScheme, method: str, url: str, headers: Mapping[str, str], body: bytes, timestamp: str
+) -> list[list[bytes]]:
+    """Return the parts of each text that the sender may have signed."""
+    values = {"body": body, "method": method.encode(), "timestamp": timestamp.encode()}
+    if "body" not in scheme.text:
+        values["form"] = _signed_form(scheme, url, headers, body)
+    for part in scheme.text:
+        if isinstance(part, str) and part.startswith("header:"):
+            values[part] = _header(headers, part.removeprefix("header:"), beside=scheme.header).encode()
+    urls = [url]
+    if "url" in scheme.text and (match := _URL.fullmatch(url)):  # Twilio signs with or without the port.
+        host, port, rest = match.groups()
+        urls.append(host + ("" if port else ":443" if host.startswith("https:") else ":80") + rest)
+    variants = [{**values, "url": each.encode("utf-8", "surrogateescape")} for each in urls]
+    return [[each[part] if isinstance(part, str) else part for part in scheme.text] for each in variants]
+
+
+def _signed_form(scheme: HmacScheme, url: str, headers: Mapping[str, str], body: bytes) -> bytes:
+    """Return the value of `{form}`. Raises `SignatureInvalid` unless that or the URL covers the body."""
+    query = url.partition("?")[2] if "url" in scheme.text else ""
+    pairs = urlencoded_pairs(query.encode("utf-8", "surrogateescape"))
+    if hashes := [value for name, value in pairs if name == b"bodySHA256"]:
+        if not hmac.compare_digest(b",".join(hashes), hashlib.sha256(body).hexdigest().encode()):
+            raise SignatureInvalid("the body does not match bodySHA256 in the URL: it was changed in transit")
+        return b""
+    if body and not ("form" in scheme.text and is_urlencoded_form(body, headers.get("content-type", ""))):
+        raise SignatureInvalid(
+            "the signature does not cover the body; the sender must sign the body, the fields of a URL-encoded "
+            "form, or a URL that contains bodySHA256"
+        )
+    return b"".join(name + value for name, value in sorted(set(urlencoded_pairs(body))))
+
+
+# --- headers ------------------------------------------------------------------------------------------------
 
 
 def _check_header(name: str, secrets: Sequence[str], headers: Mapping[str, str], body: bytes) -> None:
@@ -227,9 +341,9 @@ def _check_header(name: str, secrets: Sequence[str], headers: Mapping[str, str],
         sent = sent[7:]
     if matches_secret(secrets, sent):
         return
-    for hash_name in _HASHES:
+    for hash_name in HASHES:
         if signatures := _digests_in(sent, hash_name):
-            digests = [_digest(_key("", secret), b"", body, hash_name) for secret in secrets]
+            digests = [_digest(_key(secret), [body], hash_name) for secret in secrets]
             if _any_equal(digests, signatures):
                 raise SignatureInvalid(
                     f"the header {name} contains an HMAC of the body, not the secret itself; "

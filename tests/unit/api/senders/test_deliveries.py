@@ -173,6 +173,23 @@ def test_extra_headers_cannot_change_the_id_of_a_signed_delivery(
     assert deliver(body, headers=others | headers, scheme=scheme).id == deliver(body, headers=headers).id
 
 
+@pytest.mark.parametrize(
+    ("scheme", "headers", "id_"),
+    [
+        ("shopify", {"x-shopify-event-id": "98", "x-shopify-topic": "orders/paid"}, "98 orders/paid"),
+        ("shopify", {"x-shopify-webhook-id": "b5"}, "b5"),
+        ("bitbucket", {"x-request-uuid": "afe3", "x-hook-uuid": "the webhook's own ID"}, "afe3"),
+        ("twilio", {"i-twilio-idempotency-token": "4734"}, "4734"),
+    ],
+)
+def test_a_preset_uses_only_the_delivery_id_of_its_provider(
+    scheme: str, headers: dict[str, str], id_: str
+) -> None:
+    others = {"idempotency-key": "7", "x-github-delivery": "8"}
+    assert deliver(headers=others | headers, scheme=scheme).id == id_
+    assert deliver(headers=others, scheme=scheme).id is None
+
+
 def test_a_long_or_unprintable_id_is_hashed() -> None:
     longest = "x" * delivery_id_chars_max
     assert deliver(headers={"idempotency-key": longest}).id == longest

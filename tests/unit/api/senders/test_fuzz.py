@@ -12,10 +12,16 @@ from node.api.senders.challenges import challenge_reply
 from node.api.senders.cloud_events import EventInvalid, read_events
 from node.api.senders.deliveries import read_delivery
 from node.api.senders.parsing import TooManyFormFields, header_map
-from node.api.senders.signatures import SignatureInvalid, verify_signature
+from node.api.senders.signatures import SignatureInvalid, SignatureScheme, verify_signature
 from node.language.codec import decode, encode
 
-SCHEMES = ("github", "stripe", "slack", "standard-webhooks")
+DESCRIBED = {
+    "header": "Stripe-Signature",
+    "hmac": "sha1",
+    "text": "{method}{url}{header:CE-Id}{timestamp}{form}",
+    "timestamp_header": "ce-time",
+}
+SCHEMES = ("github", "stripe", "slack", "standard-webhooks", "shopify", "bitbucket", "twilio", DESCRIBED)
 NAMES = (
     "Content-Type",
     "CE-Id",
@@ -31,6 +37,7 @@ NAMES = (
     "webhook-timestamp",
     "webhook-signature",
     "Idempotency-Key",
+    "X-Twilio-Signature",
 )
 KINDS = (
     "application/json",
@@ -49,9 +56,9 @@ PIECES = (
     b"\xef\xbb\xbf", b"\xff\xfe", b"\x00",
 )  # fmt: skip
 
-VALUES = st.sampled_from((*KINDS, "1.0", "t=1,v1=00", "v0=00", "v1,AAAA", "sha256=", "1")) | st.binary(
-    max_size=9
-).map(
+VALUES = st.sampled_from(
+    (*KINDS, "1.0", "t=1,v1=00", "v0=00", "v1,AAAA", "sha256=", "1", "A" * 27)
+) | st.binary(max_size=9).map(
     lambda raw: raw.decode("utf-8", "surrogateescape")  # as the server decodes them
 )
 HEADERS = st.lists(st.tuples(st.sampled_from(NAMES), VALUES), max_size=8).map(header_map)
@@ -60,7 +67,7 @@ BODIES = st.lists(st.sampled_from(PIECES) | st.binary(max_size=4), max_size=12).
 
 @given(HEADERS, BODIES, st.sampled_from(SCHEMES), st.sampled_from(("GET", "POST", "OPTIONS")))
 def test_any_request_is_parsed_or_rejected(
-    headers: dict[str, str], body: bytes, scheme: str, method: str
+    headers: dict[str, str], body: bytes, scheme: SignatureScheme, method: str
 ) -> None:
     query = unquote_to_bytes(body).decode("latin-1")
     event = read_delivery(None, method, headers, query, body).event
@@ -71,5 +78,5 @@ def test_any_request_is_parsed_or_rejected(
     with suppress(SignatureInvalid, TooManyFormFields):
         challenge_reply(scheme, ["AAAA"], method, headers, query, body, 0)
     with suppress(SignatureInvalid):
-        verify_signature(scheme, ["AAAA"], headers, body, 0)
+        verify_signature(scheme, ["AAAA"], headers, body, 0, method=method, url=f"https://a.example/?{query}")
         raise AssertionError("nobody has signed this")

@@ -13,6 +13,7 @@ from node.api.senders.signatures import (
     SignatureInvalid,
     SignatureScheme,
     check_scheme,
+    is_released_scheme,
     signature_chars_max,
     verify_signature,
 )
@@ -25,6 +26,8 @@ class Request(NamedTuple):
     headers: dict[str, str]
     body: bytes
     at: float = 0.0
+    url: str = ""
+    method: str = "POST"
 
     def check(
         self,
@@ -45,6 +48,8 @@ class Request(NamedTuple):
             sent,
             self.body if body is None else body,
             self.at + late_s,
+            method=self.method,
+            url=self.url,
         )
 
 
@@ -128,7 +133,7 @@ def test_a_request_may_be_five_minutes_old_or_early_and_not_more(request_: Reque
         request_.check(late_s=-301)
 
 
-@pytest.mark.parametrize("hash_name", ["sha256", "sha512"])
+@pytest.mark.parametrize("hash_name", ["sha1", "sha256", "sha384", "sha512"])
 def test_an_hmac_in_a_named_header_is_verified_in_hex_and_base64(hash_name: str) -> None:
     scheme, body = {"header": "X-Signature", "hmac": hash_name}, b'{"order": 7}'
     check_scheme(scheme, ["new"])
@@ -245,7 +250,7 @@ def test_a_secret_in_the_header_authorization_may_follow_bearer() -> None:
         (None, ["s"], transcribed("github")),
         (["github"], ["s"], transcribed("github")),
         ({"header": "X Token"}, ["s"], transcribed("github")),
-        ({"header": "X-Token", "hash": "md5"}, ["s"], transcribed("github")),
+        ({"header": "X-Token", "hash": "md5"}, ["s"], transcribed("hash", "hmac")),
         ({"header": "X-Token", "hmac": "md5"}, ["s"], transcribed("sha256")),
         ({"hmac": "sha256"}, ["s"], transcribed("header")),
         ("github", [], transcribed()),
@@ -260,3 +265,9 @@ def test_invalid_webhook_signature_settings_are_rejected_on_save(
 ) -> None:
     with pytest.raises(ValueError, check=told):
         check_scheme(scheme, secrets)
+
+
+def test_only_four_presets_and_a_secret_in_a_header_are_in_release_0_22() -> None:
+    assert all(is_released_scheme(scheme) for scheme in (None, *(request.scheme for request in ALL)))
+    newer: list[SignatureScheme] = ["shopify", "bitbucket", "twilio", {"header": "X-Sig", "hmac": "sha256"}]
+    assert not any(is_released_scheme(scheme) for scheme in newer)
