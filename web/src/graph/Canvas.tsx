@@ -14,7 +14,7 @@ import {
   portsInOrder,
   positionsOf,
 } from "./layout"
-import { findDetourY } from "./edgeDetour"
+import { useRoutedEdges } from "./useRoutedEdges"
 import { isShallowEqual, NODE_TYPES, stepGeometry, type StepData, type StepNodeType } from "./StepNode"
 
 const MINIMAP_THRESHOLD = 60 // graphs with more steps get a minimap
@@ -65,22 +65,15 @@ export function Canvas({ definition, look, edgeClass, edgeLabel, isInText, chose
   const isFocusable = !hasEdgeLabels && !isInText
   const plainEdges = useMemo(() => {
     const byId = new Map(steps.map((node) => [node.id, node]))
-    const boxes = new Map(
-      hasEdgeLabels
-        ? base.map(({ id, position, width, height }) => [id, { ...position, width: width!, height: height! }])
-        : [],
-    )
-    const all = [...boxes.values()]
     return (definition.edges ?? []).map((edge, index): Edge => {
       const { source, target } = edge
       const port = renderedPortOf(edge, byId.get(source) ?? { id: source }, languageVersionOf(definition))
-      const [from, to] = [boxes.get(source), boxes.get(target)]
-      const data = from && to && { passing: findDetourY(from, to, all) }
-      return { id: `${index}`, source, target, sourceHandle: port || null, className: "", data }
+      return { id: `${index}`, source, target, sourceHandle: port || null }
     })
-  }, [definition, steps, base, hasEdgeLabels])
+  }, [definition, steps])
+  const routedEdges = useRoutedEdges(base, plainEdges, { hasLabels: hasEdgeLabels })
   const renderedEdges = useRef<Edge[]>([])
-  const edges = plainEdges.map((edge, index) => {
+  const edges = routedEdges.map((edge, index) => {
     const className = edgeClass?.(definition.edges![index]) ?? ""
     const before = renderedEdges.current[index]
     const next = { ...edge, className, label: edgeLabel?.(definition.edges![index]) }

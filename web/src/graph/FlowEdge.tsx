@@ -1,37 +1,10 @@
-/** Renders graph edges: a curve for a forward edge, and right angles for one that wraps to the next row. */
+/** Renders an edge along its route, and derives its style from a run. */
 
-import { BaseEdge, type EdgeProps, getBezierPath, getSmoothStepPath, Position } from "@xyflow/react"
+import { BaseEdge, type EdgeProps } from "@xyflow/react"
 import { memo } from "react"
 import type { Json } from "../api"
-import { HEIGHT } from "./layout"
+import type { Route } from "./edgeRouting"
 import type { StepRunDisplay } from "./StepNode"
-
-type EdgeEndpoints = Pick<EdgeProps, `${"source" | "target"}${"X" | "Y" | "Position"}`>
-
-/** Return the SVG path of an edge and its midpoint. */
-function routeEdge(ends: EdgeEndpoints, hasLabel = false) {
-  if (ends.sourcePosition === Position.Bottom)
-    return getSmoothStepPath({ ...ends, borderRadius: 10, offset: 13 })
-  const isBack = ends.targetX < ends.sourceX
-  if (!isBack) return getBezierPath(ends)
-  const { sourceX, sourceY, targetX, targetY } = ends
-  // The steps of a row would hide a backward edge, so route it below them. Longer edges run lower.
-  const isInLine = hasLabel && Math.abs(sourceY - targetY) < HEIGHT * 1.5
-  const centerY = isInLine ? Math.max(sourceY, targetY) + HEIGHT * 0.7 + (sourceX - targetX) / 30 : undefined
-  return getSmoothStepPath({ ...ends, borderRadius: 14, offset: 24, centerY })
-}
-
-/** Return a path that descends to `y`, runs horizontally, and rises to the target, with its midpoint. */
-function routeDetour(
-  { sourceX, sourceY, targetX, targetY }: EdgeEndpoints,
-  y: number,
-): [string, number, number] {
-  const down = `C${sourceX + 60} ${sourceY} ${sourceX + 40} ${y} ${sourceX + 90} ${y}`
-  const up = `C${targetX - 30} ${y} ${targetX - 50} ${targetY} ${targetX} ${targetY}`
-  return [`M${sourceX} ${sourceY}${down}H${targetX - 80}${up}`, (sourceX + targetX) / 2, y]
-}
-
-export const edgePath = (ends: EdgeEndpoints): string => routeEdge(ends)[0]
 
 /** Return the output port that a step's result selects, if any. */
 export const portTaken = (result: Json | undefined) =>
@@ -56,10 +29,8 @@ export function edgeStatusClass(
 }
 
 export const EDGE_TYPES = {
-  default: memo((edge: EdgeProps) => {
-    const detourY = edge.data?.passing as number | undefined
-    const [path, labelX, labelY] =
-      detourY === undefined ? routeEdge(edge, edge.label !== undefined) : routeDetour(edge, detourY)
-    return <BaseEdge {...{ path, labelX, labelY }} label={edge.label} interactionWidth={20} />
-  }),
+  default: memo(
+    ({ data, label }: EdgeProps) =>
+      data && <BaseEdge {...(data as Route)} label={label} interactionWidth={20} />,
+  ),
 }

@@ -29,7 +29,7 @@ import { memo, type ReactNode } from "react"
 import type { StepStatus } from "../api"
 import { duration } from "../format"
 import { Masked } from "../masks/Masked"
-import { ERROR_PORT, heightOf, portPosition, portName, WIDTH } from "./layout"
+import { ERROR_LABEL, ERROR_PORT, heightOf, labelWidthOf, portPosition, portName, WIDTH } from "./layout"
 
 /** The state of a step in a run, as shown on its graph node. */
 export interface StepRunDisplay {
@@ -124,7 +124,7 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
   if (data.isStale) classes.push("stale")
   if (data.problem) classes.push("faulty")
   else if (data.warning) classes.push("doubtful")
-  const caption = data.isStale ? "changed since" : data.note || (data.took ? duration(data.took) : "")
+  const caption = data.isStale ? "edited since run" : data.note || (data.took ? duration(data.took) : "")
   const resultText = data.error || data.value
   return (
     <div
@@ -138,7 +138,7 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
         <Icon size={15} aria-hidden="true" />
       </span>
       <span className="names">
-        <b>{data.label || id || "(no id)"}</b>
+        <b>{data.label || id || "(no ID)"}</b>
         {resultText ? (
           <small className={data.error ? "given bad" : "given"}>
             {data.runs && <>{data.runs} · </>}
@@ -180,7 +180,11 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
           isConnectable={isEditable}
           style={{ top: portPosition(port, ports).y - 1 }} // minus the border
         >
-          {portName(port, ports) && <span className="port">{portName(port, ports)}</span>}
+          {portName(port, ports) && (
+            <span className="port" style={{ maxWidth: labelWidthOf(portName(port, ports)) }}>
+              {portName(port, ports)}
+            </span>
+          )}
         </Handle>
       ))}
       {data.hasErrorPort && (
@@ -190,8 +194,9 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
           position={Position.Bottom}
           isConnectable={isEditable}
           className={data.isErrorJoined ? "of-error" : "of-error idle"}
+          title={isEditable ? "Drag to add a step that runs if this step fails" : undefined}
         >
-          <span className="port">{ERROR_PORT}</span>
+          {data.isErrorJoined && <span className="port">{ERROR_LABEL.text}</span>}
         </Handle>
       )}
       {children}

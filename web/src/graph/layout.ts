@@ -6,7 +6,7 @@ import type { Definition, WorkflowEdge, WorkflowNode } from "../api"
 export const WIDTH = 196
 export const HEIGHT = 52
 
-const CHAR_WIDTH = 6 // the width of one character in a port name
+const LABEL_OFFSET = 9 // from a step to its port labels
 const PORT_SPACING = 20
 const PORT_NAME_MAX = 16 // longer port names are truncated
 
@@ -208,6 +208,8 @@ function wrapIntoRows(positions: Positions): Positions {
 export const DEFAULT_PORT = ""
 /** The error port of every step in language version 2. It is drawn below the step, so `portsOf` omits it. */
 export const ERROR_PORT = "error"
+/** The label of the error port. It is below the step, and ends `offset` pixels to the left of the port. */
+export const ERROR_LABEL = { text: "on error", width: 54, height: 18, offset: 6 }
 
 type OutgoingEdge = Pick<WorkflowEdge, "source" | "target" | "sourceHandle" | "condition">
 
@@ -312,9 +314,18 @@ export function portName(port: string, ports: string[]): string {
 
 export const heightOf = (ports: string[]) => Math.max(HEIGHT, ports.length * PORT_SPACING)
 
-/** Return the horizontal gap after a step, including space for its port names. */
-export const gapAfter = (ports: string[]) =>
-  GAP.x + Math.max(...ports.map((port) => portName(port, ports).length)) * CHAR_WIDTH
+/** Return the maximum width of a port label, with its padding. A wider label is clipped, so that edges stay clear of it. */
+export const labelWidthOf = (name: string) =>
+  [...name].reduce((sum, char) => sum + (/[mwA-Z@%]|[^ -~]/.test(char) ? 11 : 7), 6)
+
+/** Return how far the port labels extend to the right of a step. */
+export function labelsWidthOf(ports: string[]): number {
+  const names = ports.map((port) => portName(port, ports)).filter(Boolean)
+  return names.length ? LABEL_OFFSET + Math.max(...names.map(labelWidthOf)) : 0
+}
+
+/** Return the horizontal gap after a step, including space for its port labels. */
+export const gapAfter = (ports: string[]) => GAP.x + labelsWidthOf(ports)
 
 /** Return the position of a port, relative to the top-left corner of its step. */
 export function portPosition(port: string, ports: string[]): Point {

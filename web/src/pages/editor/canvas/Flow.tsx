@@ -15,6 +15,7 @@ import {
 } from "@xyflow/react"
 import { memo, type RefObject, useEffect, useMemo, useRef, useState } from "react"
 import { EDGE_TYPES } from "../../../graph/FlowEdge"
+import { useRoutedEdges } from "../../../graph/useRoutedEdges"
 import { LOW_DETAIL_ZOOM, FIT_VIEW_OPTIONS } from "../../../graph/useAutoFit"
 import {
   type Box,
@@ -135,7 +136,10 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
     const connect = (from: Port, target: string) => {
       if (!invalidTargets(latest.current.editing.graph, from).has(target))
         change("", (before) => withEdge(before, from, target))
-      else if (from.step !== target) showToast(`${from.step} comes after ${target}, or leads there already.`)
+      else if (from.step !== target)
+        showToast(
+          `Cannot connect ${from.step} to ${target}: the edge already exists or would create a cycle.`,
+        )
     }
     const onNodeChanges = (changes: NodeChange<FlowNode>[]) => {
       const next = new Map(draggedBoxesRef.current)
@@ -213,23 +217,24 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
     return { ...props, fold }
   }, [])
   const isCulled = nodes.length >= CULLING_STEPS_MIN && draggedBoxes.size < 2 // dragging several nodes may bring culled ones into view
-  const visible = useMemo(
-    () => (area && isCulled ? cullElements({ nodes, edges }, area) : { nodes, edges }),
-    [nodes, edges, area, isCulled],
-  )
   const moved = useMemo(() => {
-    if (!draggedBoxes.size) return visible.nodes
-    return visible.nodes.map((node) => {
+    if (!draggedBoxes.size) return nodes
+    return nodes.map((node) => {
       if (!draggedBoxes.has(node.id)) return node
       const { x, y, width, height } = { ...node.measured, ...node.position, ...draggedBoxes.get(node.id) }
       return { ...node, position: { x, y }, width, height, measured: { width, height } }
     })
-  }, [visible, draggedBoxes])
+  }, [nodes, draggedBoxes])
+  const routed = useRoutedEdges(moved, edges, { dragged: draggedBoxes })
+  const visible = useMemo(() => {
+    const all = { nodes: moved, edges: routed }
+    return area && isCulled ? cullElements(all, area) : all
+  }, [moved, routed, area, isCulled])
   return (
     <FoldContext value={fold}>
       <ReactFlow
         {...handlers}
-        nodes={moved}
+        nodes={visible.nodes}
         edges={visible.edges}
         nodeTypes={NODE_TYPES}
         edgeTypes={EDGE_TYPES}

@@ -1,11 +1,11 @@
 /** Exports the canvas as a self-contained SVG file in light colours, with no scripts or external resources. */
 
-import { Position } from "@xyflow/react"
-import { edgePath } from "../../../graph/FlowEdge"
+import { routeEdges } from "../../../graph/edgeRouting"
 import {
   boundingBox,
   groupBySource,
   renderedPortOf,
+  ERROR_LABEL,
   ERROR_PORT,
   gapAfter,
   heightOf,
@@ -20,10 +20,10 @@ import { boxOfNote } from "./boxes"
 import { foldedBodies, hiddenSteps } from "./loopFolding"
 import { type Note, notesOf } from "./notes"
 
-const MARGIN = 32
+const MARGIN = 48
 const NOTE_LINE_HEIGHT = 18
 const CHAR_WIDTH = 7 // approximate, at 13 px
-const [TEXT, MUTED, STROKE, BAD] = ["#181c25", "#586173", "#b4bbc8", "#c02626"]
+const [TEXT, MUTED, STROKE] = ["#181c25", "#586173", "#b4bbc8"]
 
 /** Escape text for XML, and replace the characters that XML cannot represent. */
 const escapeXml = (text: string) =>
@@ -62,31 +62,27 @@ export function exportSvg(graph: EditorGraph, title: string): string {
       .filter(({ id }) => !hidden.has(id))
       .map(({ id, position: { x, y }, data: { node } }) => {
         const ports = portsInOrder(node, outgoing.get(id) ?? [], level, (other) => positions.get(other))
-        return [id, { node, ports, x, y, height: heightOf(ports), width: WIDTH + gapAfter(ports) }]
+        const isErrorJoined =
+          !ports.includes(ERROR_PORT) && outgoing.get(id)?.some((edge) => edge.sourceHandle === ERROR_PORT)
+        return [
+          id,
+          { node, ports, isErrorJoined, x, y, height: heightOf(ports), width: WIDTH + gapAfter(ports) },
+        ]
       }),
   )
   const notes = notesOf(graph.rest)
-  const failing = new Set<string>()
-  const edges = graph.edges.flatMap((edge) => {
-    const [source, target] = [steps.get(edge.source), steps.get(edge.target)]
-    if (!source || !target) return []
-    const port = renderedPortOf(edge, source.node, level)
-    const at = portPosition(port, source.ports)
-    if (!source.ports.includes(port)) failing.add(edge.source)
-    const path = edgePath({
-      sourceX: source.x + at.x,
-      sourceY: source.y + at.y,
-      sourcePosition: source.ports.includes(port) ? Position.Right : Position.Bottom,
-      targetX: target.x,
-      targetY: target.y + target.height / 2,
-      targetPosition: Position.Left,
-    })
-    return `<path d="${path}" fill="none" stroke="${STROKE}" stroke-width="1.5" marker-end="url(#tip)"/>`
+  const ends = graph.edges.map((edge) => {
+    const source = steps.get(edge.source)?.node ?? { id: edge.source }
+    return { ...edge, sourceHandle: renderedPortOf(edge, source, level) }
   })
+  const edges = [...routeEdges(steps, ends).values()].map(
+    ({ path }) =>
+      `<path d="${path}" fill="none" stroke="${STROKE}" stroke-width="1.5" marker-end="url(#tip)"/>`,
+  )
   const small = (colour: string) => `font-size="11" fill="${colour}"`
   const onLine = (colour: string) => `${small(colour)} stroke="#fff" stroke-width="5" paint-order="stroke"`
-  const boxes = [...steps].map(([id, { node, ports, x, y, height }]) => {
-    const below = `${node.type ?? ""}${folds.get(id)?.size ? ` · ${folds.get(id)!.size} folded` : ""}`
+  const boxes = [...steps].map(([id, { node, ports, isErrorJoined, x, y, height }]) => {
+    const below = `${node.type ?? ""}${folds.get(id)?.size ? ` · ${folds.get(id)!.size} collapsed` : ""}`
     const named = ports.filter((port) => portName(port, ports))
     return [
       `<rect x="${x}" y="${y}" width="${WIDTH}" height="${height}" rx="10" fill="#fff" stroke="${STROKE}"/>`,
@@ -100,7 +96,9 @@ export function exportSvg(graph: EditorGraph, title: string): string {
       ...named.map((port) =>
         svgText(portName(port, ports), x + WIDTH + 8, y + portPosition(port, ports).y + 4, onLine(MUTED)),
       ),
-      failing.has(id) ? svgText(ERROR_PORT, x + WIDTH / 2 - 34, y + height + 14, onLine(BAD)) : "",
+      isErrorJoined
+        ? svgText(ERROR_LABEL.text, x + WIDTH / 2 - ERROR_LABEL.width, y + height + 14, onLine(MUTED))
+        : "",
     ].join("")
   })
   const taken = [...steps.values(), ...notes.map(boxOfNote)]
