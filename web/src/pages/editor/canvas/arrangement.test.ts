@@ -113,9 +113,10 @@ test("the view moves no more than it must, and comes near enough to read", () =>
     { x: 100, y: 100, width: 200, height: 50 },
     { x: 0, y: 0, zoom: 1 },
   ]
-  expect(viewportShowing(box, view, 800, 600)).toEqual(view)
-  expect(viewportShowing({ ...box, x: 700 }, view, 800, 600)).toEqual({ ...view, x: -128 })
-  expect(viewportShowing(box, { ...view, zoom: 0.1 }, 800, 600)).toEqual({ x: 240, y: 200, zoom: 0.8 })
+  expect(viewportShowing(box, view, 800, 600, 1)).toEqual(view)
+  expect(viewportShowing({ ...box, x: 700 }, view, 800, 600, 1)).toEqual({ ...view, x: -128 })
+  expect(viewportShowing(box, { ...view, zoom: 0.1 }, 800, 600, 0.8)).toEqual({ x: 240, y: 214, zoom: 0.8 })
+  expect(viewportShowing({ ...box, width: 1488 }, view, 800, 600, 1)).toMatchObject({ x: -22, zoom: 0.5 })
 })
 
 test("in a picture texts stay texts", () => {
