@@ -74,7 +74,7 @@ def test_a_draft_survives_a_reload_the_back_button_the_sidebar_and_a_crash(edito
     editor.reload()
     steps(editor).last.click()
     expect(value(editor)).to_have_text("42")
-    expect(editor.get_by_text("The cluster does not have the draft")).to_be_visible()
+    expect(editor.get_by_text("The draft is not synced to the cluster")).to_be_visible()
 
     add(editor, "delay")
     editor.go_back()
@@ -95,7 +95,7 @@ def test_a_draft_survives_a_reload_the_back_button_the_sidebar_and_a_crash(edito
         editor.goto("chrome://crash")
     again = logged_in(editor.context.new_page(), author, "/#/editor")
     expect(steps(again)).to_have_count(4)
-    expect(again.get_by_role("button", name="kept at the cluster")).to_be_visible()
+    expect(again.get_by_role("button", name="Draft synced")).to_be_visible()
     again.get_by_role("button", name="Undo").click()
     expect(steps(again)).to_have_count(3)
 
@@ -117,8 +117,8 @@ def test_a_draft_follows_its_user_across_logins_and_machines_until_it_is_discard
     logged_in(page, second, "/#/editor")
     expect(steps(page)).to_have_count(1)
     add(page, "log")
-    page.get_by_role("button", name="kept at the cluster").click()
-    page.get_by_role("link", name="Keep it, and begin another").click()
+    page.get_by_role("button", name="Draft synced").click()
+    page.get_by_role("link", name="Start another draft").click()
     expect(steps(page)).to_have_count(0)
 
     other = machine(second, "/#/workflows")
@@ -126,8 +126,8 @@ def test_a_draft_follows_its_user_across_logins_and_machines_until_it_is_discard
     other.get_by_role("list", name="Your drafts").get_by_role("link").click()
     other.get_by_role("button", name="Undo").click()
     expect(steps(other)).to_have_count(1)
-    other.get_by_role("button", name="discard").click()
-    other.get_by_role("button", name="Discard it").click()
+    other.get_by_role("button", name="Discard", exact=True).click()
+    other.get_by_role("button", name="Discard draft", exact=True).click()
     expect(steps(other)).to_have_count(0)
     expect(page.get_by_role("button", name="1 draft")).to_have_count(0)
 
@@ -138,8 +138,8 @@ def test_full_browser_storage_is_reported_and_the_cluster_stores_the_draft(edito
           try { localStorage.setItem(size, "x".repeat(size)) } catch {} }"""
     )
     add(editor, "number")
-    expect(editor.get_by_text("This browser does not keep the draft")).to_be_visible()
-    expect(editor.get_by_role("button", name="kept at the cluster")).to_be_visible()
+    expect(editor.get_by_text("This browser cannot store the draft")).to_be_visible()
+    expect(editor.get_by_role("button", name="Draft synced")).to_be_visible()
     editor.reload()
     expect(steps(editor)).to_have_count(1)
 
@@ -161,9 +161,9 @@ def test_two_people_save_one_workflow_at_once_and_neither_loses_a_step(
         value(page).fill(amount)
         add(page, "number")
         value(page).fill(amount * 2)
-    expect(ann.get_by_role("button", name="kept at the cluster")).to_be_visible()
+    expect(ann.get_by_role("button", name="Draft synced")).to_be_visible()
     bob.get_by_role("button", name="ann has a draft").click()
-    expect(bob.get_by_role("region", name="What ann has changed")).to_contain_text("1 step added")
+    expect(bob.get_by_role("region", name="Changes by ann")).to_contain_text("1 step added")
     is_accessible(bob, "dialog")
     bob.keyboard.press("Escape")
     expect(steps(bob)).to_have_count(2)
@@ -179,12 +179,12 @@ def test_two_people_save_one_workflow_at_once_and_neither_loses_a_step(
     with bob.expect_response("**/v1/workflows") as refused:
         late[0].continue_()
     assert refused.value.status == 409
-    expect(bob.get_by_text("yours is called number_2")).to_be_visible()
-    expect(bob.get_by_role("button", name="Save both")).to_be_disabled()
+    expect(bob.get_by_text("Yours will be renamed to number_2")).to_be_visible()
+    expect(bob.get_by_role("button", name="Merge and save")).to_be_disabled()
     is_accessible(bob, "dialog")
     bob.get_by_role("radio", name="Version 2: 2").check()
-    bob.get_by_label("Save the pinned values").uncheck()
-    bob.get_by_role("button", name="Save both").click()
+    bob.get_by_label("Include pinned sample data").uncheck()
+    bob.get_by_role("button", name="Merge and save").click()
     expect(bob.get_by_role("heading", name="Versions")).to_be_visible()
 
     with studio.cluster.client() as client:
@@ -196,7 +196,7 @@ def test_two_people_save_one_workflow_at_once_and_neither_loses_a_step(
     for page in (ann, bob):
         page.go_back()
         expect(steps(page)).to_have_count(3)
-        expect(page.get_by_text("not saved")).to_have_count(0)
+        expect(page.get_by_text("Unsaved changes")).to_have_count(0)
 
 
 def numbers(**values: int) -> dict[str, Any]:
@@ -208,7 +208,7 @@ def numbers(**values: int) -> dict[str, Any]:
 
 
 def saved_both(page: Page, studio: Scene, id: str) -> Any:
-    page.get_by_role("button", name="Save both").click()
+    page.get_by_role("button", name="Merge and save").click()
     expect(page.get_by_role("heading", name="Versions")).to_be_visible()
     with studio.cluster.client() as client:
         return client.get_workflow(id).payload
@@ -251,10 +251,10 @@ def test_a_workflow_that_was_deleted_and_made_again_is_merged_also_from_another_
         client.register_workflow(numbers(old=1), workflow_id="remade")
         page = machine(token, "/#/editor/remade")
         add(page, "number")
-        expect(page.get_by_role("button", name="kept at the cluster")).to_be_visible()
+        expect(page.get_by_role("button", name="Draft synced")).to_be_visible()
         assert page.request.delete("/v1/workflows/remade", headers={"Authorization": f"Bearer {token}"}).ok
         client.register_workflow(numbers(new=2), workflow_id="remade")
     page = machine(token, "/#/editor/remade")
     page.get_by_role("button", name="Save…").click()
-    expect(page.get_by_role("dialog")).to_contain_text("remade was deleted and made again")
+    expect(page.get_by_role("dialog")).to_contain_text("remade was deleted and recreated")
     assert [node["id"] for node in saved_both(page, studio, "remade")["nodes"]] == ["new", "old", "number"]

@@ -64,7 +64,7 @@ def add_step_and_save(page: Page, studio: Scene, case: Case, name: str) -> dict[
         assert not case.expect["ok"], f"{case.id}: {verdict.inner_text()}"
         return dict(json.loads(downloaded(page)))
     page.get_by_role("button", name="Save…").click()
-    page.get_by_role("dialog").get_by_label("Id", exact=True).fill(name)
+    page.get_by_role("dialog").get_by_label("Workflow ID", exact=True).fill(name)
     page.get_by_role("button", name="Save", exact=True).click()
     expect(page).to_have_url(re.compile(f"/workflows/{name}"))
     with studio.cluster.client() as client:

@@ -29,13 +29,13 @@ export function DraftList({
               {draftTitle(draft)}
             </a>
             <small>
-              {draft.version && `from version ${draft.version}, `}
+              {draft.version && `based on version ${draft.version}, `}
               {pluralize(draft.steps_total, "step")}, changed {ago(draft.changed_at, now)}
-              {isLocalOnly(draft.id) && ", in this browser"}
+              {isLocalOnly(draft.id) && ", only in this browser"}
             </small>
             <button
               className="icon quiet"
-              aria-label={`Discard the draft of ${draftTitle(draft)}`}
+              aria-label={`Discard draft of ${draftTitle(draft)}`}
               title="Discard"
               onClick={() => setDraftToDiscard(draft)}
             >
@@ -64,11 +64,11 @@ export function DiscardDialog(props: { title: string; onDiscard: () => void; onC
   return (
     <Dialog title="Discard this draft?" onClose={props.onClose}>
       <p>
-        What you have drawn in <strong>{props.title}</strong> and not saved is gone then, on every machine.
-        Saved versions stay.
+        Your unsaved changes to <strong>{props.title}</strong> will be deleted on all devices. Saved versions
+        are not affected.
       </p>
       <footer>
-        <button onClick={props.onClose}>Keep it</button>
+        <button onClick={props.onClose}>Cancel</button>
         <button
           className="danger"
           onClick={() => {
@@ -76,7 +76,7 @@ export function DiscardDialog(props: { title: string; onDiscard: () => void; onC
             props.onClose()
           }}
         >
-          Discard it
+          Discard draft
         </button>
       </footer>
     </Dialog>

@@ -164,7 +164,7 @@ export class DraftSync {
     if (!copy || localStore.isSent(id)) return
     const size = sizeOf(copy.workflow)
     if (size > DRAFT_BYTES_MAX) {
-      upload.failure = `it has ${bytes(size)}, and the cluster keeps drafts of up to 1 MiB. Pinned values take most, as a rule.`
+      upload.failure = `its size is ${bytes(size)}, and the cluster stores drafts of up to 1 MiB. Try removing pinned sample data.`
       return localStore.notify(id)
     }
     const sent = localStore.sent(id)
@@ -182,7 +182,7 @@ export class DraftSync {
         return
       }
       const isUnreachable = problem.isPassing && problem.status !== 429 && problem.status !== 507
-      upload.failure = isUnreachable ? "it cannot be reached; this page tries again." : `${problem.message}.`
+      upload.failure = isUnreachable ? "the cluster is unreachable. Retrying…" : `${problem.message}.`
       upload.notBefore =
         Date.now() +
         (isUnreachable

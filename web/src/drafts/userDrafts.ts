@@ -32,7 +32,7 @@ export function createDraftApiCall(owner: string): DraftApiCall {
   return async <T>(method: string, path: string, body?: string) => {
     const now = caller()
     if (now !== verifiedCaller && ownerOf(await get("/v1/whoami")) !== owner)
-      throw new Problem(403, "forbidden", "somebody else is logged in")
+      throw new Problem(403, "forbidden", "a different user is logged in")
     verifiedCaller = now
     const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS)
     const headers = body ? { "Content-Type": "application/json" } : undefined
@@ -40,7 +40,7 @@ export function createDraftApiCall(owner: string): DraftApiCall {
       const text = await (await apiFetch(path, { method, headers, body, signal })).text()
       return (text ? fromJson(text) : null) as T
     } catch (error) {
-      throw error instanceof Problem ? error : new Problem(0, "unreachable", "The node does not answer.")
+      throw error instanceof Problem ? error : new Problem(0, "unreachable", "The node is not responding.")
     }
   }
 }

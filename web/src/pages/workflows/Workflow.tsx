@@ -93,11 +93,11 @@ export function WorkflowPage({ id }: { id: string }) {
     return error?.status === 404 ? (
       version && known ? (
         <Empty title={`${id} has no version ${version}`}>
-          <a href={href(["workflows", id])}>Its versions</a>
+          <a href={href(["workflows", id])}>View all versions</a>
         </Empty>
       ) : (
-        <Empty title={`There is no workflow ${id}`}>
-          <a href={href(["workflows"])}>All workflows</a>
+        <Empty title={`Workflow ${id} not found`}>
+          <a href={href(["workflows"])}>View all workflows</a>
         </Empty>
       )
     ) : (
@@ -128,11 +128,11 @@ export function WorkflowPage({ id }: { id: string }) {
               <ChartColumn size={14} aria-hidden="true" /> Analytics
             </a>
             <button className="quiet" onClick={() => setDialog("replay")}>
-              <History size={14} aria-hidden="true" /> Try on recent executions
+              <History size={14} aria-hidden="true" /> Replay recent executions
             </button>
           </IfPermitted>
           <IfPermitted may="workflows:write">
-            <button className="quiet" aria-label="Delete this workflow" onClick={() => setDialog("delete")}>
+            <button className="quiet" aria-label="Delete workflow" onClick={() => setDialog("delete")}>
               <Trash2 size={14} aria-hidden="true" />
             </button>
             <a className="button" href={href(["editor", id], { version })}>
@@ -188,7 +188,7 @@ export function WorkflowPage({ id }: { id: string }) {
           onChoose={(next) =>
             go(["workflows", id], { tab: next === "versions" ? "" : next }, { replace: true })
           }
-          label="About this workflow"
+          label="Workflow sections"
         />
       )}
       {tab === "suggestions" ? (
@@ -223,7 +223,7 @@ export function WorkflowPage({ id }: { id: string }) {
               />
             )}
             {!changed && verdict && verdict.errors.length + verdict.warnings.length > 0 && (
-              <div className="verdict" role="status" aria-label="What the node says about it">
+              <div className="verdict" role="status" aria-label="Validation results">
                 <Findings verdict={verdict} onChoose={(next) => updateQueryParams({ step: next })} />
               </div>
             )}
@@ -244,7 +244,7 @@ export function WorkflowPage({ id }: { id: string }) {
                 <header>
                   <h2>{node.id}</h2>
                   <button className="quiet" onClick={() => updateQueryParams({ step: undefined })}>
-                    Versions
+                    Back to versions
                   </button>
                 </header>
                 <p className="line hint">{node.type}</p>
@@ -292,19 +292,20 @@ export function WorkflowPage({ id }: { id: string }) {
       {dialog === "replay" && <ReplayDialog id={id} onClose={() => setDialog(undefined)} />}
       {migration && <MigrationDialog id={id} migration={migration} />}
       {dialog === "delete" && (
-        <Dialog title={`Delete ${id}`} onClose={() => setDialog(undefined)}>
+        <Dialog title={`Delete ${id}?`} onClose={() => setDialog(undefined)}>
           <Form
             onDone={() => go(["workflows"])}
             work={async () => {
               await send("DELETE", path)
-              return "Deleted"
+              return "Workflow deleted"
             }}
           >
             <p>
-              All versions and labels go. Executions under way keep the definition that they started with.
+              This deletes all versions and labels of the workflow. Running executions continue with the
+              definition that they started with.
             </p>
             <footer>
-              <button className="danger">Delete it</button>
+              <button className="danger">Delete workflow</button>
             </footer>
           </Form>
         </Dialog>
@@ -333,15 +334,15 @@ function RecentStatistics({ id }: { id: string }) {
   return (
     <div className="lately">
       <dl className="facts">
-        <Fact name="Started, 24 h">{data ? sum(data.accepted) : "–"}</Fact>
-        <Fact name="Succeeded">
+        <Fact name="Started (24 h)">{data ? sum(data.accepted) : "–"}</Fact>
+        <Fact name="Success rate">
           {one && one.completed + one.failed
             ? `${((one.completed * 100) / (one.completed + one.failed)).toFixed(1)} %`
             : "–"}
         </Fact>
         <Fact name="Median duration (completed)">{one?.completed ? duration(one.p50_s * 1000) : "–"}</Fact>
-        <Fact name="95 %">{one?.completed ? duration(one.p95_s * 1000) : "–"}</Fact>
-        <Fact name="99 %">{one?.completed ? duration(one.p99_s * 1000) : "–"}</Fact>
+        <Fact name="95th percentile">{one?.completed ? duration(one.p95_s * 1000) : "–"}</Fact>
+        <Fact name="99th percentile">{one?.completed ? duration(one.p99_s * 1000) : "–"}</Fact>
       </dl>
       {data && <ExecutionBarChart statistics={data} label="Executions in the last 24 hours" />}
     </div>
@@ -356,7 +357,7 @@ function RecentExecutions({ id }: { id: string }) {
   return (
     <>
       <h2 className="next">
-        Latest executions <a href={href(["executions"], { workflow: id })}>all</a>
+        Recent executions <a href={href(["executions"], { workflow: id })}>View all</a>
       </h2>
       <ol className="recent">
         {data?.executions.map((one) => (
@@ -367,6 +368,7 @@ function RecentExecutions({ id }: { id: string }) {
           </li>
         ))}
       </ol>
+      {data?.executions.length === 0 && <p className="hint">No executions yet.</p>}
     </>
   )
 }

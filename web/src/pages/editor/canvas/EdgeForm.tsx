@@ -23,21 +23,21 @@ export function EdgeForm({ edge, steps }: { edge: EditorEdge; steps: CanvasActio
   return (
     <Panel title={`${edge.source} → ${edge.target}`} onRemove={steps.removeSteps}>
       <div className="field">
-        <label htmlFor="port">Taken when {edge.source} leaves by</label>
+        <label htmlFor="port">Output port of {edge.source}</label>
         <select
           id="port"
           value={renderedPortOf(edge, source, level)}
           onChange={({ target }) => onChange(target.value)}
         >
-          {!bodyPortOf(source, level) && <option value="">any port, when it has succeeded</option>}
+          {!bodyPortOf(source, level) && <option value="">Any (the step succeeds)</option>}
           {ports.map((port) => (
             <option key={port}>{port}</option>
           ))}
         </select>
-        <small>{level === 2 && "error: when it has failed"}</small>
+        <small>{level === 2 && "The error port is used when the step fails."}</small>
       </div>
       <button onClick={({ currentTarget }) => steps.offer({ into: edge.id }, pointBelow(currentTarget))}>
-        <Plus size={13} aria-hidden="true" /> Put a step between
+        <Plus size={13} aria-hidden="true" /> Insert step
       </button>
     </Panel>
   )

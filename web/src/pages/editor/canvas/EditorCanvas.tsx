@@ -67,21 +67,19 @@ export function EditorCanvas({ editing, steps, look }: EditorCanvasProps) {
     >
       <div className="adding">
         <button
-          title="Add a step (+)"
+          title="Add step (+)"
           onClick={({ currentTarget }) => steps.offer({}, pointBelow(currentTarget))}
         >
-          <Plus size={14} aria-hidden="true" /> Add a step
+          <Plus size={14} aria-hidden="true" /> Add step
         </button>
-        {steps.isGathering && (
-          <button onClick={() => steps.setGathering(false)}>Stop choosing several</button>
-        )}
+        {steps.isGathering && <button onClick={() => steps.setGathering(false)}>Done selecting</button>}
       </div>
       <div className="flow" onKeyDown={onKeyDown}>
         <Flow nodes={elements.nodes} edges={elements.edges} latest={latest} isByHand={isByHand} />
       </div>
       <button
         className="icon room"
-        aria-label={isCompact ? "More room for the canvas" : "More room for the panel"}
+        aria-label={isCompact ? "Expand canvas" : "Expand panel"}
         onClick={() => setCompact(!isCompact)}
       >
         {isCompact ? <ChevronsDown size={16} /> : <ChevronsUp size={16} />}
@@ -89,14 +87,14 @@ export function EditorCanvas({ editing, steps, look }: EditorCanvasProps) {
       {!elements.nodes.length && (
         <div className="invitation">
           <p>
-            Add a step, or drag one here. A file can be dropped here too: any workflow in JSON or YAML, or one
-            of n8n, Node-RED, Step Functions, Serverless Workflow or Airflow.
+            Add a step to get started, or drop a workflow file here. You can also import files from n8n,
+            Node-RED, Step Functions, Serverless Workflow and Airflow.
           </p>
           <ExampleList />
         </div>
       )}
       {offered && (
-        <Popover label="Add a step" at={offered.at} onClose={steps.withdraw}>
+        <Popover label="Add step" at={offered.at} onClose={steps.withdraw}>
           <StepPalette isPopover types={types} onAdd={(type) => steps.add(type, offered.where)} />
         </Popover>
       )}

@@ -17,8 +17,8 @@ const LISTED_MAX = 50
 const ARRANGE_ACTIONS = [
   ["Align in a row", AlignCenterHorizontal, alignSelection, "x"],
   ["Align in a column", AlignStartVertical, alignSelection, "y"],
-  ["Distribute across", AlignHorizontalSpaceBetween, distributeSelection, "x"],
-  ["Distribute down", AlignVerticalSpaceBetween, distributeSelection, "y"],
+  ["Space horizontally", AlignHorizontalSpaceBetween, distributeSelection, "x"],
+  ["Space vertically", AlignVerticalSpaceBetween, distributeSelection, "y"],
 ] as const
 
 export function MultiSelectionForm({ onRemove }: { onRemove: () => void }) {

@@ -22,8 +22,8 @@ export function NoteForm({ note, onRemove }: { note: Note; onRemove: () => void 
         />
         <small role="status">
           {note.text.length >= NOTE_CHARS_MAX
-            ? `A note has ${count(NOTE_CHARS_MAX)} characters at most: put the rest into another.`
-            : "For those who read the drawing: it changes nothing of what runs."}
+            ? `A note can have at most ${count(NOTE_CHARS_MAX)} characters.`
+            : "Notes do not affect how the workflow runs."}
         </small>
       </div>
       <div className="sides">
@@ -64,7 +64,7 @@ function DimensionField({
       />
       {isWrong && (
         <small className="bad">
-          from {NOTE_SIZE_LIMITS.min} to {count(NOTE_SIZE_LIMITS.max)}
+          Enter a number from {NOTE_SIZE_LIMITS.min} to {count(NOTE_SIZE_LIMITS.max)}.
         </small>
       )}
     </div>

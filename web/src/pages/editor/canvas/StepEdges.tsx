@@ -2,7 +2,14 @@
 
 import { BetweenVerticalStart, Link2, Plus, X } from "lucide-react"
 import { useState } from "react"
-import { allPortsOf, renderedPortOf, DEFAULT_PORT, type Point } from "../../../graph/layout"
+import {
+  allPortsOf,
+  renderedPortOf,
+  DEFAULT_PORT,
+  ERROR_LABEL,
+  ERROR_PORT,
+  type Point,
+} from "../../../graph/layout"
 import { More } from "../../../components/basics"
 import { labelOf } from "../editorGraph"
 import { useEditor } from "../editorContext"
@@ -32,30 +39,34 @@ export function StepEdges({ step, steps }: { step: string; steps: CanvasActions 
   )
   const ports = allPortsOf(node, outgoing, level)
   return (
-    <section className="leads" aria-label="Leads to">
-      <h3>Leads to</h3>
+    <section className="leads" aria-label="Next steps">
+      <h3>Next steps</h3>
       {ports.map((port) => {
         const edges = outgoing.filter((edge) => renderedPortOf(edge, node, level) === port)
         const name = port === DEFAULT_PORT ? step : port
         return (
           <div key={port} className="way">
-            <span className="hint">{port || (ports.length > 2 ? "always" : "next")}</span>
+            <span className="hint">
+              {level === 2 && port === ERROR_PORT
+                ? ERROR_LABEL.text
+                : port || (ports.length > 2 ? "always" : "next")}
+            </span>
             <ul>
               {edges.slice(0, LISTED_MAX).map(({ id, target }) => (
                 <li key={id}>
                   {link(target)}
                   <button
                     className="icon quiet"
-                    aria-label={`Put a step between ${name} and ${target}`}
-                    title="Put a step between"
+                    aria-label={`Insert step between ${name} and ${target}`}
+                    title="Insert step"
                     onClick={({ currentTarget }) => steps.offer({ into: id }, pointBelow(currentTarget))}
                   >
                     <BetweenVerticalStart size={13} />
                   </button>
                   <button
                     className="icon quiet"
-                    aria-label={`Remove the edge from ${name} to ${target}`}
-                    title="Remove the edge"
+                    aria-label={`Delete edge from ${name} to ${target}`}
+                    title="Delete edge"
                     onClick={({ currentTarget }) => {
                       currentTarget.closest(".way")!.querySelector<HTMLElement>(":scope > button")!.focus()
                       change("", (before) => ({
@@ -72,7 +83,7 @@ export function StepEdges({ step, steps }: { step: string; steps: CanvasActions 
             </ul>
             <button
               className="quiet"
-              aria-label={`Add a step behind ${name}`}
+              aria-label={`Add step after ${name}`}
               onClick={({ currentTarget }) =>
                 steps.offer({ after: { step, port } }, pointBelow(currentTarget))
               }
@@ -81,17 +92,17 @@ export function StepEdges({ step, steps }: { step: string; steps: CanvasActions 
             </button>
             <button
               className="quiet"
-              aria-label={`Join ${name} to a step`}
+              aria-label={`Connect ${name} to a step`}
               onClick={({ currentTarget }) => setConnecting({ port, at: pointBelow(currentTarget) })}
             >
-              <Link2 size={13} aria-hidden="true" /> Join
+              <Link2 size={13} aria-hidden="true" /> Connect
             </button>
           </div>
         )
       })}
       {sources.length > 0 && (
         <>
-          <h3>Comes from</h3>
+          <h3>Previous steps</h3>
           <ul className="line">
             {sources.slice(0, LISTED_MAX).map((id) => (
               <li key={id}>{link(id)}</li>
@@ -101,7 +112,7 @@ export function StepEdges({ step, steps }: { step: string; steps: CanvasActions 
         </>
       )}
       {connecting && (
-        <Popover label="Join to a step" at={connecting.at} onClose={() => setConnecting(undefined)}>
+        <Popover label="Connect to a step" at={connecting.at} onClose={() => setConnecting(undefined)}>
           <TargetPicker from={{ step, port: connecting.port }} onDone={() => setConnecting(undefined)} />
         </Popover>
       )}
@@ -125,8 +136,8 @@ function TargetPicker({ from, onDone }: { from: Port; onDone: () => void }) {
     <div className="menu">
       <input
         type="search"
-        aria-label="Find a step"
-        placeholder="Find a step"
+        aria-label="Search steps"
+        placeholder="Search steps"
         value={text}
         onChange={({ target }) => setText(target.value)}
         onKeyDown={(event) => {
@@ -144,8 +155,8 @@ function TargetPicker({ from, onDone }: { from: Port; onDone: () => void }) {
       {!found.length && (
         <p>
           {candidates.length
-            ? "No step is called so."
-            : "All other steps come before it, or are joined already."}
+            ? "No steps match your search."
+            : "All other steps are upstream of this step or already connected to it."}
         </p>
       )}
     </div>

@@ -58,29 +58,29 @@ export function Toolbar({ steps }: { steps: CanvasActions }) {
     ],
     [
       {
-        title: "Choose all",
+        title: "Select all",
         icon: SquareDashed,
         keys: "Ctrl A",
         run: () => setGraph((before) => withSelection(before, fullSelection(before))),
       },
       {
-        title: "Choose several",
+        title: "Select multiple",
         icon: ListChecks,
         isOn: steps.isGathering,
         run: () => steps.setGathering(!steps.isGathering),
       },
-      { title: "Add a note", icon: StickyNote, run: steps.addNote },
-      { title: "Tidy up", icon: LayoutGrid, isOff: !graph.steps.length, run: steps.tidy },
+      { title: "Add note", icon: StickyNote, run: steps.addNote },
+      { title: "Auto-arrange", icon: LayoutGrid, isOff: !graph.steps.length, run: steps.tidy },
     ],
     [
-      { title: "Open a file…", icon: FolderOpen, run: () => file.current?.click() },
+      { title: "Open file…", icon: FolderOpen, run: () => file.current?.click() },
       {
-        title: "Download as a file",
+        title: "Download JSON",
         icon: Download,
         run: () => download(JSON.stringify(definition, null, 2), "application/json", "json"),
       },
       {
-        title: "Download as a picture",
+        title: "Download SVG",
         icon: Image,
         run: () => download(exportSvg(graph, title), "image/svg+xml", "svg"),
       },

@@ -20,7 +20,9 @@ function EditableStepNode({ id, data, selected }: NodeProps<StepNodeType>) {
       {!!data.hasBody && (
         <button
           className={folded ? "folding nodrag folded" : "folding nodrag"}
-          aria-label={`${folded ? `${pluralize(folded, "step")} folded` : "Fold"}: the body of ${id}`}
+          aria-label={
+            folded ? `${pluralize(folded, "step")} hidden: expand loop ${id}` : `Collapse loop ${id}`
+          }
           aria-expanded={!folded}
           tabIndex={selected ? 0 : -1}
           onClick={(event) => {
@@ -29,7 +31,7 @@ function EditableStepNode({ id, data, selected }: NodeProps<StepNodeType>) {
           }}
         >
           {folded ? <ChevronsLeftRight size={11} /> : <ChevronsRightLeft size={11} />}
-          {folded ? `${pluralize(folded, "step")} folded` : "fold"}
+          {folded ? `${pluralize(folded, "step")} hidden` : "Collapse"}
         </button>
       )}
     </StepView>
@@ -38,7 +40,7 @@ function EditableStepNode({ id, data, selected }: NodeProps<StepNodeType>) {
 
 const NoteView = ({ data: { note }, selected }: NodeProps<NoteNodeType>) => (
   <>
-    <div className={selected ? "sticky selected" : "sticky"}>{note.text || <em>An empty note</em>}</div>
+    <div className={selected ? "sticky selected" : "sticky"}>{note.text || <em>Empty note</em>}</div>
     {selected && (
       <NodeResizeControl
         minWidth={NOTE_SIZE_LIMITS.min}

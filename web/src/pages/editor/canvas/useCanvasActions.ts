@@ -25,7 +25,7 @@ import { hasSameSteps, renameSteps, withRenamedLabel, withRenamedSteps } from ".
 
 export type CanvasActions = ReturnType<typeof useCanvasActions>
 
-const TOO_MANY_NOTES = `A drawing has ${NOTES_MAX} notes at most: remove one, or write into one that is there.`
+const TOO_MANY_NOTES = `A workflow can have at most ${NOTES_MAX} notes. Delete a note or edit an existing one.`
 
 export function useCanvasActions({ graph, definition, level, types, change }: EditorState) {
   const { screenToFlowPosition } = useReactFlow()
@@ -96,7 +96,7 @@ export function useCanvasActions({ graph, definition, level, types, change }: Ed
       }
     } catch (error) {
       const { message, advice } = error as Problem
-      showToast(`${id} keeps its id: ${message} ${advice ?? ""}`, { bad: true })
+      showToast(`Could not rename ${id}: ${message} ${advice ?? ""}`, { bad: true })
       return false
     }
   }
@@ -119,26 +119,26 @@ export function useCanvasActions({ graph, definition, level, types, change }: Ed
     if (isFirst) showAll()
     else if (fragment.nodes!.length && (fragment.language ?? 1) !== level)
       showToast(
-        `They are written in language ${fragment.language ?? 1}, and this workflow in ${level}: see what is marked.`,
+        `The pasted steps use language version ${fragment.language ?? 1}, but this workflow uses version ${level}. Check them for validation errors.`,
       )
   }
   const paste = async (text: string) => {
     if (!looksLikeWorkflow(text)) {
-      showToast("There are no steps on the clipboard. Copy some here, or the text of a workflow.")
+      showToast("The clipboard contains no steps. Copy steps or a workflow definition first.")
       return
     }
     try {
       const { definition, warnings } = await parseWorkflowText(text, "the pasted text")
       await insert(definition, warnings)
     } catch (error) {
-      showToast(`Nothing was pasted: ${(error as Error).message}`, { bad: true })
+      showToast(`Could not paste: ${(error as Error).message}`, { bad: true })
     }
   }
   const duplicate = () => {
     const fragment = extractFragment(graph)
     if (!fragment.nodes!.length && !fragment._notes) return
     insert(fragment, []).catch((error: Error) =>
-      showToast(`Nothing was duplicated: ${error.message}`, { bad: true }),
+      showToast(`Could not duplicate: ${error.message}`, { bad: true }),
     )
   }
   const tidy = () => {
@@ -163,7 +163,7 @@ export function useCanvasActions({ graph, definition, level, types, change }: Ed
       change("", () => openedGraph, opened.warnings)
       showAll()
     } catch (error) {
-      showToast(`${chosenFile.name} was not opened: ${(error as Error).message}`, { bad: true })
+      showToast(`Could not open ${chosenFile.name}: ${(error as Error).message}`, { bad: true })
     }
   }
   useEffect(() => {

@@ -65,7 +65,7 @@ export function useClipboard({ taken, remove, paste }: ClipboardHandlers) {
       try {
         paste(await navigator.clipboard.readText())
       } catch {
-        showToast("The browser keeps the clipboard from buttons here: press Ctrl V on the canvas.")
+        showToast("The browser blocked access to the clipboard. Press Ctrl V on the canvas to paste.")
       }
     },
   }

@@ -29,7 +29,8 @@ export function ChangeSummary({
         return (
           names.length > 0 && (
             <div key={mark}>
-              {mark}: <span className="mono">{names.slice(0, NAMED_MAX).join(", ")}</span>
+              {mark === "added" ? "Added" : "Removed"}:{" "}
+              <span className="mono">{names.slice(0, NAMED_MAX).join(", ")}</span>
               <More left={names.length - NAMED_MAX} of="name" />
             </div>
           )

@@ -18,9 +18,9 @@ import "./drafts.css"
 const OTHERS_GAP_MS = 3000
 
 const EXTERNAL_CHANGE_MESSAGES: Record<ExternalDraftChange, string> = {
-  split: "This draft was also changed in another tab or at another machine. Both are kept, as two drafts.",
+  split: "This draft was also edited in another tab or on another device, so it was split into two drafts.",
   ended:
-    "This draft was saved or discarded in another tab or at another machine. A change here begins a new one.",
+    "This draft was saved or discarded in another tab or on another device. Editing here starts a new draft.",
 }
 
 interface StorageStatus {
@@ -37,30 +37,30 @@ function describeStorage({ id, draftServices: { localStore, sync } }: DraftSessi
     localStore.isSent(id),
     sync.failure(id),
   ]
-  const localWarning = "This browser does not keep the draft: its storage is full, or forbidden."
-  const clusterWarning = uploadError && `The cluster does not have the draft: ${uploadError}`
+  const localWarning = "This browser cannot store the draft because its storage is full or disabled."
+  const clusterWarning = uploadError && `The draft is not synced to the cluster: ${uploadError}`
   if (isUploaded)
     return {
       icon: Cloud,
-      brief: "kept at the cluster",
-      sentence: `The draft is kept at the cluster${isLocal ? " and in this browser" : ""}: you find it on every machine.`,
-      failure: isLocal ? undefined : `${localWarning} The cluster gets each change after some seconds.`,
+      brief: "Draft synced",
+      sentence: `The draft is stored in the cluster${isLocal ? " and in this browser" : ""}, so you can open it on any device.`,
+      failure: isLocal ? undefined : `${localWarning} Changes sync to the cluster after a few seconds.`,
     }
   if (isLocal)
     return {
       icon: HardDrive,
-      brief: "kept in this browser",
-      sentence: `The draft is kept in this browser${sync.isOn && !uploadError ? ", and at the cluster in a moment" : ""}.`,
+      brief: "Draft in this browser",
+      sentence: `The draft is stored in this browser${sync.isOn && !uploadError ? " and will sync to the cluster shortly" : ""}.`,
       failure: clusterWarning,
     }
   return {
     icon: TriangleAlert,
-    brief: "in this tab alone",
-    sentence: "The last changes are in this tab alone.",
+    brief: "Draft in this tab only",
+    sentence: "Your latest changes exist only in this tab.",
     failure:
       sync.isOn && !uploadError
-        ? `${localWarning} The cluster gets each change after some seconds.`
-        : `${localWarning} ${clusterWarning ?? ""} Download it before you close this tab.`,
+        ? `${localWarning} Changes sync to the cluster after a few seconds.`
+        : `${localWarning} ${clusterWarning ?? ""} Download the workflow before you close this tab.`,
   }
 }
 
@@ -91,12 +91,12 @@ export const DraftStatus = memo(function DraftNote({ draftSession }: { draftSess
     <>
       {where && (
         <span className="draft-note">
-          <em>not saved</em>
+          <em>Unsaved changes</em>
           <button className="link where" title={where.sentence} onClick={() => setDialog("drafts")}>
             <where.icon size={13} aria-hidden="true" /> {where.brief}
           </button>
           <button className="link" onClick={() => setDialog("discard")}>
-            discard
+            Discard
           </button>
         </span>
       )}
@@ -119,15 +119,15 @@ export const DraftStatus = memo(function DraftNote({ draftSession }: { draftSess
         <Dialog title={id ? `Your drafts of ${id}` : "Your drafts of new workflows"} onClose={close}>
           {where && (
             <p>
-              {where.sentence} {where.failure} It stays until you save or discard it, or for 30 days after its
-              last change.
+              {where.sentence} {where.failure} A draft is deleted when you save or discard it, or 30 days
+              after its last change.
             </p>
           )}
           {mine.length > 0 && <DraftList draftServices={draftServices} drafts={mine} />}
           {isDraft && (
             <footer>
               <a className="button" href={href(id ? ["editor", id] : ["editor"], { draft: NEW_DRAFT })}>
-                Keep it, and begin another
+                Start another draft
               </a>
             </footer>
           )}

@@ -146,33 +146,37 @@ export function MergeReview({ of, newest }: { of: ReturnType<typeof useMerge>; n
     <>
       <p className="note wait" role="status">
         {isRedrawn ? (
-          `${theirs} was redrawn since you began.`
+          `The layout of version ${newest.version} changed while you were editing.`
         ) : (
           <>
             {sides?.isRecreated
-              ? `${newest.id} was deleted and made again since you began: its version ${newest.version}`
-              : `${theirs} is newer than the one that you have changed: it`}{" "}
+              ? `${newest.id} was deleted and recreated while you were editing. Its version ${newest.version}`
+              : `${theirs} is newer than the version that you edited. It`}{" "}
             was saved at {formatTime(newest.created_at)}
             {newest.description && ` (“${brief(newest.description, 200)}”)`}.
           </>
         )}{" "}
         {merge &&
           (merge.conflicts.length
-            ? `Both are merged, but for ${pluralize(merge.conflicts.length, "place")} where you choose.`
-            : !sides?.isRecreated && "Your changes and theirs do not touch: both are saved.")}
+            ? `Resolve ${pluralize(merge.conflicts.length, "conflict")} to merge the changes.`
+            : !sides?.isRecreated && "The changes can be merged without conflicts.")}
         {sides?.isRecreated &&
-          " The merge has all steps of both, and those that differ twice: look at it first."}
+          " The merge contains the steps of both workflows, with two copies of each step that differs. Review it before you save."}
       </p>
       <ProblemNote problem={problem} />
       {sides && (
         <>
           <div className="draft-sides">
-            <ChangeSummary title={`${theirs} has`} before={sides.base} after={sides.newest.workflow!} />
-            <ChangeSummary title="Your draft has" before={sides.base} after={sides.mine} />
+            <ChangeSummary
+              title={`Changes in version ${newest.version}`}
+              before={sides.base}
+              after={sides.newest.workflow!}
+            />
+            <ChangeSummary title="Your changes" before={sides.base} after={sides.mine} />
           </div>
           {Object.entries(sides.names).map(([id, free]) => (
             <p key={id}>
-              Both have a new step <code>{id}</code>: yours is called <code>{free}</code>.
+              Both versions add a step <code>{id}</code>. Yours will be renamed to <code>{free}</code>.
             </p>
           ))}
         </>
@@ -182,7 +186,7 @@ export function MergeReview({ of, newest }: { of: ReturnType<typeof useMerge>; n
         .map((conflict) => (
           <fieldset key={conflict.key} className="draft-clash">
             <legend>
-              {conflict.step || "workflow"} <span className="mono">{conflict.field}</span>
+              {conflict.step || "Workflow"} <span className="mono">{conflict.field}</span>
             </legend>
             {(["theirs", "mine"] as const).map((side) => (
               <label key={side}>
@@ -192,7 +196,7 @@ export function MergeReview({ of, newest }: { of: ReturnType<typeof useMerge>; n
                   checked={chosen[conflict.key] === side}
                   onChange={() => choose(conflict.key, side)}
                 />
-                <span>{side === "mine" ? "Yours" : theirs}:</span>{" "}
+                <span>{side === "mine" ? "Your draft" : theirs}:</span>{" "}
                 <ConflictOption conflict={conflict} side={side} />
               </label>
             ))}
@@ -203,9 +207,9 @@ export function MergeReview({ of, newest }: { of: ReturnType<typeof useMerge>; n
 }
 
 function ConflictOption({ conflict, side }: { conflict: MergeConflict; side: MergeSide }) {
-  if (!conflict.field) return conflict[side] ? "keep the step" : "remove the step"
+  if (!conflict.field) return conflict[side] ? "Keep the step" : "Delete the step"
   return conflict[side] === undefined ? (
-    "remove it"
+    "Delete the value"
   ) : (
     <code>{brief(conflict[side] as Json, 2000) || '""'}</code>
   )

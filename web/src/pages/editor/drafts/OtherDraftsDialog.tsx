@@ -27,19 +27,15 @@ export function OtherDraftsDialog({
   const draft = drafts.find((one) => one.id === chosen) ?? drafts[0]
   const now = useNow(10_000)
   return (
-    <Dialog title={`Drafts of ${id} by others`} onClose={onClose} wide>
-      <p>Whoever saves second gets both merged, and chooses where they touch.</p>
+    <Dialog title={`Other users' drafts of ${id}`} onClose={onClose} wide>
+      <p>If someone saves before you, you can merge their changes with yours and resolve any conflicts.</p>
       {draft ? (
         <>
           <div className="field">
-            <select
-              aria-label="Whose draft"
-              value={draft.id}
-              onChange={({ target }) => setChosen(target.value)}
-            >
+            <select aria-label="Draft" value={draft.id} onChange={({ target }) => setChosen(target.value)}>
               {drafts.map((one) => (
                 <option key={one.id} value={one.id}>
-                  {nameOf(one.by)}: from version {one.version}, changed {ago(one.changed_at, now)}
+                  {nameOf(one.by)}: based on version {one.version}, changed {ago(one.changed_at, now)}
                 </option>
               ))}
             </select>
@@ -47,7 +43,7 @@ export function OtherDraftsDialog({
           <DraftPreview key={`${draft.id} ${draft.revision}`} id={id} draft={draft} />
         </>
       ) : (
-        <p>It was saved or discarded meanwhile.</p>
+        <p>This draft has been saved or discarded.</p>
       )}
     </Dialog>
   )
@@ -67,7 +63,7 @@ function DraftPreview({ id, draft }: { id: string; draft: RemoteDraftSummary }) 
     }
   }, [fullDraft.data, base.data, base.error])
   if (!shown) return <ProblemNote problem={fullDraft.error} />
-  if (typeof shown === "string") return <p>It cannot be drawn: {shown}.</p>
+  if (typeof shown === "string") return <p>This draft cannot be displayed: {shown}.</p>
   return (
     <>
       <div className="canvas draft-picture">
@@ -80,11 +76,7 @@ function DraftPreview({ id, draft }: { id: string; draft: RemoteDraftSummary }) 
           />
         </ReactFlowProvider>
       </div>
-      <ChangeSummary
-        title={`What ${nameOf(draft.by)} has changed`}
-        before={shown.before}
-        after={shown.after}
-      />
+      <ChangeSummary title={`Changes by ${nameOf(draft.by)}`} before={shown.before} after={shown.after} />
     </>
   )
 }

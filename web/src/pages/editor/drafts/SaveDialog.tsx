@@ -20,9 +20,9 @@ import type { DraftHistory } from "./useDraftHistory"
 const WORKFLOWS = listOf<Workflow>("workflows")
 
 const RELEASE_MODES = {
-  live: "At once",
-  steps: "Step by step: I set up its release next",
-  hold: "Not yet: hold it",
+  live: "Immediately",
+  steps: "Gradually, with a canary release",
+  hold: "Later (stage this version)",
 }
 type ReleaseMode = keyof typeof RELEASE_MODES
 
@@ -102,7 +102,7 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
     if (!toSave) return ""
     if (button === "look") {
       draft.rebase(newer!, toSave)
-      return `Merged with version ${parentVersion}, and not saved yet`
+      return `Merged version ${parentVersion} into your draft. The draft is not saved yet.`
     }
     draft.settle() // a later merge recognizes the saved version by this undo step
     const own = isSameWorkflow && !isDeleted ? base : undefined
@@ -131,77 +131,78 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
     }
   }
   return (
-    <Dialog title="Save a new version" onClose={onClose} wide={!!newer}>
+    <Dialog title="Save workflow" onClose={onClose} wide={!!newer}>
       <Form work={save} onDone={onClose}>
         <div className="field">
-          <label htmlFor="workflow-id">Id</label>
+          <label htmlFor="workflow-id">Workflow ID</label>
           <input
             id="workflow-id"
             required
             pattern="[A-Za-z0-9._~:\-]+"
-            title="Letters, digits and . _ - : ~"
+            title="Use letters, digits and . _ - : ~"
             value={id}
             onChange={(event) => setId(event.target.value)}
           />
           {isIdTaken && !id ? (
             <small className="wait">
-              {suggestedId} is the id of a registered workflow, and this drawing was not begun from that. Give
-              it another one; type {suggestedId} only to replace that workflow.
+              A workflow with the ID {suggestedId} already exists, and this draft is not based on it. Enter a
+              different ID, or enter {suggestedId} to replace that workflow.
             </small>
           ) : !current ? (
-            <small>Letters, digits and . _ - : ~</small>
+            <small>Use letters, digits and . _ - : ~</small>
           ) : (
             <small className={isSameWorkflow ? "" : "wait"}>
-              {!isSameWorkflow && "There is such a workflow, and yours takes its place. "}
+              {!isSameWorkflow && "A workflow with this ID already exists. Saving replaces it. "}
               {same
-                ? `It does the same as version ${same.version}, which keeps its number and gets this drawing.`
-                : `It becomes version ${(current.newest_version ?? parentVersion) + 1} of ${id}; executions under way keep theirs.`}
+                ? `The behavior is the same as in version ${same.version}, so saving only updates that version's layout.`
+                : `Saving creates version ${(current.newest_version ?? parentVersion) + 1} of ${id}. Running executions are not affected.`}
             </small>
           )}
         </div>
         {!remote && !isDeleted && <ProblemNote problem={error} />}
         {before?.turned_back && (
-          <p className="note wait">
-            Version {parentVersion} was turned back, and this drawing goes on from it.
-          </p>
+          <p className="note wait">This draft is based on version {parentVersion}, which was rolled back.</p>
         )}
         {plan?.staged && (
           <CheckField
-            label={`Merge it with version ${plan.staged.version}`}
+            label={`Merge with version ${plan.staged.version}`}
             value={plan.mergesStaged}
             onChange={setMergesStaged}
             hint={
               <>
-                That one is newer, and{" "}
+                That version is newer and{" "}
                 {plan.staged.version === releasing ? "is being released" : "is not live"}
                 {plan.staged.description && ` (“${brief(plan.staged.description, 200)}”)`}.{" "}
-                {!plan.mergesStaged && "Yours is saved without what it has changed."}
+                {!plan.mergesStaged && "Your version will not include its changes."}
               </>
             }
           />
         )}
         {newer && <MergeReview of={merging} newest={newer} />}
-        {!same && <TextArea label="What has changed" text={description} onText={setDescription} rows={2} />}
+        {!same && (
+          <TextArea label="Description of changes" text={description} onText={setDescription} rows={2} />
+        )}
         {!!pins && Object.keys(pins).length > 0 && (
           <CheckField
-            label={`Save the pinned values with it (${bytes(JSON.stringify(pins).length)})`}
+            label={`Include pinned sample data (${bytes(JSON.stringify(pins).length)})`}
             value={includesPins}
             onChange={setIncludesPins}
             hint={
               includesPins
-                ? "Whoever may read the workflow sees them, and they are not sealed: leave out what is real data."
-                : "They are left out, and end with the draft."
+                ? "Sample data is not encrypted, and anyone who can read the workflow can see it. Do not include real data."
+                : "The sample data will be deleted with the draft."
             }
           />
         )}
         {!!releasing && !same && (
           <p className="note wait" role="status">
-            Version {releasing} is being released, so this one is held: release it when that has ended.
+            Version {releasing} is being released, so this version will be staged. You can release it after
+            that release ends.
           </p>
         )}
         {modes.length > 1 && (
           <fieldset className="draft-clash">
-            <legend>When it goes live</legend>
+            <legend>Go live</legend>
             {modes.map((one) => (
               <label key={one}>
                 <input type="radio" name="way" checked={one === mode} onChange={() => setMode(one)} />
@@ -218,19 +219,19 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
         <footer className="draft-saving">
           {/* This button comes first, so that Enter in a field triggers it. */}
           <button className="primary" disabled={!isKnown || (!!newer && !merging.done)}>
-            {newer ? "Save both" : "Save"}
+            {newer ? "Merge and save" : "Save"}
           </button>
           {newer && (
             <>
               <button value="look" formNoValidate disabled={!merging.done}>
-                Merge, and look at it first
+                Merge and review
               </button>
               <button
                 value="mine"
                 className="quiet"
-                title={`Without what version ${parentVersion} has changed`}
+                title={`Save without the changes in version ${parentVersion}`}
               >
-                Save mine alone
+                Save without merging
               </button>
             </>
           )}

@@ -87,8 +87,8 @@ async function loadDraft(services: DraftServices, criteria: DraftCriteria): Prom
   try {
     if (copy) normalizeDefinition(JSON.parse(copy.workflow)) // API clients can store invalid drafts
   } catch (error) {
-    const message = `The draft ${head!.id} cannot be drawn: ${(error as Error).message}.`
-    throw new Problem(422, "draft_invalid", message, "The page Workflows lists it, and can discard it.")
+    const message = `The draft ${head!.id} cannot be opened: ${(error as Error).message}.`
+    throw new Problem(422, "draft_invalid", message, "You can discard it on the Workflows page.")
   }
   return copy
 }

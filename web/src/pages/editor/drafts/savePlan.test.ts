@@ -42,8 +42,8 @@ test("a save reports which version is live afterwards", () => {
   const message = (version: number, live_version: number, turned_back = false) =>
     describeSave(makeVersion(version, { live_version, turned_back }), before, version !== live_version)
   expect(message(6, 6)).toBe("Saved as version 6")
-  expect(message(6, 3)).toBe("Saved as version 6, and held: version 3 stays live")
-  expect(message(3, 3)).toContain("stays version 3")
-  expect(message(1, 1)).toBe("This is the same as version 1, which is live now")
-  expect(message(4, 3, true)).toContain("turned back; version 3 stays live")
+  expect(message(6, 3)).toBe("Saved as version 6 (staged). Version 3 is still live.")
+  expect(message(3, 3)).toContain("still version 3")
+  expect(message(1, 1)).toBe("This is the same as version 1, which is now live")
+  expect(message(4, 3, true)).toContain("rolled back. Version 3 is still live.")
 })

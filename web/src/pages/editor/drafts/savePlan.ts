@@ -54,12 +54,12 @@ export function planSave(
 /** Return the message that reports a save. `before` is the version that was current until then. */
 export function describeSave(saved: Workflow, before: Workflow | undefined, isStaged: boolean): string {
   const { version, live_version: live } = saved
-  const stays = live ? `version ${live} stays live` : "no version is live yet"
+  const stays = live ? `Version ${live} is still live.` : "No version is live yet."
   if (!before || version > (before.newest_version ?? before.version))
-    return `Saved as version ${version}${isStaged ? `, and held: ${stays}` : ""}`
+    return `Saved as version ${version}${isStaged ? ` (staged). ${stays}` : ""}`
   if (version === live)
     return version === before.live_version
-      ? `Saved: it does the same as before, and stays version ${version}`
-      : `This is the same as version ${version}, which is live now`
-  return `This is the same as version ${version}${saved.turned_back ? ", which was turned back" : ""}; ${stays}`
+      ? `Saved. The behavior is unchanged, so this is still version ${version}.`
+      : `This is the same as version ${version}, which is now live`
+  return `This is the same as version ${version}${saved.turned_back ? ", which was rolled back" : ""}. ${stays}`
 }

@@ -50,7 +50,7 @@ export function useDraftHistory({ latest, beginning, copy, onDraft }: EditorOpti
   useEffect(() => {
     if (!latest?.workflow || !isSavedAs(draftSession, latest)) return
     draftSession.end()
-    showToast(`Your draft has become version ${latest.version}.`)
+    showToast(`Your draft was saved as version ${latest.version}.`)
   }, [draftSession, latest])
 
   const actions = useMemo(

@@ -60,7 +60,7 @@ export function ImportReport({ steps: { lastImport, showAll } }: { steps: Canvas
   })).filter(({ constructs }) => constructs.length)
   const rows = groups.flatMap(({ constructs, ...group }) => constructs.map((one) => ({ ...one, ...group })))
   return (
-    <section className="import-report" aria-label="Report of the import">
+    <section className="import-report" aria-label="Import report">
       <header>
         <h2 title={found.name}>Imported from {ENGINE_NAMES[found.engine] ?? found.engine}</h2>
         <div className="line" role="status">
@@ -74,26 +74,26 @@ export function ImportReport({ steps: { lastImport, showAll } }: { steps: Canvas
         <div className="actions">
           <button
             className="icon quiet"
-            aria-label={isOpen ? "Fold the report" : "Show the report"}
+            aria-label={isOpen ? "Collapse report" : "Expand report"}
             onClick={() => setOpen(!isOpen)}
           >
             {isOpen ? <ChevronDown size={16} /> : <ChevronUp size={16} />}
           </button>
-          <button className="icon quiet" aria-label="Close the report" onClick={() => setImport(undefined)}>
+          <button className="icon quiet" aria-label="Close report" onClick={() => setImport(undefined)}>
             <X size={15} />
           </button>
         </div>
       </header>
       {isOpen && (
-        <div className="pane" tabIndex={0} role="group" aria-label="Constructs">
+        <div className="pane" tabIndex={0} role="group" aria-label="Imported items">
           {(ids.length + files.length > 1 || !openId) && (
             <div className="line">
               <select
-                aria-label="Workflow of the import"
+                aria-label="Imported workflow"
                 value={openId ?? ""}
                 onChange={({ target }) => showWorkflow(target.value)}
               >
-                {!openId && <option value="">choose…</option>}
+                {!openId && <option value="">Select a workflow…</option>}
                 {ids.map((id) => (
                   <option key={id}>{id}</option>
                 ))}
@@ -102,8 +102,8 @@ export function ImportReport({ steps: { lastImport, showAll } }: { steps: Canvas
                 <Download size={13} aria-hidden="true" /> Download all
               </button>
               <small>
-                {ids.length > 1 && `${ids.length} workflows, each saved by itself. `}
-                {files.length > 0 && `Further files: ${files.join(", ")}`}
+                {ids.length > 1 && `${ids.length} workflows. Save each one separately. `}
+                {files.length > 0 && `Other files: ${files.join(", ")}`}
               </small>
             </div>
           )}
@@ -111,10 +111,10 @@ export function ImportReport({ steps: { lastImport, showAll } }: { steps: Canvas
             <tbody>
               {found.to_make.slice(0, ROWS_MAX).map(({ kind, name, about, type }) => (
                 <tr key={`${kind} ${name}`}>
-                  <td className="wait">to be made</td>
+                  <td className="wait">needs setup</td>
                   <th scope="row">
                     {PAGE_BY_KIND[kind] ? <a href={href([PAGE_BY_KIND[kind]])}>{name}</a> : name}{" "}
-                    <small>{[kind, type].filter(Boolean).join(" to ")}</small>
+                    <small>{[kind, type].filter(Boolean).join(": ")}</small>
                   </th>
                   <td>{renderInlineCode(about)}</td>
                 </tr>
@@ -145,7 +145,7 @@ export function ImportReport({ steps: { lastImport, showAll } }: { steps: Canvas
               ))}
             </tbody>
           </table>
-          <More left={rows.length - ROWS_MAX} of="construct" />
+          <More left={rows.length - ROWS_MAX} of="item" />
         </div>
       )}
     </section>

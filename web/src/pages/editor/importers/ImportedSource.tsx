@@ -6,7 +6,7 @@ import { JsonView } from "../../../components/JsonView"
 
 export const ImportedSource = ({ node: { _source, type } }: { node: WorkflowNode }) =>
   _source !== undefined && (
-    <Collapsible title="The original" open={type === "fail"}>
-      <JsonView value={_source as Json} name="The original" open={3} />
+    <Collapsible title="Original source" open={type === "fail"}>
+      <JsonView value={_source as Json} name="Original source" open={3} />
     </Collapsible>
   )
