@@ -4,7 +4,7 @@ import { Pencil, Plus, Trash2 } from "lucide-react"
 import { useEffect, useState } from "react"
 import type { Page } from "../.."
 import { apiPath, type Problem, send } from "../../../api"
-import { count } from "../../../format"
+import { count, pluralize } from "../../../format"
 import { useNow, useQuery } from "../../../live"
 import { Dialog, Empty, Fact, Collapsible, ProblemNote } from "../../../components/basics"
 import { Form } from "../../../components/Form"
@@ -101,7 +101,7 @@ function Calendars({ id, shown, error, reload }: CalendarsProps) {
       <header className="top">
         <div>
           <a className="crumb" href={href(["triggers"])}>
-            Schedules
+            Triggers
           </a>
           {id && (
             <a className="crumb" href={href(["calendars"])}>
@@ -112,15 +112,17 @@ function Calendars({ id, shown, error, reload }: CalendarsProps) {
         </div>
         <IfPermitted may="workflows:write">
           <button className="primary" onClick={() => setEdited("new")}>
-            <Plus size={14} aria-hidden="true" /> New
+            <Plus size={14} aria-hidden="true" /> Create calendar
           </button>
         </IfPermitted>
       </header>
       <ProblemNote problem={error} />
       {shown && !shown.length && (
-        <Empty title={id ? `There is no calendar ${id}` : "There is no calendar yet"}>
-          A calendar says on which days schedules do not start anything.{" "}
-          <code>thaiyyal-node schedules calendars set</code> knows the holidays of most countries.
+        <Empty title={id ? `Calendar ${id} not found` : "No calendars yet"}>
+          <p>A calendar lists the days on which schedules do not run, such as weekends and holidays.</p>
+          <IfPermitted may="workflows:write">
+            <button onClick={() => setEdited("new")}>Create calendar</button>
+          </IfPermitted>
         </Empty>
       )}
       <div className="cards">
@@ -148,7 +150,7 @@ function Calendars({ id, shown, error, reload }: CalendarsProps) {
           <Form
             work={async () => {
               await send("DELETE", apiPath("calendars", deleting))
-              return "Deleted"
+              return "Calendar deleted"
             }}
             onDone={() => {
               setDeleting(undefined)
@@ -156,9 +158,9 @@ function Calendars({ id, shown, error, reload }: CalendarsProps) {
               go(["calendars"])
             }}
           >
-            <p>Only one that no schedule goes by can be deleted.</p>
+            <p>You can delete a calendar only if no schedule uses it.</p>
             <footer>
-              <button className="danger">Delete it</button>
+              <button className="danger">Delete</button>
             </footer>
           </Form>
         </Dialog>
@@ -199,15 +201,17 @@ function CalendarCard({ calendar, isOne, onEdit, onDelete }: CardProps) {
         </IfPermitted>
       </header>
       <dl className="facts">
-        <Fact name="Open">{open.length === 7 ? "each day" : open.map(weekdayLabel).join(", ")}</Fact>
-        <Fact name="Closed days known until">
+        <Fact name="Open">{open.length === 7 ? "Every day" : open.map(weekdayLabel).join(", ")}</Fact>
+        <Fact name="Valid until">
           <span className={isEnding ? "wait" : ""}>{until ? dayWithYear(until) : "–"}</span>
         </Fact>
       </dl>
-      {isEnding && <p className="wait">It ends soon: after that, schedules start on holidays as well.</p>}
+      {isEnding && (
+        <p className="wait">This calendar expires soon. After that date, schedules also run on holidays.</p>
+      )}
       {upcoming.length > 0 && (
         <>
-          <h3>Closed next</h3>
+          <h3>Upcoming closed days</h3>
           <ul>
             {upcoming.slice(0, isOne ? Infinity : CLOSURES_SHOWN).map((one, place) => (
               <ClosureItem key={place} closed={one} />
@@ -219,7 +223,7 @@ function CalendarCard({ calendar, isOne, onEdit, onDelete }: CardProps) {
         </>
       )}
       {isOne && closed.length > upcoming.length && (
-        <Collapsible title={`${closed.length - upcoming.length} before`}>
+        <Collapsible title={pluralize(closed.length - upcoming.length, "past closure")}>
           <ul>
             {closed
               .filter((one) => !upcoming.includes(one))
@@ -232,7 +236,7 @@ function CalendarCard({ calendar, isOne, onEdit, onDelete }: CardProps) {
       <footer className="line">
         {schedules.length ? (
           <>
-            <span className="hint">For</span>
+            <span className="hint">Used by</span>
             {schedules.map((one) => (
               <a key={one} href={href(["triggers", one])}>
                 {one}
@@ -240,7 +244,7 @@ function CalendarCard({ calendar, isOne, onEdit, onDelete }: CardProps) {
             ))}
           </>
         ) : (
-          <span className="hint">No schedule goes by it.</span>
+          <span className="hint">Not used by any schedule.</span>
         )}
       </footer>
     </article>
@@ -264,10 +268,10 @@ function EditDialog({ known, onClose }: { known: Calendar | undefined; onClose: 
       if (place) problem.message = `Line ${Number(place) + 1}: ${problem.message.replace(/^\S+: /, "")}`
       throw problem
     })
-    return "Saved"
+    return "Calendar saved"
   }
   return (
-    <Dialog title={known ? `Calendar ${known.name}` : "New calendar"} onClose={onClose}>
+    <Dialog title={known ? `Edit calendar ${known.name}` : "Create calendar"} onClose={onClose}>
       <Form work={save} onDone={onClose}>
         {!known && (
           <div className="field">
@@ -276,7 +280,7 @@ function EditDialog({ known, onClose }: { known: Calendar | undefined; onClose: 
               id="calendar"
               required
               pattern={NAME_PATTERN}
-              title="Letters, digits and . _ ~ -"
+              title="Use letters, digits and . _ ~ -"
               value={name}
               onChange={({ target }) => setName(target.value)}
             />
@@ -284,8 +288,10 @@ function EditDialog({ known, onClose }: { known: Calendar | undefined; onClose: 
         )}
         {isNewer && (
           <p className="note wait" role="status">
-            {known ? "Somebody has changed it meanwhile" : "There is a calendar of this name"}: saving
-            replaces it.
+            {known
+              ? "Someone changed this calendar while you were editing it"
+              : "A calendar with this name already exists"}
+            . Saving replaces it.
           </p>
         )}
         <div className="field" role="group" aria-label="Open on">
@@ -306,19 +312,19 @@ function EditDialog({ known, onClose }: { known: Calendar | undefined; onClose: 
           </div>
         </div>
         <TextArea
-          label="Closed"
+          label="Closed days"
           text={text}
           onText={setText}
           rows={6}
           isCode
-          hint="A day and why in each line, or from when to when: 2027-12-20T18:00 to 2027-12-27T06:00 freeze"
+          hint="One date or period per line, with an optional reason. For example: 2027-12-24 Christmas Eve, or 2027-12-20T18:00 to 2027-12-27T06:00 Release freeze"
         />
         <div className="field">
-          <label htmlFor="until">These are known until</label>
+          <label htmlFor="until">Valid until</label>
           <input id="until" type="date" value={until} onChange={({ target }) => setUntil(target.value)} />
         </div>
         <footer>
-          <button className="primary">Save</button>
+          <button className="primary">{known ? "Save" : "Create"}</button>
         </footer>
       </Form>
     </Dialog>

@@ -50,23 +50,23 @@ export function DryRun({ name, definition, onRefused }: DryRunProps) {
   const { items, from, problem } = found ?? {}
   return (
     <div className="dry-run">
-      <p className="hint">What the next ten would start. Nothing is started, and they stay where they are.</p>
+      <p className="hint">Previews the next ten messages. No execution starts, and no message is consumed.</p>
       <div className="line">
         <button ref={button} type="button" onClick={() => void run()}>
-          {definition ? "Dry run" : "Look again"}
+          {definition ? "Dry run" : "Refresh"}
         </button>
         <em role="status">
           {isBusy
             ? "Reading…"
             : found && found.of !== of
-              ? "The form has changed since."
+              ? "The form has changed since this dry run."
               : items?.length === 0
-                ? "No message waits."
-                : from && "The earliest ones."}
+                ? "No messages are waiting."
+                : from && "Showing the earliest messages."}
         </em>
         {!isBusy && items?.length === 0 && !from && (
           <button type="button" className="link" onClick={() => void run("earliest")}>
-            Try the earliest
+            Show earliest messages
           </button>
         )}
       </div>
@@ -80,7 +80,7 @@ export function DryRun({ name, definition, onRefused }: DryRunProps) {
               <>
                 <span className={`status is-${refused ? "failed" : "completed"}`}>
                   <i aria-hidden="true" />
-                  {refused ? "refused" : "would start"}
+                  {refused ? "rejected" : "would start"}
                 </span>
                 <small className="folded">{refused || withheld || brief(event, 200)}</small>
               </>
@@ -88,7 +88,7 @@ export function DryRun({ name, definition, onRefused }: DryRunProps) {
           >
             {refused && <p className="bad">{renderInlineCode(refused)}</p>}
             <h3>
-              Message {position && `at ${brief(position)}`} {partition && `of partition ${partition}`}
+              Message {position && `at ${brief(position)}`} {partition && `in partition ${partition}`}
             </h3>
             {withheld ? (
               <p>{renderInlineCode(withheld)}</p>

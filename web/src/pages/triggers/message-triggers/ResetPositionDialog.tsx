@@ -8,14 +8,17 @@ import { SelectField, TextField } from "../../../components/fields/SimpleFields"
 import type { Trigger } from "./types"
 
 const SEEK_WARNING =
-  "Messages from there on start a run, also those that had one. Those before it are passed over."
+  "Every later message starts a run, even if it already had one. Earlier messages are skipped."
 
 /** The label of each start position, and a warning about its effect. */
 const START_OPTIONS: Record<string, [string, string]> = {
-  latest: ["the next message that comes", "What waits now is passed over, and starts nothing."],
-  earliest: ["the earliest message", "All that are still there start a run, also those that had one."],
-  at: ["a time, or another place", SEEK_WARNING],
-  position: ["behind a position", SEEK_WARNING],
+  latest: ["Latest (new messages only)", "Messages that are waiting now are skipped."],
+  earliest: [
+    "Earliest message",
+    "Every message that is still available starts a run, even if it already had one.",
+  ],
+  at: ["A time or other start value", SEEK_WARNING],
+  position: ["After a position", SEEK_WARNING],
 }
 
 export function ResetPositionDialog({
@@ -36,30 +39,30 @@ export function ResetPositionDialog({
     const where = isTyped ? { [place]: text } : { at: place }
     const only = partition || (place === "position" && partitions[0]?.name) || undefined
     await post(apiPath("schedules", name, "begin"), { ...where, partition: only })
-    return "It goes on from there"
+    return "Position reset"
   }
   return (
-    <Dialog title={`Let ${name} begin elsewhere`} onClose={onClose}>
+    <Dialog title={`Reset the position of ${name}`} onClose={onClose}>
       <Form work={resetPosition} onDone={onClose}>
         <SelectField
-          label="Begin at"
+          label="Start position"
           value={place}
           onText={setPlace}
           options={[
-            ["", "choose…"],
+            ["", "Select…"],
             ...Object.entries(START_OPTIONS).map(([one, [title]]): [string, string] => [one, title]),
           ]}
           required
         />
         {isTyped && (
           <TextField
-            label={place === "at" ? "Place" : "Position"}
+            label={place === "at" ? "Start value" : "Position"}
             value={text}
             onText={setText}
             hint={
               place === "at"
-                ? `The manual of ${trigger.type} says which it takes.`
-                : "As this page shows them."
+                ? `See the documentation of ${trigger.type} for the accepted values.`
+                : "Use the format that the Consumers table shows."
             }
             required
           />
@@ -70,7 +73,7 @@ export function ResetPositionDialog({
             value={partition}
             onText={setPartition}
             options={[
-              ["", place === "position" ? "choose…" : "all"],
+              ["", place === "position" ? "Select…" : "All partitions"],
               ...partitions.map((one): [string, string] => [one.name, one.name]),
             ]}
             required={place === "position"}
@@ -82,7 +85,7 @@ export function ResetPositionDialog({
           </p>
         )}
         <footer>
-          <button className="danger">Begin there</button>
+          <button className="danger">Reset position</button>
         </footer>
       </Form>
     </Dialog>

@@ -64,10 +64,10 @@ export function TriggerFields({ when, saved, onWhen, problemAt }: TriggerFieldsP
   return (
     <>
       <SelectField
-        label="Trigger"
+        label="Source type"
         value={type}
         onText={choose}
-        options={[["", "choose…"], ...types.map((one): [string, string] => [one, one])]}
+        options={[["", "Select…"], ...types.map((one): [string, string] => [one, one])]}
         hint={renderInlineCode(described?.does ?? "")}
         problem={problemAt(`when.${type}`) ?? problemAt("when")}
         required
@@ -75,19 +75,20 @@ export function TriggerFields({ when, saved, onWhen, problemAt }: TriggerFieldsP
       <ProblemNote problem={error ?? details.error} />
       {packages && !types.length && (
         <p className="hint">
-          Triggers for queues, tables and mail come with <a href={href(["integrations"])}>packages</a>; the
-          cluster has none yet.
+          No installed integration provides message triggers.{" "}
+          <a href={href(["integrations"])}>Install an integration</a> to read from a queue, a table or a
+          mailbox.
         </p>
       )}
       {isSame && selectedPackage && selectedPackage.pin !== saved.package && !when.version && (
         <p className="note wait">
-          It reads with {saved.package}, and with {selectedPackage.version} once it is saved, unless you
-          choose a version below.
+          This trigger uses {saved.package}. Saving switches it to {selectedPackage.version}, unless you
+          select a version below.
         </p>
       )}
       {connection?.["x-connection"] && (
         <ConnectionField
-          label={`connection${described!.schema.required?.includes("connection") ? " *" : ""}`}
+          label={`Connection${described!.schema.required?.includes("connection") ? " *" : ""}`}
           type={connection["x-connection"]}
           value={textOf(fields.connection)}
           onChange={(name) => setField("connection", name)}
@@ -106,60 +107,60 @@ export function TriggerFields({ when, saved, onWhen, problemAt }: TriggerFieldsP
       )}
       {described?.has_positions && (
         <TextField
-          label="Begin at"
+          label="Start position"
           {...text("begin")}
           options={["latest", "earliest"]}
           placeholder="latest"
           hint={
             isSame
-              ? "Only where it has no position yet: its page has Begin elsewhere."
+              ? "Applies only if no position is stored yet. To rewind, use Reset position on the trigger's page."
               : renderInlineCode(
-                  "`latest`: what comes from now on. `earliest`: all that is there. Some take a time.",
+                  "`latest` reads only new messages, and `earliest` reads all available ones. Some sources also accept a time.",
                 )
           }
         />
       )}
       {type && (
         <CollapsibleFields
-          title="Batches, nodes, version"
+          title="Batching, nodes and version"
           hasValues={ADVANCED_FIELDS.some((name) => name in when)}
           isWrong={ADVANCED_FIELDS.some((name) => problemAt(`when.${name}`))}
         >
           <div className="pair">
             <TextField
-              label="Messages in one run"
+              label="Batch size"
               {...number("batch")}
-              hint="with a number they come as an array"
+              hint="If set, the messages arrive as an array."
             />
-            <TextField label="Wait for them" {...text("batch_within")} placeholder="1s" />
-            <TextField label="Read ahead" {...number("prefetch")} placeholder="256" />
-            <TextField label="Read by nodes of the queue" {...text("queue")} placeholder="default" />
+            <TextField label="Maximum batch wait" {...text("batch_within")} placeholder="1s" />
+            <TextField label="Prefetch" {...number("prefetch")} placeholder="256" />
+            <TextField label="Node queue" {...text("queue")} placeholder="default" />
           </div>
           {(described?.has_positions === false || "equal_messages" in when) && (
             <SelectField
-              label="Messages without ids can be equal"
+              label="Messages without IDs can be identical"
               {...text("equal_messages", (chosen) => chosen === "true")}
               options={[
-                ["", "no, until two equal ones are seen"],
-                ["true", "yes: after a break some may start twice"],
-                ["false", "no: after a break an equal one may be lost"],
+                ["", "Detect automatically"],
+                ["true", "Yes: after an interruption, some may start twice"],
+                ["false", "No: after an interruption, an identical one may be lost"],
               ]}
             />
           )}
           <JsonField
-            label="With the labels"
+            label="Node labels"
             value={when.node_labels}
             onChange={(labels) => set("node_labels", labels)}
             refused={problemAt("when.node_labels")}
-            hint='such as {"region": "eu"}'
+            hint='For example, {"region": "eu"}'
             rows={1}
             isStructure
           />
           <SelectField
-            label="Version of the package"
+            label="Package version"
             {...text("version")}
             options={[
-              ["", "the newest, when it is saved"],
+              ["", "Newest at the time of saving"],
               ...providers.map(({ version }): [string, string] => [version, version]),
             ]}
           />

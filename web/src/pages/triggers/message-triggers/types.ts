@@ -51,6 +51,15 @@ export const TRIGGER_STATUS_CLASSES = {
   paused: "paused",
 }
 
+export const TRIGGER_STATUS_LABELS: Record<ConsumerStatus["state"], string> = {
+  reading: "reading",
+  starting: "starting",
+  held_back: "waiting for capacity",
+  failing: "failing",
+  no_node: "no eligible node",
+  paused: "paused",
+}
+
 /** Return the trigger type, which is the only key in `when` that contains a dot. */
 export const triggerTypeOf = (when: When) => Object.keys(when).find((key) => key.includes("."))
 

@@ -45,14 +45,16 @@ export function BackfillDialog({ schedule: { name }, from, to, onClose }: Backfi
         work={async (button) => {
           if (button === "start") {
             await send(false)
-            return "The backfill has begun"
+            return "Backfill started"
           }
           setPlan({ of: JSON.stringify(request), found: await send(true) })
           return ""
         }}
         onDone={onClose}
       >
-        <p>Starts due times of the past, with a lower priority than all others.</p>
+        <p>
+          A backfill starts a run for each scheduled time in a past period. These runs have a low priority.
+        </p>
         <div className="pair">
           <div className="field">
             <label htmlFor="first">First day</label>
@@ -79,7 +81,7 @@ export function BackfillDialog({ schedule: { name }, from, to, onClose }: Backfi
           </div>
         </div>
         <div className="field">
-          <label htmlFor="most">Runs at once</label>
+          <label htmlFor="most">Concurrency limit</label>
           <input
             id="most"
             type="number"
@@ -93,7 +95,7 @@ export function BackfillDialog({ schedule: { name }, from, to, onClose }: Backfi
         <p>
           <label>
             <input type="checkbox" checked={isAgain} onChange={({ target }) => setAgain(target.checked)} />{" "}
-            Again: also those that have a completed run
+            Include times that already have a completed run
           </label>
         </p>
         {found && <Plan plan={found} />}
@@ -104,7 +106,7 @@ export function BackfillDialog({ schedule: { name }, from, to, onClose }: Backfi
             </button>
           ) : (
             <button className="primary" value="plan">
-              Show the plan
+              Preview runs
             </button>
           )}
         </footer>
@@ -116,9 +118,9 @@ export function BackfillDialog({ schedule: { name }, from, to, onClose }: Backfi
 function Plan({ plan: { planned, left_out, times = [] } }: { plan: Backfill }) {
   return (
     <div className="note" role="status">
-      <strong>{planned ? pluralize(planned, "run") : "Nothing is to be done"}</strong>
+      <strong>{planned ? pluralize(planned, "run") : "No runs to start"}</strong>
       {left_out > 0 &&
-        `; ${pluralize(left_out, "due time")} left out, as ${left_out === 1 ? "it is" : "they are"} closed or completed`}
+        `. Skipped: ${pluralize(left_out, "scheduled time")} on a closed day or with a completed run.`}
       {planned > 0 && (
         <ul>
           {times.slice(0, TIMES_SHOWN).map((time) => (
@@ -147,13 +149,15 @@ export function Backfills({ schedule: { name } }: { schedule: Schedule }) {
           <Progress key={one.id} backfill={one}>
             <IfPermitted may="executions:operate">
               {one.status === "paused" ? (
-                <button onClick={() => change(one, "resume", "It goes on")}>Resume</button>
+                <button onClick={() => change(one, "resume", "Backfill resumed")}>Resume</button>
               ) : (
-                <button onClick={() => change(one, "pause", "Paused: what runs goes on")}>Pause</button>
+                <button onClick={() => change(one, "pause", "Backfill paused. Running executions continue.")}>
+                  Pause
+                </button>
               )}
               <button
                 className="danger"
-                onClick={() => change(one, "cancel", "Cancelled: what runs goes on")}
+                onClick={() => change(one, "cancel", "Backfill cancelled. Running executions continue.")}
               >
                 Cancel
               </button>
@@ -161,7 +165,7 @@ export function Backfills({ schedule: { name } }: { schedule: Schedule }) {
           </Progress>
         ))}
       {finished.length > 0 && (
-        <Collapsible title={`${pluralize(finished.length, "backfill")} before`}>
+        <Collapsible title={pluralize(finished.length, "past backfill")}>
           {finished.map((one) => (
             <Progress key={one.id} backfill={one} />
           ))}
@@ -180,7 +184,7 @@ function Progress({ backfill, children }: { backfill: Backfill; children?: React
         Backfill {shortDay(dayOf(from))} to {shortDay(dayOf(to))}
       </span>
       <span className="progress">
-        <meter min={0} max={planned || 1} value={ended} aria-label="Runs that have ended" />
+        <meter min={0} max={planned || 1} value={ended} aria-label="Finished runs" />
         {count(ended)} of {pluralize(planned, "run")}
       </span>
       {failed > 0 && <span className="bad">{count(failed)} failed</span>}

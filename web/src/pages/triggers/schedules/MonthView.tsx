@@ -61,17 +61,13 @@ export function MonthView({ month, days, dense, today, zone, chosen, onMonth, on
       <header>
         <button
           className="icon quiet"
-          aria-label="The month before"
+          aria-label="Previous month"
           onClick={() => onMonth(plusMonths(month, -1))}
         >
           <ChevronLeft size={16} />
         </button>
         <h2 aria-live="polite">{monthTitle(month)}</h2>
-        <button
-          className="icon quiet"
-          aria-label="The month after"
-          onClick={() => onMonth(plusMonths(month, 1))}
-        >
+        <button className="icon quiet" aria-label="Next month" onClick={() => onMonth(plusMonths(month, 1))}>
           <ChevronRight size={16} />
         </button>
         {monthOf(today) !== month && <button onClick={() => onMonth(monthOf(today))}>Today</button>}
@@ -97,7 +93,7 @@ export function MonthView({ month, days, dense, today, zone, chosen, onMonth, on
               {week.map((day) => {
                 const entries = days.get(day) ?? NONE
                 const isMore = !!dense && day >= dense
-                const summary = [formatOutcomeCounts(countByOutcome(entries)), isMore && "more to come"]
+                const summary = [formatOutcomeCounts(countByOutcome(entries)), isMore && "more upcoming"]
                   .filter(Boolean)
                   .join(", ")
                 return (

@@ -9,20 +9,12 @@ const TIMES_SHOWN = 5
 
 const emptyMessage = ({ problem }: Preview) =>
   !problem
-    ? "It is not due any more."
+    ? "This schedule has no upcoming runs."
     : problemsByField(problem).size
-      ? "None yet: look at what is marked."
+      ? "Fix the highlighted field to see the next runs."
       : problem.message
 
-export function NextTimes({
-  preview,
-  isOld,
-  isKnown,
-}: {
-  preview: Preview | undefined
-  isOld: boolean
-  isKnown: boolean
-}) {
+export function NextTimes({ preview, isOld }: { preview: Preview | undefined; isOld: boolean }) {
   const times = preview?.times ?? []
   const later = times.slice(TIMES_SHOWN)
   const notable = later.filter(
@@ -31,7 +23,7 @@ export function NextTimes({
   const item = (due: ScheduledTime) => (
     <li key={due.time}>
       <time dateTime={due.time}>{shortTime(due.time)}</time>
-      {[due.closed && `skipped: ${due.closed}`, due.moved && `moved ${due.moved}`, due.note]
+      {[due.closed && `Skipped:  ${due.closed}`, due.moved && `Moved  ${due.moved}`, due.note]
         .filter(Boolean)
         .map((note) => (
           <small key={String(note)}>{note}</small>
@@ -39,14 +31,12 @@ export function NextTimes({
     </li>
   )
   return (
-    <aside className={`next ${isOld ? "old" : ""}`} aria-label="Next due times" aria-live="polite">
-      <h2>Next due times</h2>
-      {!isKnown ? (
-        <p className="hint">Whatever is sent starts it.</p>
-      ) : times.length ? (
+    <aside className={`next ${isOld ? "old" : ""}`} aria-label="Next runs" aria-live="polite">
+      <h2>Next runs</h2>
+      {times.length ? (
         <ol>{times.slice(0, TIMES_SHOWN).map(item)}</ol>
       ) : (
-        <p className="hint">{isOld || !preview ? "…" : emptyMessage(preview)}</p>
+        <p className="hint">{isOld || !preview ? "Loading…" : emptyMessage(preview)}</p>
       )}
       {notable.length > 0 && (
         <>

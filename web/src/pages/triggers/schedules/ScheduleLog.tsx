@@ -3,7 +3,7 @@
 import { History, Play } from "lucide-react"
 import { type ReactNode, useState } from "react"
 import { apiPath, type Execution, post } from "../../../api"
-import { count, pluralize, shortId } from "../../../format"
+import { count, shortId } from "../../../format"
 import { useQuery } from "../../../live"
 import { Masked } from "../../../masks/Masked"
 import { runWithToast } from "../../../components/basics"
@@ -58,12 +58,12 @@ function FailureMessage({ id }: { id: string }) {
 }
 
 function Item({ entry: { line, due, outcome, time }, title, schedule, isOne, canRun }: ItemProps) {
-  const deliveryId = !schedule.trigger && line?.delivery // a webhook run replays its delivery
   const key = `${schedule.name} ${time} ${line?.execution_id ?? ""}` // idempotency key for double clicks
-  const body = deliveryId ? { delivery: deliveryId } : { time, key }
   const run = () =>
-    runWithToast("Started", () => post<Execution>(apiPath("schedules", schedule.name, "run"), body))
-  const notes = [due?.closed, due?.moved && `moved ${due.moved}`, due?.note].filter(Boolean)
+    runWithToast("Run started", () =>
+      post<Execution>(apiPath("schedules", schedule.name, "run"), { time, key }),
+    )
+  const notes = [due?.closed, due?.moved && `Moved  ${due.moved}`, due?.note].filter(Boolean)
   return (
     <li>
       <div>
@@ -78,15 +78,15 @@ function Item({ entry: { line, due, outcome, time }, title, schedule, isOne, can
         )}
         {line?.backfill ? (
           <span className="hint" title={`Backfill by ${nameOf(line.by ?? "")}`}>
-            <History size={12} role="img" aria-label="backfill" />
+            <History size={12} role="img" aria-label="Backfill" />
           </span>
         ) : (
           line?.by && <small>by {nameOf(line.by)}</small>
         )}
-        {(canRun || deliveryId) && (
+        {canRun && (
           <IfPermitted may="executions:operate">
-            <button aria-label={`Run it: ${shortTime(time)}`} onClick={() => void run()}>
-              <Play size={12} aria-hidden="true" /> Run it
+            <button aria-label={`Start run for  ${shortTime(time)}`} onClick={() => void run()}>
+              <Play size={12} aria-hidden="true" /> Start run
             </button>
           </IfPermitted>
         )}
@@ -105,15 +105,7 @@ function Item({ entry: { line, due, outcome, time }, title, schedule, isOne, can
 }
 
 /** A list that shows its first rows, with a button to show more. */
-function ExpandableList<T>({
-  all,
-  of,
-  children,
-}: {
-  all: T[]
-  of: string
-  children: (shown: T[]) => ReactNode
-}) {
+function ExpandableList<T>({ all, children }: { all: T[]; children: (shown: T[]) => ReactNode }) {
   const [shown, setShown] = useState(INITIAL_ROWS)
   const left = all.length - shown
   return (
@@ -121,7 +113,7 @@ function ExpandableList<T>({
       <ol className="decisions">{children(all.slice(0, shown))}</ol>
       {left > 0 && (
         <button className="link" onClick={() => setShown(shown + 5 * INITIAL_ROWS)}>
-          {pluralize(left, of)} more
+          Show more ({count(left)} remaining)
         </button>
       )}
     </>
@@ -157,12 +149,12 @@ export function DayDetails({ day, entries: known, isDense, schedule, onClose }: 
       <header>
         <h2>{longDay(day)}</h2>
         <button className="quiet" onClick={onClose}>
-          Log
+          Show log
         </button>
       </header>
-      {!entries.length && !isDense && <p className="hint">Nothing was due on this day, or is.</p>}
+      {!entries.length && !isDense && <p className="hint">No runs are scheduled for this day.</p>}
       {counts.length > 1 && entries.length > 3 && (
-        <div className="chips" role="group" aria-label="Only">
+        <div className="chips" role="group" aria-label="Filter by outcome">
           {counts.map(([outcome, number]) => (
             <button
               key={outcome}
@@ -174,7 +166,7 @@ export function DayDetails({ day, entries: known, isDense, schedule, onClose }: 
           ))}
         </div>
       )}
-      <ExpandableList all={shown} of="due time">
+      <ExpandableList all={shown}>
         {(part) =>
           part.map((entry, place) => (
             <Item
@@ -197,10 +189,8 @@ export function ScheduleLog({ lines, schedule }: { lines: LogLine[]; schedule: S
   return (
     <>
       <h2>Log</h2>
-      {!lines.length && (
-        <p className="hint">{schedule.trigger ? "No message has come yet." : "Nothing has been due yet."}</p>
-      )}
-      <ExpandableList all={lines} of="line">
+      {!lines.length && <p className="hint">{schedule.trigger ? "No messages yet." : "No runs yet."}</p>}
+      <ExpandableList all={lines}>
         {(part) =>
           part.map((line) => {
             const { time, until, count = 1 } = line

@@ -5,38 +5,23 @@ import { useEffect, useMemo, useState } from "react"
 import { apiPath, type Execution, post } from "../../../api"
 import { count } from "../../../format"
 import { useNow, useQuery } from "../../../live"
-import { Dialog, Empty, ProblemNote } from "../../../components/basics"
+import { Dialog, ProblemNote } from "../../../components/basics"
 import { Form, useIdempotencyKey } from "../../../components/Form"
 import { useRows } from "../../../components/pagination"
-import { go, href, updateQueryParams, useRoute } from "../../../route"
+import { go, updateQueryParams, useRoute } from "../../../route"
 import { IfPermitted } from "../../../session"
 import { BackfillDialog, Backfills } from "./Backfills"
 import { dayOf, isDay, isMonth, localTime, monthOf, plusDays, plusMonths, shortTime, weeksOf } from "./dates"
 import { ScheduleSummary } from "./ScheduleSummary"
-import { ScheduleHeader } from "./ScheduleHeader"
+import { TriggerHeader } from "../TriggerHeader"
 import { DayDetails, parseLogLines, ScheduleLog } from "./ScheduleLog"
 import { MonthView } from "./MonthView"
 import { groupByDay } from "./dailyOutcomes"
 import { type ScheduledTime, type Schedule, targetWorkflow, zoneOf } from "./types"
-import { TriggerPage } from "../message-triggers/TriggerPage"
 
 /** The number of log lines to load automatically. It covers a few days of a schedule that runs every minute. */
 const LINES_MAX = 5000
 const NO_TIMES: ScheduledTime[] = []
-
-export default function SchedulePage({ name }: { name: string }) {
-  const { data: schedule, error, reload } = useQuery<Schedule>(apiPath("schedules", name))
-  if (error?.status === 404)
-    return (
-      <Empty title={`There is no schedule ${name}`}>
-        <a href={href(["triggers"])}>All schedules</a>
-      </Empty>
-    )
-  if (!schedule) return <ProblemNote problem={error} />
-  if (schedule.trigger)
-    return <TriggerPage key={name} schedule={schedule} trigger={schedule.trigger} reload={reload} />
-  return <Content schedule={schedule} reload={reload} />
-}
 
 const TIMES_MAX = 500 // the API's maximum page size
 
@@ -88,7 +73,7 @@ const earliest = (one: string, other: string) => (one < other ? one : other)
 
 type DialogName = "run" | "backfill"
 
-function Content({ schedule, reload }: { schedule: Schedule; reload: () => void }) {
+export function SchedulePage({ schedule, reload }: { schedule: Schedule; reload: () => void }) {
   const { definition } = schedule
   const { query } = useRoute()
   const zone = zoneOf(schedule)
@@ -102,24 +87,21 @@ function Content({ schedule, reload }: { schedule: Schedule; reload: () => void 
   const close = () => setDialog(undefined)
   return (
     <div className="page fixed execution">
-      <ScheduleHeader
+      <TriggerHeader
         schedule={schedule}
         reload={reload}
-        before={
-          !definition.when.event &&
-          !definition.when.hook && <button onClick={() => setDialog("backfill")}>Backfill…</button>
-        }
+        before={!definition.when.event && <button onClick={() => setDialog("backfill")}>Backfill…</button>}
       >
         <IfPermitted may="executions:operate">
           <button className="primary" onClick={() => setDialog("run")}>
             <Play size={14} aria-hidden="true" /> Run now…
           </button>
         </IfPermitted>
-      </ScheduleHeader>
+      </TriggerHeader>
       <ScheduleSummary schedule={schedule} now={now} />
       <ProblemNote problem={error} />
       <div className="split">
-        <section className="stage" aria-label="What ran, and what is to come">
+        <section className="stage" aria-label="Past and upcoming runs">
           <div className="pane">
             <MonthView
               month={month}
@@ -133,9 +115,9 @@ function Content({ schedule, reload }: { schedule: Schedule; reload: () => void 
             />
             {readOn && (
               <p className="hint">
-                Of its log the last {count(lines.length)} lines have been read.{" "}
+                Showing the last {count(lines.length)} log entries.{" "}
                 <button className="link" onClick={readOn}>
-                  Read on
+                  Load more
                 </button>
               </p>
             )}
@@ -176,17 +158,17 @@ function RunDialog({ schedule, onClose }: { schedule: Schedule; onClose: () => v
   const run = async () => {
     const execution = await post<Execution>(apiPath("schedules", name, "run"), { key: keyOf(name) })
     go(["executions", execution.id])
-    return "Started"
+    return "Run started"
   }
   return (
     <Dialog title={`Run ${name} now`} onClose={onClose}>
       <Form work={run} onDone={onClose}>
         <p>
-          Starts {targetWorkflow(definition)} with the inputs of this schedule
-          {last && `, for the time since ${shortTime(last.time)}`}. The next due time comes all the same.
+          This starts {targetWorkflow(definition)} with the inputs of this trigger
+          {last && `, for the period since ${shortTime(last.time)}`}. Later runs still start as usual.
         </p>
         <footer>
-          <button className="primary">Run it</button>
+          <button className="primary">Start run</button>
         </footer>
       </Form>
     </Dialog>

@@ -2,28 +2,20 @@
 
 import type { ReactNode } from "react"
 import { ago } from "../../../format"
-import { CopyButton, ExecutionId, Fact } from "../../../components/basics"
+import { ExecutionId, Fact } from "../../../components/basics"
 import { href } from "../../../route"
 import { nameOf } from "../../../session"
 import { shortTime, formatTimeUntil } from "./dates"
 import { OutcomeBadge, Reason } from "./outcomes"
 import { outcomeOf, pauseEffect, type Schedule, targetWorkflow, zoneOf } from "./types"
 
-/** Renders the summary. If given, `children` replace the next scheduled time. */
-export function ScheduleSummary({
-  schedule,
-  now,
-  children,
-}: {
-  schedule: Schedule
-  now: number
-  children?: ReactNode
-}) {
-  const { definition, paused, next, last_run: last, failures, running, waiting, at_risk, address } = schedule
+/** Warns that a trigger is paused, at risk or failing. */
+export function TriggerWarnings({ schedule, now }: { schedule: Schedule; now: number }) {
+  const { paused, failures, at_risk } = schedule
   const zone = zoneOf(schedule)
-  const following = next.find(({ closed }) => !closed) ?? next.at(0)
   return (
     <>
+      {" "}
       {paused && (
         <p className="note">
           <strong>Paused</strong> {ago(paused.since, now)} {paused.by && `by ${nameOf(paused.by)}`}
@@ -36,22 +28,39 @@ export function ScheduleSummary({
           <strong>At risk</strong>: <Reason text={at_risk} zone={zone} />
         </p>
       )}
-      {failures > 1 && <p className="note bad">The last {failures} runs have failed.</p>}
+      {failures > 1 && <p className="note bad">The last {failures} runs failed.</p>}
+    </>
+  )
+}
+
+/** Renders the summary. If given, `children` replace the next scheduled time. */
+export function ScheduleSummary({
+  schedule,
+  now,
+  children,
+}: {
+  schedule: Schedule
+  now: number
+  children?: ReactNode
+}) {
+  const { definition, paused, next, last_run: last, running, waiting } = schedule
+  const following = next.find(({ closed }) => !closed) ?? next.at(0)
+  return (
+    <>
+      <TriggerWarnings schedule={schedule} now={now} />
       <dl className="facts">
         <Fact name="Workflow">
           <a href={href(["workflows", definition.workflow], { version: `${definition.version ?? ""}` })}>
             {targetWorkflow(definition)}
           </a>
         </Fact>
-        <Fact name="When">{schedule.in_words}</Fact>
+        <Fact name="Starts">{schedule.in_words}</Fact>
         {children ?? (
-          <Fact name="Next">
+          <Fact name="Next run">
             {following ? (
               <span title={following.time}>
                 {shortTime(following.time)},{" "}
-                {paused
-                  ? "unless it is still paused"
-                  : (following.closed ?? formatTimeUntil(following.time, now))}
+                {paused ? "if resumed by then" : (following.closed ?? formatTimeUntil(following.time, now))}
               </span>
             ) : (
               "–"
@@ -68,17 +77,9 @@ export function ScheduleSummary({
             "–"
           )}
         </Fact>
-        {address && (
-          <Fact name="Address">
-            <CopyButton
-              text={new URL(address, location.origin).href}
-              label="Copy the address of the web hook"
-            />
-          </Fact>
-        )}
         {running.length + waiting > 0 && (
-          <Fact name="Now">
-            {[running.length && `${running.length} under way`, waiting && `${waiting} waiting`]
+          <Fact name="Active runs">
+            {[running.length && `${running.length} running`, waiting && `${waiting} queued`]
               .filter(Boolean)
               .join(", ")}
           </Fact>
@@ -89,7 +90,7 @@ export function ScheduleSummary({
           </Fact>
         )}
         {!!definition.after?.length && (
-          <Fact name="After">
+          <Fact name="Waits for">
             {definition.after.map((other) => (
               <a key={other} href={href(["triggers", other])}>
                 {other}

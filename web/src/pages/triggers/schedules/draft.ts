@@ -1,10 +1,11 @@
-/** Unsaved drafts of schedules. They are stored in memory, and survive navigation to other pages. */
+/** The state of the form for a schedule, event trigger or message trigger. */
 
 import type { Json, Problem } from "../../../api"
+import type { TriggerKind } from "../../../triggers/useWorkflowTriggers"
 import type { ScheduleDefinition, Schedule, When } from "./types"
 import { triggerTypeOf } from "../message-triggers/types"
 
-const KINDS = ["cron", "every", "at", "event", "hook"] as const
+const KINDS = ["cron", "every", "at", "event"] as const
 export type WhenKind = (typeof KINDS)[number] | "trigger" | "other"
 
 export interface ScheduleDraft {
@@ -23,20 +24,28 @@ export const kindOf = (when: When): WhenKind => {
   return KINDS.find((name) => name in when) ?? (triggerTypeOf(when) ? "trigger" : "other")
 }
 
-/** Return whether events, webhooks or messages start this kind. It then has no scheduled times or related settings. */
-export const isEventDriven = (kind: WhenKind) => kind === "event" || kind === "hook" || kind === "trigger"
+/** Return whether events or messages start this kind. It then has no scheduled times or related settings. */
+export const isEventDriven = (kind: WhenKind) => kind === "event" || kind === "trigger"
 const TIME_ONLY_FIELDS = new Set(["calendar", "on_closed", "after", "start_within", "spread"])
 
-export function createDraft(
-  base: Schedule | undefined,
-  zone: string,
-  trigger?: string | null,
-): ScheduleDraft {
+/** The initial values of a new trigger. */
+interface Preset {
+  kind?: TriggerKind
+  workflow?: string
+  messageType?: string
+}
+
+function initialWhen({ kind, messageType }: Preset, zone: string): When {
+  if (kind === "message") return messageType ? { [messageType]: {}, zone } : { zone }
+  return kind === "event" ? { event: "", zone } : { cron: "0 2 * * *", zone }
+}
+
+export function createDraft(base: Schedule | undefined, zone: string, preset: Preset = {}): ScheduleDraft {
   const { name, definition } = base ?? {
-    name: "",
-    definition: { workflow: "", when: trigger ? { [trigger]: {}, zone } : { cron: "0 2 * * *", zone } },
+    name: preset.workflow ? `${preset.workflow}-${preset.kind}` : "",
+    definition: { workflow: preset.workflow ?? "", when: initialWhen(preset, zone) },
   }
-  const kind = kindOf(definition.when)
+  const kind: WhenKind = preset.kind === "message" ? "trigger" : kindOf(definition.when)
   const draft = {
     base,
     untouched: definition,
@@ -108,14 +117,3 @@ export function problemsByField({ message, places }: Problem): Map<string, strin
   if (path) add(path, text)
   return found
 }
-
-const drafts = new Map<string, ScheduleDraft>()
-const keyOf = ({ base }: ScheduleDraft) => base?.name ?? ""
-
-export const getDraft = (base: Schedule | undefined) => drafts.get(base?.name ?? "")
-export const discardDraft = (draft: ScheduleDraft) => drafts.delete(keyOf(draft))
-export function storeDraft(draft: ScheduleDraft) {
-  if (isChanged(draft)) drafts.set(keyOf(draft), draft)
-  else discardDraft(draft)
-}
-export const hasUnsavedDrafts = () => drafts.size > 0

@@ -42,7 +42,7 @@ export interface ScheduleDefinition {
 }
 
 /** Return the workflow that a schedule starts, such as `order`, `order@staging` or `order@8`. */
-export const targetWorkflow = ({ workflow, version }: ScheduleDefinition) =>
+export const targetWorkflow = ({ workflow, version }: Pick<ScheduleDefinition, "workflow" | "version">) =>
   version ? `${workflow}@${version}` : workflow
 
 export interface Schedule {
@@ -62,10 +62,9 @@ export interface Schedule {
   backlog: number // The number of waiting runs that a pause has delayed.
   at_risk: string
   trigger?: Trigger
-  address?: string // the webhook URL, only for users who may edit the schedule
 }
 
-/** Returns a sentence that says what happens to new work while the schedule is paused. */
+/** Return a sentence that says what happens to new work while the schedule is paused. */
 export function pauseEffect({ trigger, definition: { when } }: Schedule): string {
   if (trigger) return "No messages are read until it is resumed."
   if (when.answer) return "Deliveries are rejected with status 503 until it is resumed."
@@ -112,12 +111,12 @@ export const OUTCOME_LABELS: Record<Outcome, string> = {
   completed: "completed",
   failed: "failed",
   cancelled: "cancelled",
-  running: "under way",
-  queued: "waiting",
+  running: "running",
+  queued: "queued",
   skipped: "skipped",
   missed: "missed",
-  refused: "refused",
-  due: "to come",
+  refused: "rejected",
+  due: "upcoming",
   left_out: "will be skipped",
 }
 

@@ -2,7 +2,7 @@
 
 import { useState } from "react"
 import { apiPath, type Execution, post } from "../../../api"
-import { ago, brief, count, shortId, words } from "../../../format"
+import { ago, brief, count, shortId } from "../../../format"
 import { useNow } from "../../../live"
 import { Masked } from "../../../masks/Masked"
 import type { Values } from "../../../packages/api"
@@ -21,29 +21,35 @@ import { go, href } from "../../../route"
 import { IfPermitted } from "../../../session"
 import { localTime, shortTime } from "../schedules/dates"
 import { ScheduleSummary } from "../schedules/ScheduleSummary"
-import { ScheduleHeader } from "../schedules/ScheduleHeader"
+import { TriggerHeader } from "../TriggerHeader"
 import { parseLogLines, ScheduleLog } from "../schedules/ScheduleLog"
 import { type ScheduleLogEntry, type Schedule, zoneOf } from "../schedules/types"
 import { ResetPositionDialog } from "./ResetPositionDialog"
 import { DryRun } from "./DryRun"
-import { TRIGGER_STATUS_CLASSES, type ConsumerStatus, formatRate, type Trigger } from "./types"
+import {
+  TRIGGER_STATUS_CLASSES,
+  TRIGGER_STATUS_LABELS,
+  type ConsumerStatus,
+  formatRate,
+  type Trigger,
+} from "./types"
 
 const StateBadge = ({ state }: Pick<ConsumerStatus, "state">) => (
   <span className={`status is-${TRIGGER_STATUS_CLASSES[state]}`}>
     <i aria-hidden="true" />
-    {words(state)}
+    {TRIGGER_STATUS_LABELS[state]}
   </span>
 )
 
 const formatLag = ({ behind }: ConsumerStatus) => (behind === null ? "–" : count(behind))
 
-interface TriggerPageProps {
+interface MessageTriggerPageProps {
   schedule: Schedule
   trigger: Trigger
   reload: () => void
 }
 
-export function TriggerPage({ schedule, trigger, reload }: TriggerPageProps) {
+export function MessageTriggerPage({ schedule, trigger, reload }: MessageTriggerPageProps) {
   const { name, definition } = schedule
   const { state, why, last_error: last } = trigger
   const { rows: lines, error } = useRows(apiPath("schedules", name, "log"), parseLogLines)
@@ -54,24 +60,24 @@ export function TriggerPage({ schedule, trigger, reload }: TriggerPageProps) {
   const connection = (definition.when[trigger.type] as Values | null)?.connection
   const figures = {
     Rate: formatRate(trigger.rate_per_s),
-    Behind: formatLag(trigger),
+    Lag: formatLag(trigger),
     Messages: count(trigger.messages),
-    Refused: count(trigger.refused),
-    ...(trigger.repeated > 0 && { "Came again, started once": count(trigger.repeated) }),
+    Rejected: count(trigger.refused),
+    ...(trigger.repeated > 0 && { Duplicates: count(trigger.repeated) }),
   }
   return (
     <div className="page fixed execution">
-      <ScheduleHeader
+      <TriggerHeader
         schedule={schedule}
         reload={reload}
-        before={trigger.has_positions && <button onClick={() => setDialog("begin")}>Begin elsewhere…</button>}
+        before={trigger.has_positions && <button onClick={() => setDialog("begin")}>Reset position…</button>}
       >
         <IfPermitted may="workflows:write">
           <button className="primary" onClick={() => setDialog("dry")}>
             Dry run…
           </button>
         </IfPermitted>
-      </ScheduleHeader>
+      </TriggerHeader>
       {why && ["failing", "no_node", "held_back"].includes(state) && (
         <p className={state === "held_back" ? "note wait" : "note bad"}>{renderInlineCode(why)}</p>
       )}
@@ -81,7 +87,7 @@ export function TriggerPage({ schedule, trigger, reload }: TriggerPageProps) {
         </p>
       ))}
       <ScheduleSummary schedule={schedule} now={now}>
-        <Fact name="State">
+        <Fact name="Status">
           <StateBadge state={state} />
         </Fact>
         {typeof connection === "string" && (
@@ -89,7 +95,7 @@ export function TriggerPage({ schedule, trigger, reload }: TriggerPageProps) {
             <a href={href(["connections", connection])}>{connection}</a>
           </Fact>
         )}
-        <Fact name="Package">
+        <Fact name="Integration">
           <a href={href(["integrations", packageName], { version })}>
             {packageName} {version}
           </a>
@@ -97,7 +103,7 @@ export function TriggerPage({ schedule, trigger, reload }: TriggerPageProps) {
       </ScheduleSummary>
       <ProblemNote problem={error} />
       <div className="split">
-        <section className="stage" aria-label="Its messages">
+        <section className="stage" aria-label="Messages">
           <div className="pane of-trigger">
             <dl className="facts">
               {Object.entries(figures).map(([title, figure]) => (
@@ -135,16 +141,16 @@ function PartitionTable({ trigger: { partitions, has_positions, why } }: { trigg
   const isSplit = partitions.some(({ name }) => name)
   return (
     <section>
-      <h2>Who reads it</h2>
-      <div className="scroll" role="group" aria-label="Who reads it" tabIndex={0}>
+      <h2>Consumers</h2>
+      <div className="scroll" role="group" aria-label="Consumers" tabIndex={0}>
         <table className="plain">
           <thead>
             <tr>
               {isSplit && <th>Partition</th>}
               <th>Node</th>
-              <th>State</th>
+              <th>Status</th>
               <th>Rate</th>
-              <th>Behind</th>
+              <th>Lag</th>
               <th>Messages</th>
               {has_positions && <th>Position</th>}
             </tr>
@@ -168,7 +174,7 @@ function PartitionTable({ trigger: { partitions, has_positions, why } }: { trigg
                     ) : (
                       <span className="id">
                         <code>{brief(one.position, 32)}</code>
-                        <CopyButton text={one.position} label={`Copy the position ${one.name}`} />
+                        <CopyButton text={one.position} label={`Copy position  ${one.name}`} />
                       </span>
                     )}
                   </td>
@@ -186,14 +192,14 @@ function RejectedMessages({
   lines,
   schedule,
   trigger: { last_refused, refused },
-}: Omit<TriggerPageProps, "reload"> & { lines: ScheduleLogEntry[] }) {
+}: Omit<MessageTriggerPageProps, "reload"> & { lines: ScheduleLogEntry[] }) {
   if (!last_refused.length) return null
   return (
-    <section aria-label="Refused messages">
-      <h2>Refused messages</h2>
+    <section aria-label="Rejected messages">
+      <h2>Rejected messages</h2>
       <p className="hint">
-        Each is held by a failed execution. Fork that with other inputs, or correct the workflow or this
-        schedule and take it again.
+        Each rejected message is stored in a failed execution. Fork that execution with corrected inputs, or
+        fix the workflow or this trigger and replay the message.
       </p>
       <ol className="decisions">
         {last_refused.map(({ execution_id: id, at, reason }) => (
@@ -221,7 +227,7 @@ function RejectedMessages({
 }
 
 function ReplayButton({ schedule, id, taken }: { schedule: string; id: string; taken?: string }) {
-  if (taken) return <a href={href(["executions", taken])}>taken again</a>
+  if (taken) return <a href={href(["executions", taken])}>Replayed</a>
   const run = async () => {
     const body = { delivery: id, key: `${schedule} ${id}` } // `key` makes a double click harmless
     go(["executions", (await post<Execution>(apiPath("schedules", schedule, "run"), body)).id])
@@ -229,7 +235,7 @@ function ReplayButton({ schedule, id, taken }: { schedule: string; id: string; t
   return (
     <IfPermitted may="executions:operate">
       <button onClick={() => void runWithToast("", run)}>
-        Take it again <span className="unseen">{shortId(id)}</span>
+        Replay <span className="unseen">{shortId(id)}</span>
       </button>
     </IfPermitted>
   )

@@ -1,19 +1,20 @@
-/** The Schedules page: lists each schedule's next run, its latest result and any problems. */
+/** The Triggers page: lists every webhook, schedule, event trigger and message trigger, with its latest result. */
 
-import { CalendarClock, Plus } from "lucide-react"
+import { Plus, Zap } from "lucide-react"
 import { lazy, Suspense, useCallback, useEffect, useMemo } from "react"
-import type { Page } from "../.."
-import { count, ms, pluralize, words } from "../../../format"
-import { useNow } from "../../../live"
-import { Empty, ProblemNote } from "../../../components/basics"
-import { useRows } from "../../../components/pagination"
-import { Count, Table } from "../../../components/Table"
-import { go, href, updateQueryParams, useRoute } from "../../../route"
-import { IfPermitted, usePermission } from "../../../session"
-import { shortTime, formatTimeUntil } from "./dates"
-import { OutcomeBadge } from "./outcomes"
-import { outcomeOf, type Schedule, targetWorkflow } from "./types"
-import { TRIGGER_STATUS_CLASSES, formatRate } from "../message-triggers/types"
+import type { Page } from ".."
+import { count, ms, pluralize } from "../../format"
+import { useNow } from "../../live"
+import { Empty, ProblemNote } from "../../components/basics"
+import { useRows } from "../../components/pagination"
+import { Count, Table } from "../../components/Table"
+import { go, href, updateQueryParams, useRoute } from "../../route"
+import { IfPermitted, usePermission } from "../../session"
+import { TRIGGER_KINDS, type TriggerKind, triggerKindOf } from "../../triggers/useWorkflowTriggers"
+import { shortTime, formatTimeUntil } from "./schedules/dates"
+import { OutcomeBadge } from "./schedules/outcomes"
+import { type Outcome, OUTCOME_LABELS, outcomeOf, type Schedule, targetWorkflow } from "./schedules/types"
+import { TRIGGER_STATUS_CLASSES, TRIGGER_STATUS_LABELS, formatRate } from "./message-triggers/types"
 import "./page.css"
 
 export const page: Page = {
@@ -24,30 +25,35 @@ export const page: Page = {
   title: "Triggers",
   keywords: "webhooks schedules cron events messages queue consumer",
   key: "s",
-  icon: CalendarClock,
+  icon: Zap,
   may: "executions:read",
 }
 
-const SchedulePage = lazy(() => import("./SchedulePage"))
-const ScheduleForm = lazy(() => import("./ScheduleForm"))
+const TriggerPage = lazy(() => import("./TriggerPage"))
 
-export default function SchedulesPage({ id }: { id?: string }) {
+export default function TriggersPage({ id }: { id?: string }) {
   const { query } = useRoute()
   const mayWrite = usePermission("workflows:write")
-  const isEditing = mayWrite && (query.get("edit") || query.get("new"))
+  const isEditing = mayWrite && !!(query.get("edit") || query.get("new"))
+  if (!id && !(isEditing && query.get("new"))) return <Triggers />
   return (
     <Suspense>
-      {isEditing ? <ScheduleForm name={id} /> : id ? <SchedulePage name={id} /> : <Schedules />}
+      <TriggerPage name={id} isEditing={isEditing} />
     </Suspense>
   )
 }
 
 interface Row extends Schedule {
   id: string
+  kind: TriggerKind
 }
 
-const SCHEDULES = (response: Record<string, unknown>) =>
-  (response.items as Schedule[]).map((one): Row => ({ ...one, id: one.name }))
+const TRIGGERS = (response: Record<string, unknown>) =>
+  (response.items as Schedule[]).map((one): Row => ({
+    ...one,
+    id: one.name,
+    kind: triggerKindOf(one.definition.when),
+  }))
 const idOf = ({ id }: Row) => id
 
 /** Return the log line of the latest scheduled time, if that time did not start a run. */
@@ -74,31 +80,50 @@ function stateOf(row: Row): [look: string, text: string, more?: string] | undefi
   const other = withoutRun(row)
   if (paused) return ["paused", "paused", paused.reason]
   if (trigger && trigger.state !== "reading")
-    return [TRIGGER_STATUS_CLASSES[trigger.state], words(trigger.state), trigger.why]
+    return [TRIGGER_STATUS_CLASSES[trigger.state], TRIGGER_STATUS_LABELS[trigger.state], trigger.why]
   if (at_risk) return ["waiting", "at risk", at_risk]
   if (failures > 1) return ["failed", `${failures} failures`]
   if (trigger)
-    return trigger.refused ? ["waiting", `${count(trigger.refused)} refused`] : ["completed", "reading"]
+    return trigger.refused ? ["waiting", `${count(trigger.refused)} rejected`] : ["completed", "reading"]
   if (other)
-    return [other.what, `${(other.count ?? 1) > 1 ? `${other.count} ` : ""}${other.what}`, other.reason]
-  if (running.length > 1) return ["running", `${running.length} under way`]
-  return waiting ? ["queued", `${waiting} waiting`] : undefined
+    return [
+      other.what,
+      `${(other.count ?? 1) > 1 ? `${other.count} ` : ""}${OUTCOME_LABELS[other.what as Outcome]}`,
+      other.reason,
+    ]
+  if (running.length > 1) return ["running", `${running.length} running`]
+  return waiting ? ["queued", `${waiting} queued`] : undefined
 }
 
-function Schedules() {
+const CreateButtons = () => (
+  <IfPermitted may="workflows:write">
+    <a className="button" href={href(["triggers"], { new: "choose" })}>
+      Other trigger types
+    </a>
+    <a className="button" href={href(["triggers"], { new: "1" })}>
+      <Plus size={14} aria-hidden="true" /> Create schedule
+    </a>
+    <a className="button primary" href={href(["triggers"], { new: "webhook" })}>
+      <Plus size={14} aria-hidden="true" /> Create webhook
+    </a>
+  </IfPermitted>
+)
+
+function Triggers() {
   const { query } = useRoute()
-  const [text, state] = [query.get("text") ?? "", query.get("state") ?? ""]
-  const { rows: known, isLoading, hasMore, error, onView } = useRows("/v1/schedules", SCHEDULES)
+  const [text, kind, state] = ["text", "kind", "state"].map((name) => query.get(name) ?? "")
+  const { rows: known, isLoading, hasMore, error, onView } = useRows("/v1/schedules", TRIGGERS)
   const now = useNow(5000)
   const rows = useMemo(() => {
     const searchText = text.trim().toLowerCase()
     return known.filter(
       (row) =>
         `${row.name} ${targetWorkflow(row.definition)}`.toLowerCase().includes(searchText) &&
+        (!kind || row.kind === kind) &&
         (STATE_FILTERS.find(([look]) => look === state)?.[2](row) ?? true),
     )
-  }, [known, text, state])
-  const isFiltered = !!(text || state)
+  }, [known, text, kind, state])
+  const isFiltered = !!(text || kind || state)
   const viewAll = useCallback(() => onView(0, Infinity), [onView]) // a match can be on any page
   useEffect(() => {
     if (isFiltered) viewAll()
@@ -106,16 +131,12 @@ function Schedules() {
   return (
     <div className="page fixed">
       <header className="top">
-        <h1>Schedules</h1>
+        <h1>Triggers</h1>
         <div className="actions">
           <a className="button" href={href(["calendars"])}>
             Calendars
           </a>
-          <IfPermitted may="workflows:write">
-            <a className="button primary" href={href(["triggers"], { new: "1" })}>
-              <Plus size={14} aria-hidden="true" /> New
-            </a>
-          </IfPermitted>
+          <CreateButtons />
         </div>
       </header>
       <div className="filters">
@@ -127,7 +148,19 @@ function Schedules() {
           value={text}
           onChange={({ target }) => updateQueryParams({ text: target.value })}
         />
-        <div className="chips" role="group" aria-label="State">
+        <select
+          aria-label="Filter by type"
+          value={kind}
+          onChange={({ target }) => updateQueryParams({ kind: target.value })}
+        >
+          <option value="">All types</option>
+          {Object.entries(TRIGGER_KINDS).map(([name, { label }]) => (
+            <option key={name} value={name}>
+              {label}s
+            </option>
+          ))}
+        </select>
+        <div className="chips" role="group" aria-label="Filter by status">
           {STATE_FILTERS.map(([name, title]) => (
             <button
               key={name}
@@ -144,44 +177,58 @@ function Schedules() {
       </div>
       <ProblemNote problem={error} />
       {!rows.length && !isLoading && !(isFiltered && hasMore) && !error ? (
-        <Empty title={isFiltered ? "No schedule fits" : "Nothing runs on a schedule yet"}>
+        <Empty title={isFiltered ? "No triggers match your filters" : "No triggers yet"}>
           {isFiltered ? (
-            <a href={href(["triggers"])}>Show all schedules</a>
+            <a className="button" href={href(["triggers"])}>
+              Clear filters
+            </a>
           ) : (
-            <IfPermitted may="workflows:write">
-              <a href={href(["triggers"], { new: "1" })}>Make one</a>: it starts a workflow each night, every
-              two weeks, at listed times, or for each message.
-            </IfPermitted>
+            <>
+              <p>
+                A trigger starts a workflow automatically: on an HTTP request, on a schedule, or for each
+                event or message.
+              </p>
+              <IfPermitted may="workflows:write">
+                <a className="button primary" href={href(["triggers"], { new: "choose" })}>
+                  Create your first trigger
+                </a>
+              </IfPermitted>
+            </>
           )}
         </Empty>
       ) : (
         <Table
-          label="Schedules"
-          className="schedules"
+          label="Triggers"
+          className="triggers"
           rows={rows}
           id={idOf}
           onOpen={({ name }) => go(["triggers", name])}
           onView={isFiltered ? viewAll : onView}
           head={
             <>
-              <span role="columnheader">Schedule</span>
+              <span role="columnheader">Name</span>
+              <span role="columnheader">Type</span>
               <span role="columnheader">Workflow</span>
-              <span role="columnheader">When</span>
-              <span role="columnheader">Next</span>
+              <span role="columnheader">Starts</span>
+              <span role="columnheader">Next run</span>
               <span role="columnheader">Last run</span>
-              <span role="columnheader">State</span>
+              <span role="columnheader">Status</span>
             </>
           }
           cells={(row) => {
             const { name, definition, next, last_run: last, paused, trigger } = row
             const [following] = next
             const state = stateOf(row)
+            const { label, icon: Icon } = TRIGGER_KINDS[row.kind]
             return (
               <>
                 <span role="gridcell">
                   <a className="strong" href={href(["triggers", name])}>
                     {name}
                   </a>
+                </span>
+                <span role="gridcell" className="trigger-kind">
+                  <Icon size={14} aria-hidden="true" /> {label}
                 </span>
                 <span role="gridcell">{targetWorkflow(definition)}</span>
                 <span role="gridcell" title={row.in_words}>
@@ -191,7 +238,7 @@ function Schedules() {
                   {trigger ? (
                     <>
                       {formatRate(trigger.rate_per_s)}
-                      {trigger.behind !== null && `, ${count(trigger.behind)} behind`}
+                      {trigger.behind !== null && `, lag ${count(trigger.behind)}`}
                     </>
                   ) : following ? (
                     <>
@@ -233,10 +280,10 @@ function Schedules() {
       )}
       {isFiltered && hasMore ? (
         <footer className="count" role="status">
-          {pluralize(rows.length, "schedule")} so far, of {count(known.length)} looked at…
+          Searching… {pluralize(rows.length, "trigger")} found in the first {count(known.length)}.
         </footer>
       ) : (
-        <Count of="schedule" rows={rows.length} hasMore={hasMore} first="first" />
+        <Count of="trigger" rows={rows.length} hasMore={hasMore} first="first" />
       )}
     </div>
   )

@@ -1,45 +1,53 @@
-/** The page header of a schedule, with the actions that all kinds of trigger share. */
+/** The page header of a trigger, with the actions that all kinds share. */
 
 import { Pause, Pencil, Trash2 } from "lucide-react"
 import { type ReactNode, useState } from "react"
-import { apiPath, post, send } from "../../../api"
-import { runWithToast, Dialog } from "../../../components/basics"
-import { Form } from "../../../components/Form"
-import { TextArea } from "../../../components/fields/TextArea"
-import { go, href } from "../../../route"
-import { IfPermitted } from "../../../session"
-import { pauseEffect, type Schedule } from "./types"
+import { apiPath, post, send } from "../../api"
+import { runWithToast, Dialog } from "../../components/basics"
+import { Form } from "../../components/Form"
+import { TextArea } from "../../components/fields/TextArea"
+import { go, href } from "../../route"
+import { IfPermitted } from "../../session"
+import { TRIGGER_KINDS, triggerKindOf } from "../../triggers/useWorkflowTriggers"
+import { pauseEffect, type Schedule } from "./schedules/types"
 
-interface ScheduleHeaderProps {
+interface TriggerHeaderProps {
   schedule: Schedule
   reload: () => void
   /** An extra button for operators, placed before Pause. The buttons in `children` come last. */
-  before: ReactNode
+  before?: ReactNode
   children: ReactNode
 }
 
-export function ScheduleHeader({ schedule, reload, before, children }: ScheduleHeaderProps) {
+export function TriggerHeader({ schedule, reload, before, children }: TriggerHeaderProps) {
   const { name, definition, paused, trigger } = schedule
+  const { label, icon: Icon } = TRIGGER_KINDS[triggerKindOf(definition.when)]
   const [dialog, setDialog] = useState<"pause" | "delete">()
   const close = () => setDialog(undefined)
   const resume = () =>
-    void runWithToast(
-      trigger ? "It reads on from where it was" : "It starts again, from the next due time on",
-      () => post(apiPath("schedules", name, "resume"), { reason: "" }),
+    void runWithToast(`${label} resumed`, () =>
+      post(apiPath("schedules", name, "resume"), { reason: "" }),
     ).then(reload)
   return (
     <>
       <header className="top">
         <div>
           <a className="crumb" href={href(["triggers"])}>
-            Schedules
+            Triggers
           </a>
           <h1>{name}</h1>
+          <span className="tag">
+            <Icon size={12} aria-hidden="true" /> {label}
+          </span>
           {definition.description && <em>{String(definition.description)}</em>}
         </div>
         <div className="actions">
           <IfPermitted may="workflows:write">
-            <button className="quiet" aria-label="Delete this schedule" onClick={() => setDialog("delete")}>
+            <button
+              className="quiet"
+              aria-label={`Delete ${label.toLowerCase()}`}
+              onClick={() => setDialog("delete")}
+            >
               <Trash2 size={14} aria-hidden="true" />
             </button>
             <a className="button" href={href(["triggers", name], { edit: "1" })}>
@@ -56,7 +64,7 @@ export function ScheduleHeader({ schedule, reload, before, children }: ScheduleH
               </button>
             )}
           </IfPermitted>
-          {children}{" "}
+          {children}
         </div>
       </header>
       {dialog === "pause" && <PauseDialog schedule={schedule} reload={reload} onClose={close} />}
@@ -66,16 +74,17 @@ export function ScheduleHeader({ schedule, reload, before, children }: ScheduleH
             onDone={() => go(["triggers"])}
             work={async () => {
               await send("DELETE", apiPath("schedules", name))
-              return "Deleted"
+              return `${label} deleted`
             }}
           >
             <p>
-              Runs under way go on; those that wait for their turn are cancelled.
+              {"hook" in definition.when && "Its URL stops working. "}Running executions continue, and queued
+              runs are cancelled.
               {!trigger && schedule.backlog > 0 && ` This includes its backlog of ${schedule.backlog}.`}
-              {trigger?.has_positions && " How far it has read is forgotten."}
+              {trigger?.has_positions && " Its read positions are discarded."}
             </p>
             <footer>
-              <button className="danger">Delete it</button>
+              <button className="danger">Delete</button>
             </footer>
           </Form>
         </Dialog>
@@ -93,26 +102,26 @@ function PauseDialog({
   reload: () => void
   onClose: () => void
 }) {
-  const { name, trigger } = schedule
+  const { name } = schedule
   const [reason, setReason] = useState("")
   const pause = async () => {
     await post(apiPath("schedules", name, "pause"), { reason })
     reload()
-    return "Paused"
+    return "Trigger paused"
   }
   return (
     <Dialog title={`Pause ${name}`} onClose={onClose}>
       <Form work={pause} onDone={onClose}>
         <p>Running executions continue. {pauseEffect(schedule)}</p>
         <TextArea
-          label="Why"
+          label="Reason"
           text={reason}
           onText={setReason}
-          hint={trigger ? "" : "stands beside each due time that is skipped"}
+          hint="Optional. Shown while the trigger is paused."
           isLine
         />
         <footer>
-          <button className="primary">Pause it</button>
+          <button className="primary">Pause</button>
         </footer>
       </Form>
     </Dialog>

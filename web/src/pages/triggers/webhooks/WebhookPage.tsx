@@ -1,0 +1,120 @@
+/** The page for one webhook: its URL, an example request, its settings and its recent deliveries. */
+
+import { useState } from "react"
+import { apiPath, post } from "../../../api"
+import { Dialog, Fact, ProblemNote } from "../../../components/basics"
+import { Form } from "../../../components/Form"
+import { count } from "../../../format"
+import { useNow, useQuery } from "../../../live"
+import { href } from "../../../route"
+import { IfPermitted } from "../../../session"
+import {
+  defaultStatusOf,
+  methodsOf,
+  secretNamesOf,
+  SIGNATURE_PRESETS,
+  type Webhook,
+  type WebhookDefinition,
+} from "../../../triggers/webhooks/types"
+import { CurlExample, WebhookUrl } from "../../../triggers/webhooks/WebhookUrl"
+import { TriggerWarnings } from "../schedules/ScheduleSummary"
+import { type Schedule, targetWorkflow } from "../schedules/types"
+import { TriggerHeader } from "../TriggerHeader"
+import { Deliveries } from "./Deliveries"
+import "./page.css"
+
+export function WebhookPage({ schedule, reload }: { schedule: Schedule; reload: () => void }) {
+  const { name } = schedule
+  const { data: webhook, error, reload: reloadWebhook } = useQuery<Webhook>(apiPath("webhooks", name))
+  const [isRotating, setRotating] = useState(false)
+  const now = useNow(5000)
+  const rotate = async () => {
+    await post(apiPath("schedules", name, "address"))
+    reloadWebhook()
+    return "URL rotated"
+  }
+  return (
+    <div className="page webhook">
+      <TriggerHeader schedule={schedule} reload={reload}>
+        <IfPermitted may="workflows:write">
+          <button onClick={() => setRotating(true)}>Rotate URL…</button>
+        </IfPermitted>
+      </TriggerHeader>
+      <TriggerWarnings schedule={schedule} now={now} />
+      <ProblemNote problem={error} />
+      {webhook && (
+        <div className="webhook-overview">
+          <section className="card" aria-label="Endpoint">
+            <h2>Endpoint</h2>
+            {webhook.url ? (
+              <div>
+                <WebhookUrl
+                  url={webhook.url}
+                  hint={
+                    !webhook.definition.signature &&
+                    "Treat this URL as a secret. Anyone who knows it can start the workflow."
+                  }
+                />
+                <CurlExample url={webhook.url} definition={webhook.definition} />
+              </div>
+            ) : (
+              <p className="hint">Only users who can edit this webhook can see its URL.</p>
+            )}
+          </section>
+          <section className="card" aria-label="Settings">
+            <h2>Settings</h2>
+            <Settings definition={webhook.definition} />
+          </section>
+        </div>
+      )}
+      <Deliveries webhook={name} now={now} />
+      {isRotating && (
+        <Dialog title={`Rotate the URL of ${name}`} onClose={() => setRotating(false)}>
+          <Form work={rotate} onDone={() => setRotating(false)}>
+            <p>The current URL stops working immediately. You must give the new URL to every sender.</p>
+            <footer>
+              <button className="danger">Rotate URL</button>
+            </footer>
+          </Form>
+        </Dialog>
+      )}
+    </div>
+  )
+}
+
+function describeSignature({ signature }: WebhookDefinition): string {
+  if (!signature) return "None"
+  if (typeof signature === "string") return SIGNATURE_PRESETS[signature] ?? signature
+  return `${signature.hmac ? `HMAC-${signature.hmac.toUpperCase()}` : "Token"} in ${signature.header}`
+}
+
+function Settings({ definition }: { definition: WebhookDefinition }) {
+  const { workflow, version, inputs, cors_origins, deduplicate_by, concurrency } = definition
+  const secrets = secretNamesOf(definition)
+  return (
+    <dl>
+      <Fact name="Workflow">
+        <a href={href(["workflows", workflow], { version: `${version ?? ""}` })}>
+          {targetWorkflow(definition)}
+        </a>
+      </Fact>
+      <Fact name="Methods">{methodsOf(definition).join(", ")}</Fact>
+      <Fact name="Signature">{describeSignature(definition)}</Fact>
+      {secrets.length > 0 && <Fact name="Signing secret">{secrets.join(", ")}</Fact>}
+      <Fact name="Inputs">
+        {inputs ? Object.keys(inputs).join(", ") || "None" : <code>inputs.request</code>}
+      </Fact>
+      <Fact name="Default response">
+        {definition.wait_for_result
+          ? "Workflow result"
+          : `Status ${definition.status ?? defaultStatusOf(definition)}`}
+      </Fact>
+      <Fact name="Concurrency limit">{concurrency ? count(concurrency.max ?? 1) : "None"}</Fact>
+      <Fact name="Deduplicate by">
+        {deduplicate_by ? <code>{deduplicate_by}</code> : "Sender's delivery ID"}
+      </Fact>
+      {definition.retry_failed && <Fact name="Repeated delivery">Retries a failed execution</Fact>}
+      {!!cors_origins?.length && <Fact name="CORS origins">{cors_origins.join(", ")}</Fact>}
+    </dl>
+  )
+}
