@@ -1,4 +1,4 @@
-"""Tests approval forms as approvers see them: on the Decisions page, and through a signed link."""
+"""Tests approval forms as approvers see them: on the Approvals page, and through a signed link."""
 
 from __future__ import annotations
 
@@ -44,14 +44,14 @@ class Office:
         self.client = SyncClient(studio.address, token=self._tokens["art"])
 
     def page(self, name: str | None, **options: Any) -> Any:
-        """Return the user's page, open at Decisions. If `name` is None, the page is not logged in."""
+        """Return the user's page, open at Approvals. If `name` is None, the page is not logged in."""
         context = self._browser.new_context(base_url=self._address, reduced_motion="reduce", **options)
         context.set_default_timeout(WAIT_MS)
         self._contexts.append(context)
         page = context.new_page()
         if name is not None:
             log_in(page, f"/#/login?token={self._tokens[name]}")
-            page.get_by_role("link", name="Decisions").click()
+            page.get_by_role("link", name="Approvals").click()
         return page
 
     def close(self) -> None:
@@ -93,11 +93,11 @@ def test_on_a_phone_an_approval_is_read_validated_per_field_and_submitted(
     approval = start_approval(office.client, form=FORM, approvers=["ann"], text="<b>Late</b> and\ncracked")
     page = office.page("ann", viewport=PHONE, has_touch=True, timezone_id="Europe/Berlin")
     expect(page.locator("nav .waiting")).to_have_text("1 for you")
-    expect(page.locator(".requests .extent .row")).to_contain_text("ends in 2 d 23 h")
+    expect(page.locator(".requests .extent .row")).to_contain_text("expires in 2 d 23 h")
     assert violations(page) == []
     page.get_by_role("link", name=TITLE).tap()
     expect(page.get_by_text("<b>Late</b> and")).to_be_visible()
-    expect(page.get_by_label("What it is about")).to_contain_text("A-1042")
+    expect(page.get_by_label("Details")).to_contain_text("A-1042")
     expect(page.get_by_role("img", name="lamp.png")).to_have_js_property("naturalWidth", 240)
     check_touch_targets(page)
 
@@ -114,7 +114,7 @@ def test_on_a_phone_an_approval_is_read_validated_per_field_and_submitted(
 
     worth.fill("80")
     page.get_by_role("button", name="Voucher").tap()
-    expect(page.get_by_label("Answer of ann")).to_contain_text("ann chose Voucher")
+    expect(page.get_by_label("Response from ann")).to_contain_text("ann chose Voucher")
     expect(page.locator(".asking .status", has_text="completed")).to_be_visible()
     expect(page.locator("nav .waiting")).to_have_count(0)
     result = office.client.wait(approval.id).final_output
@@ -153,19 +153,19 @@ def test_an_approval_is_queried_replied_to_delegated_and_submitted_by_keyboard(o
         expect(page.get_by_role("dialog")).to_have_count(0)
 
     ann = opened("ann")
-    says(ann, "Ask back…", "Was it insured?")
+    says(ann, "Request information…", "Was it insured?")
     art = opened("art")
     expect(art.get_by_role("button", name="Voucher")).to_have_count(0)
     says(art, "Reply…", "It was not.")
-    expect(ann.get_by_label("What was said")).to_contain_text("It was not.")
-    says(ann, "Hand on…", "bob")
+    expect(ann.get_by_label("Activity")).to_contain_text("It was not.")
+    says(ann, "Delegate…", "bob")
     bob = opened("bob")
-    expect(bob.get_by_label("What was said")).to_contain_text("ann handed it on to bob")
+    expect(bob.get_by_label("Activity")).to_contain_text("ann delegated to bob")
     tab_to(bob, "Worth of the voucher")
     bob.keyboard.type("80\n")  # Enter must not submit the form
     tab_to(bob, "Voucher")
     bob.keyboard.press("Enter")
-    expect(ann.get_by_label("Answer of bob")).to_contain_text("bob chose Voucher")
+    expect(ann.get_by_label("Response from bob")).to_contain_text("bob chose Voucher")
     assert office.client.wait(approval.id).final_output["worth"] == 80
 
 

@@ -60,24 +60,24 @@ def test_a_new_version_waits_for_an_approver_who_sees_the_diff(people: TenantUse
     expect(art.get_by_text("kept at the cluster")).to_be_visible()  # the draft stays and needs no approval
     art.get_by_role("link", name="Request rq-1").click()
     state(art, "waiting")
-    expect(art.get_by_role("button", name="Agree…")).to_have_count(0)
+    expect(art.get_by_role("button", name="Approve…")).to_have_count(0)
 
     expect(waiting(fay)).to_have_text("1 for you")
     fay.keyboard.press("g")
     fay.keyboard.press("i")
     row = fay.locator(".requests .extent .row")
-    expect(row).to_contain_text("waits for you")
+    expect(row).to_contain_text("waiting for you")
     for key in "j", "Enter":
         fay.keyboard.press(key)
     changes = fay.get_by_label("Changes")
     expect(changes).to_contain_text("1 field changed")
     expect(changes.get_by_role("row")).to_have_text(re.compile("amount.*data.expression.*1.*1000"))
-    fay.get_by_role("button", name="Agree…").click()
+    fay.get_by_role("button", name="Approve…").click()
     fay.get_by_label("Comment").fill("as <b>discussed</b>")
-    fay.get_by_role("button", name="Agree", exact=True).click()
-    expect(fay.get_by_text("Agreed, and done")).to_be_visible()
-    state(art, "done")
-    expect(art.get_by_label("Agreements")).to_contain_text("as <b>discussed</b>")
+    fay.get_by_role("button", name="Approve", exact=True).click()
+    expect(fay.get_by_text("Approved and applied")).to_be_visible()
+    state(art, "applied")
+    expect(art.get_by_label("Approvers")).to_contain_text("as <b>discussed</b>")
     assert people.client.get_workflow("payout").version == 2
     expect(waiting(fay)).to_have_count(0)
 
@@ -86,10 +86,10 @@ def test_a_rejected_or_withdrawn_request_is_not_applied(people: TenantUsers) -> 
     art, fay = people.page("art"), people.page("fay")
     delete_payout(art)
     fay.goto(f"/#{art.url.partition('#')[2]}")
-    fay.get_by_role("button", name="Refuse…").click()
+    fay.get_by_role("button", name="Reject…").click()
     fay.get_by_label("Comment").fill("we need it until May")
-    fay.get_by_role("button", name="Refuse", exact=True).click()
-    state(art, "refused")
+    fay.get_by_role("button", name="Reject", exact=True).click()
+    state(art, "rejected")
     expect(art.locator("main")).to_contain_text("we need it until May")
 
     delete_payout(art)
@@ -115,27 +115,27 @@ def test_pending_one_click_and_bulk_actions_are_not_reported_as_done(people: Ten
     for key in "j", "x":
         page.keyboard.press(key)
     page.get_by_role("toolbar").get_by_role("button", name="Cancel").click()
-    expect(said).to_contain_text("1 of 1 are not done yet: others have to agree first.")
-    expect(said).not_to_contain_text("1 done")
+    expect(said).to_contain_text("Approval is required for 1 of 1 execution.")
+    expect(said).not_to_contain_text("1 execution updated")
     assert people.client.get(execution.id).status == "waiting"
 
 
 def test_an_urgent_change_shows_admins_a_banner_on_every_page(people: TenantUsers) -> None:
     art, ann, fay = (people.page(name) for name in ("art", "ann", "fay"))
     delete_payout(art)
-    art.get_by_role("button", name="It is urgent…").click()
-    art.get_by_label("Why it cannot wait").fill("it pays twice")
-    art.get_by_role("button", name="Do it at once").click()
-    expect(art.get_by_text("Done; the agreement is due")).to_be_visible()
+    art.get_by_role("button", name="Emergency change…").click()
+    art.get_by_label("Reason").fill("it pays twice")
+    art.get_by_role("button", name="Apply now").click()
+    expect(art.get_by_text("Change applied. It still needs approval.")).to_be_visible()
     ann.goto("/#/executions")
     alarm = ann.get_by_role("alert")
     expect(alarm).to_contain_text("delete workflow payout, by art: “it pays twice”")
     expect(ann.locator("main h1")).to_be_in_viewport()
     expect(fay.get_by_role("alert")).to_have_count(0)
-    fay.goto("/#/decisions")
+    fay.goto("/#/approvals")
     fay.locator(".requests").get_by_role("link", name="delete workflow payout").click()
-    fay.get_by_role("button", name="Agree…").click()
-    fay.get_by_role("button", name="Agree", exact=True).click()
+    fay.get_by_role("button", name="Approve…").click()
+    fay.get_by_role("button", name="Approve", exact=True).click()
     expect(alarm).to_have_count(0)
 
 
@@ -144,11 +144,11 @@ def test_an_approval_links_to_its_form(people: TenantUsers) -> None:
     asks: dict[str, Any] = {"language": 2, "nodes": [step], "edges": []}
     people.client.start(workflow=asks)
     page = people.page("ann")
-    page.goto("/#/decisions")
+    page.goto("/#/approvals")
     expect(waiting(page)).to_have_text("1 for you")
-    page.get_by_role("link", name="approval boss").click()
+    page.get_by_role("link", name="Approval: boss").click()
     page.get_by_role("button", name="Approve").click()
-    page.get_by_role("link", name="Its execution").click()
+    page.get_by_role("link", name="View execution").click()
     state(page, "completed")
     expect(people.page("fay").get_by_role("heading", name="Executions")).to_be_visible()
     expect(waiting(people.page("fay"))).to_have_count(0)
@@ -156,10 +156,10 @@ def test_an_approval_links_to_its_form(people: TenantUsers) -> None:
 
 def test_a_request_is_visible_only_to_the_users_involved(people: TenantUsers) -> None:
     page = people.page("fay")
-    page.goto("/#/decisions/rq-99")
-    expect(page.get_by_text("There is no request rq-99")).to_be_visible()
-    page.goto("/#/decisions")
-    expect(page.get_by_text("Nothing waits for a decision")).to_be_visible()
+    page.goto("/#/approvals/rq-99")
+    expect(page.get_by_text("Change request rq-99 not found")).to_be_visible()
+    page.goto("/#/approvals")
+    expect(page.get_by_text("No pending approvals")).to_be_visible()
 
 
 def test_an_approval_that_needs_two_shows_its_progress_to_both_approvers(people: TenantUsers) -> None:
@@ -167,19 +167,19 @@ def test_an_approval_that_needs_two_shows_its_progress_to_both_approvers(people:
     execution = people.client.start(workflow={"language": 2, "nodes": [step], "edges": []})
     ann, art = people.page("ann"), people.page("art")
     ann.goto(f"/#/executions/{execution.id}")
-    ann.get_by_role("button", name="Decide…").click()
+    ann.get_by_role("button", name="Review…").click()
     expect(ann.locator(".asking .facts")).to_contain_text("2 of ann, art, bob")
     ann.get_by_role("button", name="Approve").click()
-    expect(ann.locator(".messages")).to_have_text("Your approval is counted; 1 more is needed")
-    expect(ann.get_by_role("button", name="Decide…")).to_have_count(0)
+    expect(ann.locator(".messages")).to_have_text("Your approval was recorded. 1 more is required.")
+    expect(ann.get_by_role("button", name="Review…")).to_have_count(0)
     state(ann, "waiting")
 
-    art.goto("/#/decisions")
-    expect(art.locator(".requests .extent .row")).to_contain_text("1 decision; ann agreed")
-    art.get_by_role("link", name="approval boss").click()
+    art.goto("/#/approvals")
+    expect(art.locator(".requests .extent .row")).to_contain_text("1 approval (ann approved)")
+    art.get_by_role("link", name="Approval: boss").click()
     expect(art.get_by_role("heading", name="ann approved")).to_be_visible()
     art.get_by_role("button", name="Approve").click()
-    art.get_by_role("link", name="Its execution").click()
+    art.get_by_role("link", name="View execution").click()
     state(art, "completed")
 
 
@@ -201,16 +201,16 @@ def test_a_request_shows_the_fields_that_it_changes_and_the_execution_that_it_ha
         admin = {"Authorization": f"Bearer {people.tokens['ann']}"}
         assert art.request.put("/v1/kv/limits", data={"value": {"day": 100, "month": 900}}, headers=admin).ok
         request = people.sends("art", "PUT", "/v1/kv/limits", {"value": {"day": 500, "month": 900}})
-        fay.goto(f"/#/decisions/{request}")
+        fay.goto(f"/#/approvals/{request}")
         expect(fay.get_by_role("heading", name="put value limits")).to_be_visible()
         expect(fay.get_by_label("Changes").locator("tbody tr")).to_have_text(["value.day100500"])
 
         request = people.sends("art", "POST", "/v1/executions", {"workflow_id": "payout"})
         for page in art, fay:
-            page.goto(f"/#/decisions/{request}")
-        fay.get_by_role("button", name="Agree…").click()
-        fay.get_by_role("button", name="Agree", exact=True).click()
-        state(art, "done")
+            page.goto(f"/#/approvals/{request}")
+        fay.get_by_role("button", name="Approve…").click()
+        fay.get_by_role("button", name="Approve", exact=True).click()
+        state(art, "applied")
         art.locator(".fact", has_text="Execution").get_by_role("link").click()
         expect(art).to_have_url(re.compile("#/executions/[0-9a-f]{26}$"))
         state(art, "waiting")
@@ -226,10 +226,10 @@ def test_a_second_policy_that_applies_after_approval_is_reported_and_awaited(peo
         "art", "POST", "/v1/workflows", {"id": "payout", "workflow": {"language": 2, "nodes": [step]}}
     )
     fay, otto = people.page("fay"), people.page("otto")
-    for page, said in (fay, "Not done yet: rule refunds holds it, too"), (otto, "Agreed, and done"):
-        page.goto(f"/#/decisions/{request}")
+    for page, said in (fay, "Policy refunds also requires approval"), (otto, "Approved and applied"):
+        page.goto(f"/#/approvals/{request}")
         if page is otto:
-            expect(otto.get_by_label("Agreements")).to_contain_text("missing1 of role:operatorrule refunds")
-        page.get_by_role("button", name="Agree…").click()
-        page.get_by_role("button", name="Agree", exact=True).click()
+            expect(otto.get_by_label("Approvers")).to_contain_text("pending1 of role:operatorpolicy refunds")
+        page.get_by_role("button", name="Approve…").click()
+        page.get_by_role("button", name="Approve", exact=True).click()
         expect(page.locator(".messages")).to_contain_text(said)

@@ -103,7 +103,7 @@ def value(page: Page, name: str) -> Locator:
 
 
 def slider(page: Page) -> Locator:
-    return page.get_by_role("group", name="Moment")
+    return page.get_by_role("group", name="Time travel")
 
 
 def expect_panel(page: Page, step: str, seq: int) -> None:
@@ -133,7 +133,7 @@ def test_a_keyboard_user_steps_back_through_a_loop_follows_lineage_and_forks(pag
     expect_panel(page, "discount[2]", wrong)
 
     keys.use(value(page, "output").get_by_role("button", name="-3"))
-    lines = value(page, "Origin").get_by_role("link")
+    lines = value(page, "Lineage").get_by_role("link")
     expect(lines.first).to_contain_text("input.total - inputs.voucher")
     expect(lines.filter(has_text=re.compile(r"^15 inputs\.voucher"))).to_have_count(1)
     assert_accessible(page)
@@ -144,9 +144,9 @@ def test_a_keyboard_user_steps_back_through_a_loop_follows_lineage_and_forks(pag
     keys.press("Fork from here…")
     fork, forecast = (
         keys.place.get_by_role("button", name="Fork", exact=True),
-        value(page, "What the fork would do"),
+        value(page, "Fork preview"),
     )
-    expect(forecast).to_contain_text(re.compile(r"Runs: 6.*discount\[2\].*Writes sent again: 1charge"))
+    expect(forecast).to_contain_text(re.compile(r"Steps to run: 6.*discount\[2\].*Repeated writes: 1charge"))
     page.keyboard.press("ArrowLeft")  # handled by the dialog, not the page
     held: list[Route] = []
     page.route("**/fork", lambda route: held.append(route), times=1)
@@ -154,7 +154,7 @@ def test_a_keyboard_user_steps_back_through_a_loop_follows_lineage_and_forks(pag
         keys.field("Inputs").fill(json.dumps({"baskets": BASKETS, "voucher": 5}))
     expect(fork).to_be_disabled()
     held[0].continue_()
-    expect(forecast).to_contain_text(re.compile(r"stale: 2discount\[0\] has read the old inputs\.voucher"))
+    expect(forecast).to_contain_text(re.compile(r"stale: 2discount\[0\] used the old inputs\.voucher"))
     assert_accessible(page, "dialog")
     assert len(shop.sink.of("charges")) == 1
     keys.use(fork)
@@ -169,13 +169,13 @@ def test_a_fork_takes_a_result_and_a_version_and_starts_paused(page: Page, shop:
     page.goto(f"/#/executions/{shop.order}?at={shop.ended('discount', 2)}&step=discount")
     expect(value(page, "output")).to_contain_text("-3")
     press(page, "Fork from here…")
-    press(page, "Give a result")
+    press(page, "Override a result")
     expect(page.get_by_role("dialog").get_by_label("Step", exact=True)).to_have_value("discount[2]")
     expect(page.get_by_role("button", name="Fork", exact=True)).to_be_disabled()
     page.get_by_role("textbox", name="Result").fill('{"total": 0}')
     page.get_by_label("Version").select_option("2")
     page.get_by_label("Start paused").check()
-    expect(value(page, "What the fork would do")).to_contain_text("discount[2] given")
+    expect(value(page, "Fork preview")).to_contain_text("discount[2] overridden")
     press(page, "Fork")
     press(page, "Resume")
     expect(page.locator(".top .status")).to_have_text("completed")
@@ -192,12 +192,12 @@ def test_key_repeat_keeps_one_request_in_flight_and_never_shows_a_stale_value(pa
     for _ in range(first - wanted):
         page.keyboard.down("ArrowLeft")
     page.keyboard.up("ArrowLeft")
-    expect(slider(page)).to_contain_text("Computing this moment")
+    expect(slider(page)).to_contain_text("Loading state")
     expect_panel(page, "discount[3]", first)
     assert len(held) == 1
     with page.expect_request(f"**/at/{wanted}?*"):
         held[0].fulfill(status=429, json={"code": "overloaded", "detail": "two computations run"})
-    expect(slider(page)).to_contain_text("this one is next")
+    expect(slider(page)).to_contain_text("The cluster is busy. Retrying")
     held[1].continue_()
     expect_panel(page, "discount[1]", wanted)
     expect(value(page, "output")).to_contain_text("total: 10")
@@ -216,9 +216,9 @@ def test_iterations_of_nested_loops_are_selected_and_arrow_keys_still_work_in_fi
     )
     page.goto(f"/#/executions/{shop.client.run(table).id}?step=cell&round=0.2")
     expect(value(page, "output")).to_have_text("33")
-    press(page, "Next round of rows")
+    press(page, "Next iteration of rows")
     expect(value(page, "output")).to_have_text("55")
-    page.get_by_label("Round of cells", exact=True).fill("0")
+    page.get_by_label("Iteration of cells", exact=True).fill("0")
     page.keyboard.press("ArrowLeft")
     expect(value(page, "output")).to_have_text("44")
     expect(page).to_have_url(re.compile(r"\?step=cell&round=1\.0$"))
@@ -234,7 +234,7 @@ def test_on_a_phone_lineage_leads_into_a_child_execution(page: Page, shop: Shop)
     page.set_viewport_size({"width": 390, "height": 800})
     page.goto(f"/#/executions/{shop.order}?step=charge")
     value(page, "node.fee").get_by_role("button", name="8", exact=True).click()
-    line = value(page, "Origin").get_by_role("link", name=re.compile(r"inputs\.baskets \* 2"))
+    line = value(page, "Lineage").get_by_role("link", name=re.compile(r"inputs\.baskets \* 2"))
     expect(line).to_be_in_viewport()
     assert page.evaluate("main.scrollWidth - main.clientWidth") <= 0
     line.click()
@@ -254,8 +254,8 @@ def test_expanded_lineage_continues_at_its_first_new_line(page: Page, shop: Shop
     )
     page.goto(f"/#/executions/{shop.client.run(many).id}?step=end")
     value(page, "output").get_by_role("button", name="133").click()
-    page.get_by_role("button", name="Follow node.each.results further").click()
-    line = value(page, "Origin").get_by_role("link", name="twice[10]")
+    page.get_by_role("button", name="Expand node.each.results").click()
+    line = value(page, "Lineage").get_by_role("link", name="twice[10]")
     expect(line).to_be_focused()
     expect(line).to_be_in_viewport()
 
@@ -270,7 +270,7 @@ def test_past_the_recording_limit_an_execution_shows_its_history_and_says_why(pa
     )
     id = shop.client.run(long).id
     page.goto(f"/#/executions/{id}?at={event_of(shop.client, id, 'step_completed', 'size', 7)}&step=first")
-    expect(slider(page).get_by_role("status").last).to_contain_text("The recording reaches to event")
+    expect(slider(page).get_by_role("status").last).to_contain_text("The recording ends at event")
     expect(value(page, "output")).to_have_text("7")
     expect(page.get_by_role("button", name="Fork from here…")).to_have_count(0)
     expect(page.get_by_role("alert")).to_have_count(0)
@@ -278,10 +278,10 @@ def test_past_the_recording_limit_an_execution_shows_its_history_and_says_why(pa
     expect_panel(page, "first", 1)
     expect(value(page, "output")).to_have_count(0)
     expect(page.get_by_role("button", name="Fork from here…")).to_be_enabled()
-    press(page, "To the end")
+    press(page, "Go to end")
     expect(page).not_to_have_url(re.compile("at="))
     page.reload()
-    expect(slider(page)).to_contain_text("The recording reaches to event")
+    expect(slider(page)).to_contain_text("The recording ends at event")
     expect(value(page, "output")).to_have_text("7")
     page.goto(f"/#/executions/{id}")
     page.reload()
@@ -301,14 +301,14 @@ def test_a_past_state_of_a_running_execution_stays_in_view_and_is_masked_until_s
     id = shop.client.start(waiting, inputs={"iban": "DE89"}).id
     page.goto(f"/#/executions/{id}?step=pay")
     expect(slider(page)).to_contain_text("step waiting wait")
-    page.get_by_role("button", name="Hold this moment").click()
+    page.get_by_role("button", name="Inspect iterations and lineage").click()
     value(page, "output").get_by_role("button", name="[payment]").click()
-    expect(value(page, "Origin").locator(".mask").first).to_have_text("[payment]")
-    press(page, "Show…")
+    expect(value(page, "Lineage").locator(".mask").first).to_have_text("[payment]")
+    press(page, "Show values…")
     press(page, "Show")
     expect(value(page, "inputs.iban")).to_contain_text("DE89")
-    expect(value(page, "Origin")).to_contain_text("DE89")
-    press(page, "Hide")
+    expect(value(page, "Lineage")).to_contain_text("DE89")
+    press(page, "Hide values")
     expect(page.locator("main")).not_to_contain_text("DE89")
     shop.client.signal(id, "go")
     expect(page.locator(".top .status")).to_have_text("completed")
@@ -339,12 +339,12 @@ def test_steps_paused_at_breakpoints_are_shown_and_continued_and_a_workflow_offe
     shop.client.breakpoints.add("~held", "charge")
     id = shop.client.start(workflow_id="~held").id
     page.goto(f"/#/executions/{id}")
-    why = page.get_by_role("status", name="Why it waits")
+    why = page.get_by_role("status", name="Wait reasons")
     held = why.get_by_role("listitem").filter(
-        has_text=re.compile(r"is held at a breakpoint, since .+, until ")
+        has_text=re.compile(r"is paused at a breakpoint since .+, until ")
     )
     expect(held).to_have_count(3)
-    expect(step_on(page, "charge")).to_contain_text("held at a breakpoint")
+    expect(step_on(page, "charge")).to_contain_text("paused at a breakpoint")
     why.get_by_role("button", name="charge[1]").click()
     expect(value(page, "input from price")).to_contain_text("20")
     assert_accessible(page)
@@ -356,7 +356,7 @@ def test_steps_paused_at_breakpoints_are_shown_and_continued_and_a_workflow_offe
 
     page.goto("/#/workflows/~held")
     page.get_by_role("button", name="Try on recent executions").click()
-    page.get_by_label("File with the changed workflow").fill("my order.json")
+    page.get_by_label("Changed workflow file").fill("my order.json")
     command = f"thaiyyal-node debug replay --workflow '~held' --last 1000 --with 'my order.json' --node {shop.address}"
     expect(page.locator("dialog .command")).to_have_text(command)
     assert_accessible(page, "dialog")

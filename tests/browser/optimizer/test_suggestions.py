@@ -120,7 +120,7 @@ def listed(page: Page) -> Any:
 
 
 def earlier(page: Page) -> Any:
-    return page.get_by_role("region", name="Earlier suggestions")
+    return page.get_by_role("region", name="Past suggestions")
 
 
 def test_a_viewer_reads_all_and_changes_nothing(visit: Visit, planted: SeededNode) -> None:
@@ -129,9 +129,9 @@ def test_a_viewer_reads_all_and_changes_nothing(visit: Visit, planted: SeededNod
     try:
         page.locator(".who", has_text="vera").wait_for()
         visit("workflows/parcel?tab=suggestions")
-        expect(page.get_by_text("Auto is off.")).to_be_visible()
+        expect(page.get_by_text("Auto-optimize is off.")).to_be_visible()
         expect(page.locator(".mark-changed")).to_have_count(1)
-        expect(page.get_by_role("button", name=re.compile("^(Try|No)…"))).to_have_count(0)
+        expect(page.get_by_role("button", name=re.compile("^(Test|Decline)…"))).to_have_count(0)
         expect(page.get_by_role("switch")).to_have_count(0)
     finally:
         log_in(page, login(planted.address))
@@ -151,10 +151,12 @@ def test_a_suggestion_is_read_checked_in_analytics_declined_and_another_one_trie
     hands.use(listed(page).last)
     card = page.get_by_role("article", name="Suggestion 2")
     expect(card).to_contain_text("-2 attempts for 49 % of executions")
-    expect(card).to_contain_text(re.compile("Assumes.+Auto.?leaves it out: .+retries: none has been tried"))
+    expect(card).to_contain_text(
+        re.compile("Assumptions.+Auto-optimize.?Not eligible: .+retries: no recent tests")
+    )
     expect(card.locator(".mark-changed")).to_have_text(re.compile(re.escape(HOSTILE)))
-    expect(rows(page, "The change")).to_contain_text(["addresspolicy.retry.non_retryable"])
-    evidence = rows(page, "Rows of the evidence")
+    expect(rows(page, "Proposed change")).to_contain_text(["addresspolicy.retry.non_retryable"])
+    evidence = rows(page, "Evidence data")
     expect(evidence.last).to_contain_text(f"{HOSTILE}21420")
     if SOAK:
         check_page(page)
@@ -164,59 +166,59 @@ def test_a_suggestion_is_read_checked_in_analytics_declined_and_another_one_trie
     expect(rows(page, "Rows")).to_have_text(said)
     hands.press("suggestion 2 of parcel", "link")
 
-    hands.press("No…")
+    hands.press("Decline…")
     hands.field("Reason").fill(f"`{HOSTILE}`")
     page.keyboard.press("Enter")
     expect(earlier(page)).to_contain_text(re.compile(f"declined2 .+“`{re.escape(HOSTILE)}`”"))
     expect(listed(page)).to_have_count(1)
     expect(page.locator(".suggestions :focus")).to_have_count(1)
 
-    hands.press("Try…")
+    hands.press("Test…")
     dialog = page.get_by_role("dialog")
     expect(dialog.get_by_role("status")).to_contain_text(
-        re.compile("It takes at least .+ 5.%, 25.% and 100.%")
+        re.compile("The test takes at least .+ 5.%, 25.% and 100.%")
     )
     hands.use(dialog.locator("summary"))
-    hands.field("Steps").fill("100")
+    hands.field("Stages").fill("100")
     expect(dialog.get_by_role("alert")).to_contain_text("include a share below 100")
-    expect(dialog.get_by_role("button", name="Try it")).to_be_disabled()
-    hands.field("Steps").fill("10")
-    hands.field("Interval").fill("3d")
-    expect(dialog.get_by_role("status")).to_contain_text("It takes at least 6 days")
+    expect(dialog.get_by_role("button", name="Start test")).to_be_disabled()
+    hands.field("Stages").fill("10")
+    hands.field("Stage duration").fill("3d")
+    expect(dialog.get_by_role("status")).to_contain_text("The test takes at least 6 days")
     if SOAK:
         check_page(page, "dialog")
     assert planted.client.optimizing.suggestions("parcel")["trying"] is None
-    hands.press("Try it")
-    expect(page.get_by_role("region", name="Being tried")).to_contain_text("1 as version 2, on 10 % of")
-    expect(page.get_by_role("region", name="Release")).to_contain_text("A step takes at least 3 d")
-    expect(listed(page)).to_contain_text(["being tried"])
-    expect(page.get_by_role("button", name=re.compile("^(Try|No)…"))).to_have_count(0)
+    hands.press("Start test")
+    expect(page.get_by_role("region", name="Current test")).to_contain_text("1 as version 2, on 10 % of")
+    expect(page.get_by_role("region", name="Release")).to_contain_text("Each stage lasts at least 3 d")
+    expect(listed(page)).to_contain_text(["testing"])
+    expect(page.get_by_role("button", name=re.compile("^(Test|Decline)…"))).to_have_count(0)
     check_page(page)
 
     hands.press("Roll back…")
     hands.press("Roll back to version 1")
     expect(earlier(page).get_by_role("listitem").first).to_contain_text("rolled back1 address")
-    expect(page.get_by_role("region", name="Being tried")).to_have_count(0)
+    expect(page.get_by_role("region", name="Current test")).to_have_count(0)
 
 
 @pytest.mark.skipif(not SOAK, reason="a release to its end: THAIYYAL_SOAK=1")
 def test_a_successful_experiment_shows_its_measured_effect(visit: Visit, planted: SeededNode) -> None:
     page, client = visit("workflows/letter?tab=suggestions"), planted.client
     mouse = Mouse(page)
-    mouse.press("Try…")
-    page.get_by_text("Steps of the release").click()
-    for label, text in {"Steps": "50", "Interval": "1s", "Minimum": "5"}.items():
+    mouse.press("Test…")
+    page.get_by_text("Release settings").click()
+    for label, text in {"Stages": "50", "Stage duration": "1s", "Minimum executions": "5"}.items():
         mouse.field(label).fill(text)
-    mouse.press("Try it")
-    expect(page.get_by_role("region", name="Being tried")).to_be_visible()
+    mouse.press("Start test")
+    expect(page.get_by_role("region", name="Current test")).to_be_visible()
 
     def is_over() -> bool:
         start(client, "letter", HISTORIES["letter"][:6])
         return client.optimizing.suggestions("letter")["trying"] is None
 
     eventually(is_over, every_s=1, what="the end of the release")
-    expect(earlier(page)).to_contain_text(re.compile("kept1 address.+attempts of address 3 → 1"))
-    expect(earlier(page)).to_contain_text("retries: 1 of 1 promise kept")
+    expect(earlier(page)).to_contain_text(re.compile("succeeded1 address.+attempts of address 3 → 1"))
+    expect(earlier(page)).to_contain_text("retries: 1 of 1 test succeeded")
     earlier(page).get_by_role("link", name="version 2").click()
     expect(page.locator("header.top")).to_contain_text("version 2live")
 
@@ -226,10 +228,10 @@ def test_the_empty_page_says_why_and_enabling_auto_needs_confirmation(
 ) -> None:
     page = visit("workflows/unused?tab=suggestions")  # this starts the analysis
     expect(page.locator(".empty")).to_contain_text("Version 1 has had no executions in the last 14 days")
-    switch, hands = page.get_by_role("switch", name="Auto"), Hands(page)
+    switch, hands = page.get_by_role("switch", name="Auto-optimize"), Hands(page)
     hands.use(switch)
     expect(switch).not_to_be_checked()
-    hands.press("Switch it on")
+    hands.press("Turn on")
     expect(switch).to_be_checked()
     assert planted.client.optimizing.suggestions("unused")["auto"]["on"]
     hands.use(switch)
@@ -243,10 +245,10 @@ def test_an_execution_says_when_it_will_end_and_which_step_takes_unusually_long(
     pausing = client.start(workflow_id="report", inputs={"pause": "15m"})
     eventually(lambda: client.get(pausing.id).expected_end, what="an expected end")
     page = visit(f"executions/{pausing.id}")
-    expect(fact(page, "Expected end")).to_have_text(re.compile(r"\d\d:\d\d.* to .*\d\d:\d\d"))
+    expect(fact(page, "ETA")).to_have_text(re.compile(r"\d\d:\d\d.* to .*\d\d:\d\d"))
     client.cancel(pausing.id)
-    expect(fact(page, "Expected end")).to_have_count(0)
+    expect(fact(page, "ETA")).to_have_count(0)
 
     hanging = client.start(workflow_id="report", inputs={"figures_s": 600})
     visit(f"executions/{hanging.id}")
-    expect(page.get_by_role("status", name="Why it waits")).to_contain_text("is slower than 9")
+    expect(page.get_by_role("status", name="Wait reasons")).to_contain_text("is slower than 9")

@@ -55,7 +55,7 @@ class PendingApproval(NamedTuple):
     @property
     def page(self) -> str:
         """The console route of the approval, without the leading `#/`."""
-        return f"decisions/{self.id}/boss"
+        return f"approvals/{self.id}/boss"
 
 
 def start_approval(client: SyncClient, **changes: Any) -> PendingApproval:
@@ -73,4 +73,4 @@ def start_approval(client: SyncClient, **changes: Any) -> PendingApproval:
         found = client.get(id)
         return str(found.node_results["mail"]) if found.status == "waiting" else ""
 
-    return PendingApproval(id, eventually(link, what="it asks"))
+    return PendingApproval(id, eventually(link, what="the approval"))

@@ -63,28 +63,30 @@ def test_a_release_of_a_failing_version_is_shown_to_roll_back(people: TenantUser
     register(people, numbers(a=1))
     register(people, FAILING, hold=True)
     page = at(people, "art", "workflows/order")
-    expect(part(page, "Versions").get_by_role("listitem")).to_contain_text(["2held", "1live"])
+    expect(part(page, "Versions").get_by_role("listitem")).to_contain_text(["2staged", "1live"])
     hand = Keys(page)
     hand.press("Release…")
-    hand.write("Steps", "50%")
-    hand.write("Minimum", "5")
+    hand.write("Stages", "50%")
+    hand.write("Minimum executions", "5")
     hand.write("Reason", "<b>new</b> tax")
     is_accessible(page, "dialog")
     hand.press("Release")
     release = part(page, "Release")
     old, new = (release.get_by_role("group", name=name) for name in ("Old version", "New version"))
-    expect(new).to_contain_text(re.compile(r"version 2, 50\s% of starts.*no data"))
-    expect(release).to_contain_text(re.compile("waits for", re.IGNORECASE))
+    expect(new).to_contain_text(re.compile(r"version 2, 50\s% of new executions.*No data"))
+    expect(release).to_contain_text(re.compile("waiting for", re.IGNORECASE))
 
     for _ in range(60):
         people.client.start(workflow_id="order")
-    expect(release.locator(".status")).to_have_text("turned back")
-    expect(fact(old, "Bad")).to_have_text("0")
+    expect(release.locator(".status")).to_have_text("rolled back")
+    expect(fact(old, "Failures")).to_have_text("0")
     side = people.client.releases.labels("order").release.new  # some may have been running at the verdict
     expect(new).to_contain_text(re.compile(rf"{side.judged} failed.* to {side.interval[1] * 100:.3g}\s%"))
-    expect(part(page, "Versions").get_by_role("listitem")).to_contain_text(["2turned back", "1live"])
-    moves = part(page, "Moves of labels").get_by_role("listitem")
-    expect(moves.first).to_contain_text(re.compile("turned back from 2 to 1.*by the cluster"))
+    expect(part(page, "Versions").get_by_role("listitem")).to_contain_text(["2rolled back", "1live"])
+    moves = part(page, "Label history").get_by_role("listitem")
+    expect(moves.first).to_contain_text(
+        re.compile("rolled back automatically from version 2 to 1.*by the cluster")
+    )
     expect(moves.nth(1)).to_contain_text("by art: <b>new</b> tax")
     page.emulate_media(color_scheme="dark")
     is_accessible(page, "main")
@@ -102,18 +104,19 @@ def test_a_release_is_paused_resumed_and_rolled_back_once_by_authorized_users(pe
     people.client.releases.release("order", version=3, steps=[5, 100])
     fay, otto, art = (at(people, name, "workflows/order") for name in ("fay", "otto", "art"))
     otto.set_viewport_size({"width": 380, "height": 740})
-    expect(part(fay, "Release").get_by_role("button")).to_have_text(["What has changed"])
-    expect(part(otto, "Release").get_by_role("button")).to_have_text(
-        ["What has changed", "Hold…", "Roll back…"]
-    )
+    expect(part(fay, "Release").get_by_role("button")).to_have_text(["View changes"])
+    expect(part(otto, "Release").get_by_role("button")).to_have_text(["View changes", "Pause…", "Roll back…"])
     assert otto.locator("main").evaluate("main => main.scrollWidth <= main.clientWidth")
     fay.goto("/#/workflows")
     expect(fay.get_by_role("gridcell", name="2 releasing 3")).to_be_visible()
-    press(otto, "Hold…")
-    press(otto, "Hold")
-    for status, button in ("held", "Go on"), ("running", "Go on to 100 %"):
+    press(otto, "Pause…")
+    press(otto, "Pause")
+    for status, action, button in (
+        ("paused", "Resume…", "Resume"),
+        ("running", "Advance…", "Advance to 100 %"),
+    ):
         expect(part(art, "Release").locator(".status")).to_have_text(status)
-        press(art, "Go on…")
+        press(art, action)
         press(art, button)
 
     press(art, "Start…")  # on the page of version 2
@@ -126,7 +129,7 @@ def test_a_release_is_paused_resumed_and_rolled_back_once_by_authorized_users(pe
         page.get_by_label("Reason").fill("wrong tax")
     press(otto, "Roll back to version 2")
     expect(part(otto, "Release").locator(".status")).to_have_text("rolled back")
-    expect(part(otto, "Moves of labels")).to_contain_text("by otto: wrong tax")
+    expect(part(otto, "Label history")).to_contain_text("by otto: wrong tax")
     press(art, "Roll back to version 2")
     expect(art.get_by_role("dialog").get_by_role("alert")).to_be_visible()
     assert people.client.get_workflow("order").version == 2
@@ -151,9 +154,9 @@ def test_a_label_is_made_started_and_named_by_a_schedule(people: TenantUsers) ->
         press(page, "New label…")
         page.get_by_label("Name").fill(name)
         version.select_option("2")
-        press(page, "Add it")
+        press(page, "Create label")
     press(page, "Remove typo")
-    press(page, "Remove it")
+    press(page, "Remove label")
     expect(part(page, "Labels").locator("b")).to_have_text(["live", "staging"])
     press(page, "Start…")
     version.select_option("staging")
@@ -184,21 +187,21 @@ def test_executions_migrate_after_a_dry_run_and_their_past_shows_the_old_graph(p
     register(people, ending("mail"))
     register(people, ending("mail", first="other"))
     page = at(people, "otto", "workflows/order")
-    press(page, "Move executions…")
+    press(page, "Migrate executions…")
     press(page, "Dry run")
-    expect(fact(page, "Cannot move")).to_have_text("1")
+    expect(fact(page, "Cannot be migrated")).to_have_text("1")
     expect(page.get_by_role("dialog").get_by_role("link")).to_have_text(execution.id[-10:])
     is_accessible(page, "dialog")
     page.get_by_label("To", exact=True).select_option("2")
-    expect(page.get_by_role("button", name="Move them")).to_be_disabled()
+    expect(page.get_by_role("button", name="Migrate", exact=True)).to_be_disabled()
     page.get_by_label("Reason").fill("by mail")
     press(page, "Dry run")
-    press(page, "Move them")
-    expect(fact(page, "Moved")).to_have_text("1 of 1")
+    press(page, "Migrate")
+    expect(fact(page, "Migrated")).to_have_text("1 of 1")
 
     expect(fact(fay, "Version")).to_have_text("2migrated from 1")
     expect(step_on(fay, "mail")).to_be_visible()
-    fay.get_by_label("Find in the history").fill("migrated")
+    fay.get_by_label("Search history").fill("migrated")
     expect(fay.get_by_text("from version 1 to 2, by otto: by mail")).to_be_visible()
     fay.get_by_label("State after event").press("Home")
     expect(step_on(fay, "post")).to_be_visible()
@@ -218,9 +221,9 @@ def test_the_editor_lists_broken_callers_starts_a_release_and_stages_saves_durin
     dialog.get_by_label("Step by step").check()
     press(dialog, "Save")
     expect(dialog).to_have_accessible_name("Release order")
-    dialog.get_by_label("Do it all the same").check()
+    dialog.get_by_label("Proceed anyway").check()
     press(dialog, "Release")
-    expect(part(page, "Labels")).to_contain_text("version 1, and 2 for 5 %")
+    expect(part(page, "Labels")).to_contain_text("version 1 (version 2 at 5 %)")
 
     page.goto("/#/editor/order")
     page.get_by_text("How many run at once").click()
@@ -229,7 +232,7 @@ def test_the_editor_lists_broken_callers_starts_a_release_and_stages_saves_durin
     page.get_by_role("textbox", name="Value of code").fill("42")
     expect(open_save_dialog(page)).to_contain_text("Version 2 is being released, so this one is held")
     press(dialog, "Save both")
-    expect(page.locator(".top")).to_contain_text("version 3held")
+    expect(page.locator(".top")).to_contain_text("version 3staged")
     saved = people.client.get_workflow("order@3").payload
     assert (saved["policy"], len(saved["nodes"])) == ({"labels": {"code": "42"}}, 2)
     press(page, "Start…")
@@ -276,27 +279,29 @@ def test_confirmation_is_required_exactly_where_the_node_requires_force(people: 
     people.client.releases.set_label("order@1", "staging")
     calls = [
         {"id": id, "type": "sub_workflow", "data": {"workflow_id": name, "inputs": {"note": "soon"}}}
-        for id, name in (("call", "order"), ("trial", "order@staging"))
+        for id, name in (("call", "order"), ("preview", "order@staging"))
     ]
     people.client.register_workflow({"language": 2, "nodes": calls, "edges": []}, workflow_id="shop")
     page = at(people, "art", "workflows/order")
-    tick = page.get_by_label("Do it all the same")
+    tick = page.get_by_label("Proceed anyway")
     press(page, "Release…")
-    expect(page.get_by_label("Who breaks")).to_contain_text("Look at 1 caller:shop@1, step call")
+    expect(page.get_by_label("Breaking changes")).to_contain_text(
+        "This may affect 1 caller:shop@1, step call"
+    )
     expect(tick).to_have_count(0)
     for key in "inputs.typo", "inputs.customer":  # neither is declared
-        page.get_by_label("Key").fill(key)
+        page.get_by_label("Routing key").fill(key)
         expect(tick).to_have_count(0)
         press(page, "Release")
         tick.check()
     press(page, "Release")
-    expect(part(page, "Release")).to_contain_text("drawn by inputs.customer")
+    expect(part(page, "Release")).to_contain_text("routed by inputs.customer")
 
     press(page, "Remove staging")
-    press(page, "Remove it")
-    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("shop@1, step trial")
+    press(page, "Remove label")
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("shop@1, step preview")
     tick.check()
-    press(page, "Remove it")
+    press(page, "Remove label")
     expect(part(page, "Labels").locator("b")).to_have_text(["live"])
 
 
@@ -311,8 +316,8 @@ def test_a_start_during_a_release_has_the_fields_of_both_versions(people: Tenant
     press(page, "Start…")
     page.get_by_label("customer").fill("acme")
     page.get_by_label("note").fill("soon")
-    expect(page.locator(".release")).to_contain_text("1 refused for their inputs")
-    expect(page.locator(".release")).to_contain_text("Held by ann: ask the shop")
+    expect(page.locator(".release")).to_contain_text("1 rejected for invalid inputs")
+    expect(page.locator(".release")).to_contain_text("Paused by ann: ask the shop")
     press(page, "Start")
     expect(fact(page, "Version")).to_have_text("2live")
 
@@ -327,13 +332,13 @@ def test_a_migration_proposes_no_rolled_back_version_and_can_be_stopped(people: 
         page = at(people, "otto", "workflows/order")
         people.client.start(workflow_id="order")
         eventually(lambda: sink.attempts, what="the write")
-        press(page, "Move executions…")
+        press(page, "Migrate executions…")
         expect(page.get_by_role("button", name="Dry run")).to_be_disabled()
         page.get_by_label("To", exact=True).select_option("2")
-        for button in "Dry run", "Move them", "Stop it":
+        for button in "Dry run", "Migrate", "Stop migration":
             press(page, button)
         expect(page.get_by_role("dialog").locator(".note")).to_have_text("otto has stopped it")
-        expect(fact(page, "Moved")).to_have_text("0 of 1")
+        expect(fact(page, "Migrated")).to_have_text("0 of 1")
 
 
 def test_the_editor_offers_no_label_options_until_the_cluster_supports_labels(people: TenantUsers) -> None:

@@ -5,17 +5,17 @@ import { isClass, mayReveal, useDataClasses } from "./dataClasses"
 import { isMask, type Mask, masksIn, mayHaveMasks } from "./masks"
 
 const MASK_EXPLANATIONS: Record<string, string> = {
-  erased: "Erased for good",
-  held: "Kept only because of a hold: seeing it takes data:held",
-  reason: "Its class is shown only for a reason",
-  no: "The cluster has no key for it",
+  erased: "Permanently erased",
+  held: "Retained under a legal hold. Viewing it requires the data:held permission.",
+  reason: "You must enter a reason to view this data class.",
+  no: "The cluster has no key to decrypt this value.",
 }
 
 const titleOf = (mask: Mask) =>
   MASK_EXPLANATIONS[mask.why.split(" ")[0]] ??
   (mayReveal(mask)
-    ? "Masked: Show opens it, here or on the page of its execution"
-    : "Masked: you may not see this class")
+    ? "Masked. To reveal it, click Show values here or on the execution's page."
+    : "Masked. You do not have permission to view this data class.")
 
 interface MaskedProps {
   text: string | null | undefined

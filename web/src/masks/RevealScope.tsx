@@ -73,10 +73,10 @@ export function ShowButton({ all }: { all?: string }) {
     <>
       <button
         type="button"
-        title={`Values of the class ${classes.join(", ")}`}
+        title={`Data classes: ${classes.join(", ")}`}
         onClick={() => (isShown ? show(undefined) : openDialog())}
       >
-        <Icon size={14} aria-hidden="true" /> {isShown ? "Hide" : all ? "Show values…" : "Show…"}
+        <Icon size={14} aria-hidden="true" /> {isShown ? "Hide values" : "Show values…"}
       </button>
       {isDialogOpen && (
         <ShowDialog
@@ -112,8 +112,8 @@ function ShowDialog({
     <Dialog title="Show masked values" onClose={onClose}>
       <Form work={work} onDone={onClose}>
         <p>
-          You see <ClassTags classes={classes} /> here until you leave the page. It is recorded that you did
-          {all && `, for each of the ${all} in this list that has a mask`}.
+          Values classified as <ClassTags classes={classes} /> stay visible until you leave the page. Your
+          access is recorded{all && ` for all ${all} in this list that have masked values`}.
         </p>
         <ReasonField
           classes={classes}
@@ -140,7 +140,7 @@ interface ReasonProps {
 export function ReasonField({ classes, isReasonRequired = false, reason, onText }: ReasonProps) {
   useDataClasses()
   const strict = classes.filter((name) => classNamed(name)?.needs_reason)
-  const need = strict.length ? `Needed for ${strict.join(", ")}` : isReasonRequired ? "Needed" : ""
+  const need = strict.length ? `Required for ${strict.join(", ")}` : isReasonRequired ? "Required" : ""
   return (
     <TextField
       label="Reason"
@@ -150,7 +150,7 @@ export function ReasonField({ classes, isReasonRequired = false, reason, onText 
       pattern=".*\S.*"
       maxLength={REASON_MAX}
       placeholder="ticket 4711"
-      hint={`${need || "Optional"}. It is kept, so do not name the person.`}
+      hint={`${need || "Optional"}. The reason is stored, so do not include personal data.`}
     />
   )
 }

@@ -69,6 +69,6 @@ export function checkUnmasked(sent: Json | undefined, filledWith: Json | undefin
   if (!left.length) return
   const named = left.slice(0, 5).map((each) => each.join(" ").trim())
   throw new Error(
-    `Nothing was sent, as a mask is not the value: ${named.join(", ")}. Type values in their place, or close this and use Show first, if you may.`,
+    `Nothing was sent, because these values are masked: ${named.join(", ")}. Enter the real values, or close this dialog and click Show values first (requires permission).`,
   )
 }

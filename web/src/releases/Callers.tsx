@@ -38,7 +38,7 @@ export const countBrokenCallers = (found: Compatibility | undefined) =>
   found ? found.callers.filter(({ certain }) => certain).length + found.hidden_callers : 0
 
 export const ForceCheckbox = (field: { value: boolean; onChange: (isForced: boolean) => void }) => (
-  <CheckField label="Do it all the same" required {...field} />
+  <CheckField label="Proceed anyway" required {...field} />
 )
 
 interface CallersProps {
@@ -54,17 +54,21 @@ export function Callers({ found, isForced, onForced }: CallersProps) {
   const { required, gone, callers } = found
   return (
     <>
-      <div className={`note ${broken && onForced ? "bad" : "wait"}`} role="status" aria-label="Who breaks">
-        {required.length > 0 && `Inputs that become required: ${required.join(", ")}. `}
-        {gone.length > 0 && `Inputs that are gone: ${gone.join(", ")}. `}
+      <div
+        className={`note ${broken && onForced ? "bad" : "wait"}`}
+        role="status"
+        aria-label="Breaking changes"
+      >
+        {required.length > 0 && `Newly required inputs: ${required.join(", ")}. `}
+        {gone.length > 0 && `Removed inputs: ${gone.join(", ")}. `}
         {broken ? (
           <strong>
-            {onForced ? "This breaks" : "Its release would break"} {pluralize(broken, "caller")}:
+            {onForced ? "This breaks" : "Releasing this version would break"} {pluralize(broken, "caller")}:
           </strong>
         ) : callers.length ? (
-          `Nothing is sure to break. Look at ${pluralize(callers.length, "caller")}:`
+          `This may affect ${pluralize(callers.length, "caller")}:`
         ) : (
-          "No workflow or schedule breaks; programs that start it may."
+          "No workflows or triggers break, but API clients that start this workflow might."
         )}
         <ul>
           {callers.slice(0, SHOWN_MAX).map(({ caller, step, why, certain }, index) => (
@@ -74,7 +78,9 @@ export function Callers({ found, isForced, onForced }: CallersProps) {
               {broken > 0 && !certain && <em> (may still start)</em>}
             </li>
           ))}
-          {found.hidden_callers > 0 && <li>{found.hidden_callers} that you may not read</li>}
+          {found.hidden_callers > 0 && (
+            <li>{found.hidden_callers} that you do not have permission to view</li>
+          )}
         </ul>
         <More left={callers.length - SHOWN_MAX} of="caller" />
       </div>

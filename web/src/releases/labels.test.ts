@@ -26,7 +26,7 @@ test("a version is staged only if it is newer than the live one and was never li
   const statuses = [2, 3, 4, 6, 8, 9].map((version) =>
     versionStatusOf(known, { version, turned_back: version === 6 } as Workflow),
   )
-  expect(statuses).toEqual([undefined, "live", undefined, "turned back", "being released", "held"])
+  expect(statuses).toEqual([undefined, "live", undefined, "rolled back", "being released", "staged"])
 })
 
 test("a label is seen at the new version of its release", () => {
@@ -41,7 +41,7 @@ test("steps grow, and end at all starts", () => {
   expect(parseReleaseSteps("0.5%, 25 %")).toEqual([0.5, 25, 100])
   expect(parseReleaseSteps("100")).toEqual([100])
   for (const text of ["25, 5", "5 5", "0", "101", "half"])
-    expect(() => parseReleaseSteps(text)).toThrow("shares")
+    expect(() => parseReleaseSteps(text)).toThrow("increasing percentages")
 })
 
 test("an interval has its unit", () => {

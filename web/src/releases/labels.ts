@@ -99,7 +99,7 @@ export const everLive = (known: Labels) =>
     .concat(labelOf(known)?.version ?? null)
     .filter((version) => version !== null)
 
-export type VersionStatus = "live" | "being released" | "held" | "turned back"
+export type VersionStatus = "live" | "being released" | "staged" | "rolled back"
 
 /** Return a version's status, or undefined if it has been superseded. */
 export function versionStatusOf(
@@ -109,8 +109,8 @@ export function versionStatusOf(
   const live = labelOf(known)?.version ?? 0
   if (version === runningRelease(known, LIVE)?.new.version) return "being released"
   if (version === live) return "live"
-  if (turned_back) return "turned back"
-  return version > live && !everLive(known).includes(version) ? "held" : undefined
+  if (turned_back) return "rolled back"
+  return version > live && !everLive(known).includes(version) ? "staged" : undefined
 }
 
 /** Format a percentage, such as "33.3 %". Values close to 0 or 100 get more decimals. */
@@ -119,30 +119,31 @@ export function percent(value: number): string {
   return `${rounded % 100 ? rounded : Number(value.toFixed(3))}\u00a0%`
 }
 
-/** Describe a label's target: "version 7", or "version 7, and 8 for 5 %". */
+/** Describe a label's target: "version 7", or "version 7 (version 8 at 5 %)". */
 export function describeLabelTarget(known: Labels, { name, version }: Label): string {
   const release = runningRelease(known, name)
   if (!release) return `version ${version}`
-  if (release.share === 100) return `version ${release.new.version}, watched`
-  return `version ${version}, and ${release.new.version} for ${percent(release.share)}`
+  if (release.share === 100) return `version ${release.new.version} (monitoring)`
+  return `version ${version} (version ${release.new.version} at ${percent(release.share)})`
 }
 
 export function describeLabelMove({ action, from_version: from, to_version: to, share }: LabelMove): string {
-  const transition = from ? `from ${from} to ${to}` : `to ${to}`
+  const transition = from ? `from version ${from} to ${to}` : `to version ${to}`
+  const moved = `${from ? "moved" : "set"} ${transition}`
   const descriptions: Record<string, string> = {
-    register: `${transition}, as it was saved`,
-    apply: `${transition}, by its file`,
-    label: transition,
-    unlabel: `removed from ${from}`,
-    release: from ? `release of ${to} begun at ${percent(share)}` : transition,
-    grow: `release of ${to} at ${percent(share)}`,
-    hold: `release of ${to} held at ${percent(share)}`,
-    resume: `release of ${to} goes on at ${percent(share)}`,
-    complete: `release of ${to} completed`,
+    register: `${moved} on save`,
+    apply: `${moved} by applying a file`,
+    label: moved,
+    unlabel: `removed from version ${from}`,
+    release: from ? `release of version ${to} started at ${percent(share)}` : moved,
+    grow: `release of version ${to} advanced to ${percent(share)}`,
+    hold: `release of version ${to} paused at ${percent(share)}`,
+    resume: `release of version ${to} resumed at ${percent(share)}`,
+    complete: `release of version ${to} completed`,
     rollback: `rolled back ${transition}`,
-    turn_back: `turned back ${transition}`,
-    expire: `${transition}: the release has expired`,
-    give_way: `${transition}: the release has given way`,
+    turn_back: `rolled back automatically ${transition}`,
+    expire: `${moved}, because the release expired`,
+    give_way: `${moved}, because the release was superseded`,
   }
   return descriptions[action] ?? `${action} ${transition}`
 }
@@ -154,7 +155,7 @@ export function parseReleaseSteps(text: string): number[] {
     .filter(Boolean)
     .map(Number)
   if (steps.some((share, index) => !(share > (steps[index - 1] ?? 0) && share <= 100)))
-    throw new Error("Steps are shares in percent, each above the one before and up to 100: 5, 25, 100")
+    throw new Error("Enter the stages as increasing percentages up to 100, such as 5, 25, 100.")
   return steps.at(-1) === 100 ? steps : [...steps, 100]
 }
 
@@ -165,6 +166,6 @@ export function parseIntervalSeconds(text: string): number {
   const part = /(\d+(?:\.\d+)?) *(s|min|m|h|d)/g
   const seconds = [...text.matchAll(part)].reduce((sum, [, size, unit]) => sum + +size * SECONDS[unit[0]], 0)
   if (!seconds || text.replace(part, "").trim())
-    throw new Error("The interval is a time with its unit: 90s, 15m, 2h or 1d")
+    throw new Error("Enter the duration with a unit, such as 90s, 15m, 2h or 1d.")
   return seconds
 }

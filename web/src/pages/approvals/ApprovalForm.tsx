@@ -69,7 +69,7 @@ export function ApprovalForm({ approval, onDone }: { approval: ApprovalDetails; 
   return (
     <form
       ref={form}
-      aria-label="Your answer"
+      aria-label="Your response"
       aria-busy={isBusy}
       onSubmit={(event) => event.preventDefault()}
       onKeyDown={({ key, ctrlKey, metaKey }) => {

@@ -2,7 +2,7 @@
 
 import { useEffect, useRef } from "react"
 import { apiPath, type Execution } from "../../api"
-import { ago, formatUtcTime, formatTime } from "../../format"
+import { ago, formatUtcTime, formatTime, sentence } from "../../format"
 import { isStored } from "../../json"
 import { useNow, useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
@@ -25,7 +25,7 @@ import {
 import { approvalId, approvalRoute } from "./changeRequests"
 import { ReviewValues } from "./ReviewValues"
 import { Discussion } from "./Discussion"
-import "./question.css"
+import "./approval.css"
 
 interface ApprovalPageProps {
   execution: string
@@ -50,8 +50,13 @@ function ApprovalContent({ execution, step }: ApprovalPageProps) {
   )
   if (!data || error?.status === 404)
     return error?.status === 404 ? (
-      <Empty title={data ? "This question waits for you no more" : "There is no such question"}>
-        {renderInlineCode(error.message)}. <a href={href(["approvals"])}>All decisions</a>
+      <Empty title={data ? "This approval is no longer assigned to you" : "Approval not found"}>
+        <p>{renderInlineCode(sentence(error.message))}</p>
+        <div className="actions">
+          <a className="button" href={href(["approvals"])}>
+            View all approvals
+          </a>
+        </div>
       </Empty>
     ) : (
       <ProblemNote problem={error} />
@@ -82,7 +87,7 @@ function ApprovalContent({ execution, step }: ApprovalPageProps) {
           </p>
         )}
         {isStored(data.text) && <ReviewValues values={[{ name: "Text", value: data.text }]} />}
-        <ReviewValues values={data.show} label="What it is about" />
+        <ReviewValues values={data.show} label="Details" />
         <Discussion approval={data} onChange={changed} />
         {isOpen && <ApproverResponses approval={data} />}
         {!isOpen ? (
@@ -90,7 +95,9 @@ function ApprovalContent({ execution, step }: ApprovalPageProps) {
         ) : data.may_answer ? (
           <ApprovalForm approval={data} onDone={handleSubmitted} />
         ) : (
-          <p className="note">You cannot answer it: {renderInlineCode(data.why_not ?? "others decide")}.</p>
+          <p className="note">
+            You cannot respond: {renderInlineCode(data.why_not ?? "you are not an approver")}.
+          </p>
         )}
       </div>
     </PayloadUrlContext>
@@ -106,14 +113,14 @@ function Heading({ approval }: { approval: ApprovalDetails }) {
     <header>
       <div className="line">
         <a className="crumb" href={href(["approvals"])}>
-          Decisions
+          Approvals
         </a>
         {status === "waiting" && (
-          <RequestStatusBadge status="waiting" text={mayAnswer ? "waits for you" : "waiting"} />
+          <RequestStatusBadge status="waiting" text={mayAnswer ? "waiting for you" : "waiting"} />
         )}
         {status === "decided" && <RequestStatusBadge status="done" text="decided" />}
-        {status === "timed_out" && <RequestStatusBadge status="expired" text="time is over" />}
-        {status === "ended" && <RequestStatusBadge status="withdrawn" text="over" />}
+        {status === "timed_out" && <RequestStatusBadge status="expired" text="timed out" />}
+        {status === "ended" && <RequestStatusBadge status="withdrawn" text="closed" />}
         <ShowButton />
       </div>
       <h1 ref={heading} tabIndex={-1}>
@@ -130,18 +137,18 @@ function Facts({ approval }: { approval: ApprovalDetails }) {
   return (
     <dl className="facts">
       {since && (
-        <Fact name="Asked">
+        <Fact name="Created">
           <span title={formatUtcTime(since)}>{ago(since, now)}</span>
         </Fact>
       )}
       {until && status === "waiting" && (
-        <Fact name="Waits until">
+        <Fact name="Expires">
           <span title={formatUtcTime(until)}>
             {formatTime(until)} <em>{formatTimeLeft(until, now)}</em>
           </span>
         </Fact>
       )}
-      {(who || !!approvers.length) && <Fact name="Who decides">{who || approvers.join(" or ")}</Fact>}
+      {(who || !!approvers.length) && <Fact name="Approvers">{who || approvers.join(" or ")}</Fact>}
       <Fact name="Execution">
         {workflow} <ExecutionId id={execution} href={href(["executions", execution], { step })} />
         <em>{formatLoopItem(path)}</em>
@@ -154,7 +161,7 @@ function Facts({ approval }: { approval: ApprovalDetails }) {
 function ApproverResponses({ approval }: { approval: ApprovalDetails }) {
   const fields = fieldsOf(approval)
   return approval.decisions.map(({ by, at: time, answer }, place) => (
-    <section key={place} className="card" aria-label={`Answer of ${nameOf(by)}`}>
+    <section key={place} className="card" aria-label={`Response from ${nameOf(by)}`}>
       <header>
         <h2 title={by}>
           {nameOf(by)} {verdictOf(answer)}
@@ -173,8 +180,8 @@ function ApproverResponses({ approval }: { approval: ApprovalDetails }) {
 const STATUS_NOTES = {
   waiting: "",
   decided: "",
-  timed_out: "Nobody decided in time.",
-  ended: "It waits for no answer any more.",
+  timed_out: "The approval timed out.",
+  ended: "This approval no longer needs a response.",
 }
 
 /** Shows the approvers' responses and the current status of the execution. */
@@ -187,7 +194,7 @@ function Outcome({ approval }: { approval: ApprovalDetails }) {
         {STATUS_NOTES[approval.status]}
         {execution && (
           <>
-            <a href={href(["executions", execution.id], { step: approval.step })}>Its execution</a>
+            <a href={href(["executions", execution.id], { step: approval.step })}>View execution</a>
             <StatusMark status={execution.status} />
             {execution.error && (
               <em>
@@ -208,11 +215,11 @@ function NextApprovalLinks({ approval }: { approval: ApprovalDetails }) {
   return (
     <footer className="choices">
       <a className="button" href={href(["approvals"])}>
-        All decisions
+        View all approvals
       </a>
       {next && (
         <a className="button primary" href={href(...approvalRoute(next))}>
-          Next question
+          Next approval
         </a>
       )}
     </footer>

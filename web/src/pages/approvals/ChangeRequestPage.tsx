@@ -46,8 +46,10 @@ export function ChangeRequestPage({ id }: { id: string }) {
   const [verb, setVerb] = useState<RequestAction>()
   if (!request)
     return error?.status === 404 ? (
-      <Empty title={`There is no request ${id}`}>
-        <a href={href(["approvals"])}>All decisions</a>
+      <Empty title={`Change request ${id} not found`}>
+        <a className="button" href={href(["approvals"])}>
+          View all approvals
+        </a>
       </Empty>
     ) : (
       <ProblemNote problem={error} />
@@ -61,7 +63,7 @@ export function ChangeRequestPage({ id }: { id: string }) {
       <header className="top">
         <div>
           <a className="crumb" href={href(["approvals"])}>
-            Decisions
+            Approvals
           </a>
           <h1>{titleOf(request)}</h1>
           <RequestStatusBadge status={request.status} />
@@ -69,15 +71,15 @@ export function ChangeRequestPage({ id }: { id: string }) {
         {isWaiting && (
           <div className="actions">
             <ShowButton />
-            {isOwn && !request.urgent && <button onClick={() => setVerb("urgent")}>It is urgent…</button>}
+            {isOwn && !request.urgent && <button onClick={() => setVerb("urgent")}>Emergency change…</button>}
             {isOwn && <button onClick={() => setVerb("withdraw")}>Withdraw…</button>}
             {request.may_agree && (
               <>
                 <button className="danger" onClick={() => setVerb("refuse")}>
-                  <X size={14} aria-hidden="true" /> Refuse…
+                  <X size={14} aria-hidden="true" /> Reject…
                 </button>
                 <button className="primary" onClick={() => setVerb("agree")}>
-                  <Check size={14} aria-hidden="true" /> Agree…
+                  <Check size={14} aria-hidden="true" /> Approve…
                 </button>
               </>
             )}
@@ -88,19 +90,19 @@ export function ChangeRequestPage({ id }: { id: string }) {
       <ResubmitNote request={request} />
       {request.urgent && !needsResubmit(request) && (
         <p className="note bad">
-          It was done before anybody had agreed: “{request.urgent}”.
-          {isWaiting && " It still needs the agreement."}
+          This emergency change was applied before approval: “{request.urgent}”.
+          {isWaiting && " It still needs approval."}
         </p>
       )}
       {isWaiting && !request.may_agree && !isOwn && request.why_not && (
-        <p className="note">You cannot agree: {request.why_not}.</p>
+        <p className="note">You cannot approve this request: {request.why_not}.</p>
       )}
       <dl className="facts">
-        <Fact name="Request">{request.id}</Fact>
-        <Fact name="Asked for by">
+        <Fact name="Change request">{request.id}</Fact>
+        <Fact name="Requested by">
           <span title={request.by}>{nameOf(request.by)}</span>
         </Fact>
-        <Fact name="Asked">{formatTime(request.at)}</Fact>
+        <Fact name="Created">{formatTime(request.at)}</Fact>
         {workflow && (
           <Fact name="Workflow">
             <a href={href(["workflows", workflow])}>{workflow}</a>
@@ -112,9 +114,9 @@ export function ChangeRequestPage({ id }: { id: string }) {
           </Fact>
         )}
         {isWaiting && (
-          <Fact name={request.urgent ? "Agreement due" : "Waits until"}>{formatTime(request.until)}</Fact>
+          <Fact name={request.urgent ? "Approval due" : "Expires"}>{formatTime(request.until)}</Fact>
         )}
-        {request.ended_at && <Fact name="Over since">{formatTime(request.ended_at)}</Fact>}
+        {request.ended_at && <Fact name="Closed">{formatTime(request.ended_at)}</Fact>}
         {request.outcome && <Fact name="Outcome">{request.outcome}</Fact>}
       </dl>
       <ApproverTable request={request} />
@@ -146,13 +148,15 @@ function ResubmitNote({ request }: { request: ChangeRequest }) {
     return (
       <p className="note wait to-send" role="status">
         <span>
-          <strong>{request.urgent ? "It may go first" : "All have agreed"}, and it is not done yet.</strong>{" "}
-          {isOwn ? "Send" : `${nameOf(request.by)} has to send`} the same call again, within a day: it goes
-          through once.
+          <strong>
+            {request.urgent ? "Allowed as an emergency change" : "Approved"}, but not applied yet.
+          </strong>{" "}
+          {isOwn ? "You" : nameOf(request.by)} must resubmit the same request within a day. The approval is
+          valid for one use.
         </span>
         {isOwn && form && !!savedRequestBody(request.id) && (
           <a className="button primary" href={href([form], { again: request.id })}>
-            Send it again…
+            Resubmit…
           </a>
         )}
       </p>
@@ -160,8 +164,8 @@ function ResubmitNote({ request }: { request: ChangeRequest }) {
   if (!request.send_again || request.status !== "waiting" || request.urgent) return null
   return (
     <p className="note">
-      The cluster does not carry out this call by itself. Once all have agreed,{" "}
-      {isOwn ? "you send" : `${nameOf(request.by)} sends`} the same call again.
+      This change is not applied automatically. After it is approved, {isOwn ? "you" : nameOf(request.by)}{" "}
+      must resubmit the same request.
     </p>
   )
 }
@@ -169,13 +173,13 @@ function ResubmitNote({ request }: { request: ChangeRequest }) {
 function ApproverTable({ request }: { request: ChangeRequest }) {
   const { asked, agreed, waits_for: missing, status } = request
   return (
-    <section aria-label="Agreements" className="scroll">
+    <section aria-label="Approvers" className="scroll">
       <table className="plain">
         <tbody>
           {agreed.map(({ by, comment, at: time }, place) => (
             <tr key={place}>
               <td>
-                <RequestStatusBadge status="done" text="agreed" />
+                <RequestStatusBadge status="done" text="approved" />
               </td>
               <th scope="row" title={by}>
                 {nameOf(by)}
@@ -187,13 +191,16 @@ function ApproverTable({ request }: { request: ChangeRequest }) {
           {[...new Set(missing)].map((whom) => (
             <tr key={whom}>
               <td>
-                <RequestStatusBadge status={status === "waiting" ? "waiting" : "withdrawn"} text="missing" />
+                <RequestStatusBadge
+                  status={status === "waiting" ? "waiting" : "withdrawn"}
+                  text={status === "waiting" ? "pending" : "not approved"}
+                />
               </td>
               <th scope="row">{whom}</th>
               <td colSpan={2} className="hint">
                 {asked
                   .filter(({ who }) => whom.endsWith(` of ${who}`))
-                  .map(({ rule }) => `rule ${rule}`)
+                  .map(({ rule }) => `policy ${rule}`)
                   .join(", ")}
               </td>
             </tr>
@@ -218,25 +225,25 @@ function ProposedChanges({ request }: { request: ChangeRequest }) {
       )}
       {content.kind === "text" && (
         <section aria-label="Changes">
-          <h3>What would change</h3>
+          <h3 aria-level={2}>Proposed changes</h3>
           <TextChanges before={content.before} after={content.after} />
         </section>
       )}
       {content.kind === "fields" && <FieldChanges {...content} />}
       {content.kind === "gone" && (
-        <Collapsible title="What would be gone" open>
-          <JsonView value={content.before} name="what there is" />
+        <Collapsible title="Data to be deleted" open>
+          <JsonView value={content.before} name="current value" />
         </Collapsible>
       )}
-      <Collapsible title="The call, as it was sent" open={content.kind === "other"}>
+      <Collapsible title="API request" open={content.kind === "other"}>
         <p className="mono sent">
           {method} {path}
         </p>
         {body !== null && <JsonView value={body} name="body" open={3} />}
       </Collapsible>
       {request.answer && (
-        <Collapsible title={`What it answered: ${request.answer.status}`}>
-          <JsonView value={request.answer.body} name="answer" />
+        <Collapsible title={`API response: ${request.answer.status}`}>
+          <JsonView value={request.answer.body} name="response" />
         </Collapsible>
       )}
     </>
@@ -247,14 +254,14 @@ function FieldChanges({ before, after }: { before: Json; after: Json }) {
   const changes = diffFields(before, after, "", "", new Set())
   return (
     <section aria-label="Changes" className="scroll fields-changed">
-      <h3>What would change: {changes.length ? pluralize(changes.length, "field") : "nothing"}</h3>
+      <h3 aria-level={2}>Proposed changes: {changes.length ? pluralize(changes.length, "field") : "none"}</h3>
       {!!changes.length && (
         <table className="plain">
           <thead>
             <tr>
               <th scope="col">Field</th>
-              <th scope="col">Now</th>
-              <th scope="col">Then</th>
+              <th scope="col">Current</th>
+              <th scope="col">Proposed</th>
             </tr>
           </thead>
           <tbody>
@@ -305,7 +312,7 @@ function WorkflowChanges({ before, after }: { before: Definition; after: Definit
   const changed = useMemo(() => diffDefinitions(before, after), [before, after])
   return (
     <section aria-label="Changes">
-      <h3>What would change: {summarizeDiff(changed)}</h3>
+      <h3 aria-level={2}>Proposed changes: {summarizeDiff(changed)}</h3>
       <Changes of={changed} />
       <div className="canvas compared">
         <Canvas
@@ -322,21 +329,29 @@ function WorkflowChanges({ before, after }: { before: Definition; after: Definit
 
 const ACTION_TEXTS: Record<RequestAction, { title: string; about: string; button: string }> = {
   agree: {
-    title: "Agree to",
-    about: "When nobody else is missing, it is done at once, as the one who asked for it.",
-    button: "Agree",
+    title: "Approve",
+    about: "After the last required approval, the change is applied immediately on behalf of the requester.",
+    button: "Approve",
   },
-  refuse: { title: "Refuse", about: "It is not done. Who asked for it sees your comment.", button: "Refuse" },
+  refuse: {
+    title: "Reject",
+    about: "The change will not be applied. The requester can see your comment.",
+    button: "Reject",
+  },
   urgent: {
-    title: "Do it at once",
+    title: "Emergency change",
     about:
-      "Some rules let what is urgent go first. The agreement is due within a day then, and every admin sees that it is missing.",
-    button: "Do it at once",
+      "If the policy allows emergency changes, the change is applied now. It still needs approval within a day, and all admins see a warning while the approval is pending.",
+    button: "Apply now",
   },
-  withdraw: { title: "Withdraw", about: "It is not done, and nobody is asked any more.", button: "Withdraw" },
+  withdraw: {
+    title: "Withdraw",
+    about: "The request is closed, and the change will not be applied.",
+    button: "Withdraw",
+  },
 }
 
-const RESUBMIT_HINT = "When nobody else is missing, whoever asked for it may send it again, once."
+const RESUBMIT_HINT = "After the last required approval, the requester can resubmit the request once."
 
 interface DecideProps {
   request: ChangeRequest
@@ -359,7 +374,7 @@ function DecideDialog({ request, verb, onDone, onClose }: DecideProps) {
       <Form work={decide} onDone={onClose}>
         <p>{verb === "agree" && request.send_again ? RESUBMIT_HINT : about}</p>
         <TextArea
-          label={verb === "urgent" ? "Why it cannot wait" : "Comment"}
+          label={verb === "urgent" ? "Reason" : "Comment"}
           text={comment}
           onText={setComment}
           rows={2}

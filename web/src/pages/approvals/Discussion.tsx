@@ -16,32 +16,33 @@ const NAME_MAX = 300
 
 const ACTIONS = {
   "ask-back": {
-    title: "Ask back",
-    about: "Whoever started it finds your question under Decisions. You can answer meanwhile.",
-    label: "Your question",
-    done: "Asked",
+    title: "Request information",
+    about:
+      "The person who started the execution sees your message under Approvals. You do not have to wait for a reply before you respond.",
+    label: "Message",
+    done: "Information requested",
   },
   "hand-on": {
-    title: "Hand on",
-    about: "Somebody else decides in your place, and finds it under Decisions.",
-    label: "Why",
-    done: "Handed on",
+    title: "Delegate",
+    about: "Another person or group responds in your place. They see the request under Approvals.",
+    label: "Reason",
+    done: "Approval delegated",
   },
   reply: {
     title: "Reply",
-    about: "Everybody who sees the question sees your reply.",
+    about: "Everyone who can see this approval can see your reply.",
     label: "Your reply",
-    done: "Replied",
+    done: "Reply sent",
   },
 }
 type DiscussionAction = keyof typeof ACTIONS
 
 function describeEntry({ kind, by, to }: DiscussionEntry): string {
   const who = nameOf(by ?? "")
-  if (kind === "asked_back") return `${who} asked back`
+  if (kind === "asked_back") return `${who} requested information`
   if (kind === "replied") return `${who} replied`
-  if (kind === "handed_on") return `${who} handed it on to ${to}`
-  return kind === "escalated" ? `It went to ${to}, too` : "A reminder went out"
+  if (kind === "handed_on") return `${who} delegated to ${to}`
+  return kind === "escalated" ? `Escalated to ${to}` : "Reminder sent"
 }
 
 export function Discussion({ approval, onChange }: { approval: ApprovalDetails; onChange: () => void }) {
@@ -54,7 +55,7 @@ export function Discussion({ approval, onChange }: { approval: ApprovalDetails; 
   return (
     <>
       {!!talk.length && (
-        <ol className="talk" aria-label="What was said">
+        <ol className="talk" aria-label="Activity">
           {talk.map((entry, place) => (
             <li key={place}>
               <span className={entry.text ? "strong" : "hint"}>{describeEntry(entry)}</span>{" "}
@@ -118,7 +119,7 @@ function DiscussionDialog({ approval, way, onDone, onClose }: DiscussionDialogPr
           </p>
           {isDelegation && (
             <div className="field">
-              <label htmlFor="to">To</label>
+              <label htmlFor="to">Delegate to</label>
               <input
                 id="to"
                 required
@@ -128,7 +129,7 @@ function DiscussionDialog({ approval, way, onDone, onClose }: DiscussionDialogPr
                 value={to}
                 onChange={({ target }) => setTo(target.value)}
               />
-              <small id="to-hint">a login, such as ann, or a group, such as group:finance</small>
+              <small id="to-hint">A user, such as ann, or a group, such as group:finance.</small>
             </div>
           )}
           <TextArea
@@ -138,7 +139,9 @@ function DiscussionDialog({ approval, way, onDone, onClose }: DiscussionDialogPr
             rows={3}
             required={!isDelegation}
             problem={
-              length > TEXT_MAX ? `It has ${count(length)} characters, and may have ${count(TEXT_MAX)}.` : ""
+              length > TEXT_MAX
+                ? `Enter at most ${count(TEXT_MAX)} characters. The text has ${count(length)}.`
+                : ""
             }
           />
           <footer>

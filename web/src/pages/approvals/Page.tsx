@@ -59,12 +59,12 @@ function onResize(changed: () => void) {
 
 /** Describe what a row is still waiting for, and who has already approved. */
 function describePending(row: ApprovalRow): string {
-  if (isApproval(row) && row.may_reply) return "your reply"
-  if (!isApproval(row) && needsResubmit(row)) return `${nameOf(row.by)} sends it again`
+  if (isApproval(row) && row.may_reply) return "Your reply"
+  if (!isApproval(row) && needsResubmit(row)) return `Resubmission by ${nameOf(row.by)}`
   if (!isApproval(row) && row.status !== "waiting") return "–"
-  const missing = isApproval(row) ? pluralize(row.missing, "decision") : joinApprovers(row.waits_for)
+  const missing = isApproval(row) ? pluralize(row.missing, "approval") : joinApprovers(row.waits_for)
   const agreed = new Set(row.agreed.map((one) => nameOf(typeof one === "string" ? one : one.by)))
-  return agreed.size ? `${missing}; ${[...agreed].join(", ")} agreed` : missing
+  return agreed.size ? `${missing} (${[...agreed].join(", ")} approved)` : missing
 }
 
 function ApprovalList() {
@@ -84,17 +84,17 @@ function ApprovalList() {
     )
   }, [data, whose, who.subject])
   const chips = [
-    ["me", "wait for me"],
-    ["mine", "asked for by me"],
+    ["me", "Waiting for me"],
+    ["mine", "Requested by me"],
   ]
   return (
     <div className="page fixed">
       <header className="top">
-        <h1>Decisions</h1>
-        <ShowButton all="questions" />
+        <h1>Approvals</h1>
+        <ShowButton all="approvals" />
       </header>
       <div className="filters">
-        <div className="chips" role="group" aria-label="Which">
+        <div className="chips" role="group" aria-label="Filter">
           {chips.map(([name, title]) => (
             <button
               key={name}
@@ -111,21 +111,34 @@ function ApprovalList() {
             checked={isAll}
             onChange={({ target }) => updateQueryParams({ all: target.checked ? "1" : undefined })}
           />{" "}
-          also what is over
+          Include closed requests
         </label>
       </div>
       <ProblemNote problem={error} />
       {data && !rows.length ? (
-        <Empty title={whose || isAll ? "Nothing fits" : "Nothing waits for a decision"}>
+        <Empty
+          title={whose ? "No approvals match this filter" : isAll ? "No approvals" : "No pending approvals"}
+        >
           {whose ? (
-            <a href={href(["approvals"])}>Show all that wait</a>
+            <a className="button" href={href(["approvals"])}>
+              Clear filters
+            </a>
           ) : (
-            "Questions of executions wait here for you, and changes that others have to agree to, as rules of access say."
+            <>
+              <p>Approval steps that you can respond to appear here, along with change requests.</p>
+              {!isAll && (
+                <div className="actions">
+                  <a className="button" href={href(["approvals"], { all: "1" })}>
+                    View closed requests
+                  </a>
+                </div>
+              )}
+            </>
           )}
         </Empty>
       ) : (
         <Table
-          label="Decisions"
+          label="Approvals"
           className="requests"
           rows={rows}
           id={idOf}
@@ -133,12 +146,12 @@ function ApprovalList() {
           onOpen={(row) => go(...rowRoute(row))}
           head={
             <>
-              <span role="columnheader">State</span>
-              <span role="columnheader">What</span>
-              <span role="columnheader">Asked for by</span>
-              <span role="columnheader">Still missing</span>
-              <span role="columnheader">Asked</span>
-              <span role="columnheader">Ends</span>
+              <span role="columnheader">Status</span>
+              <span role="columnheader">Request</span>
+              <span role="columnheader">Requested by</span>
+              <span role="columnheader">Waiting for</span>
+              <span role="columnheader">Created</span>
+              <span role="columnheader">Expires</span>
             </>
           }
           cells={(row) => (
@@ -147,7 +160,7 @@ function ApprovalList() {
                 {waitsFor(who.subject, row) ? (
                   <RequestStatusBadge
                     status="waiting"
-                    text={isApproval(row) && row.may_reply ? "asked back" : "waits for you"}
+                    text={isApproval(row) && row.may_reply ? "reply needed" : "waiting for you"}
                   />
                 ) : (
                   !isApproval(row) && <RequestStatusBadge status={row.status} />
@@ -160,7 +173,7 @@ function ApprovalList() {
                 {isApproval(row) && (
                   <em>{[row.workflow_id, formatLoopItem(row.path)].filter(Boolean).join(", ")}</em>
                 )}
-                {!isApproval(row) && row.urgent && <span className="bad">done at once</span>}
+                {!isApproval(row) && row.urgent && <span className="bad">emergency change</span>}
               </span>
               <span role="gridcell" title={isApproval(row) ? undefined : row.by}>
                 {isApproval(row) ? "–" : nameOf(row.by)}
@@ -172,7 +185,7 @@ function ApprovalList() {
               <span role="gridcell" title={formatTime(row.until)}>
                 {row.until && (isApproval(row) || row.status === "waiting") && (
                   <>
-                    {isNarrow && "ends "}
+                    {isNarrow && "expires "}
                     {formatTimeLeft(row.until, now)}
                   </>
                 )}
@@ -181,7 +194,7 @@ function ApprovalList() {
           )}
         />
       )}
-      <Count of="decision" rows={rows.length} hasMore={false} first="newest" />
+      <Count of="approval" rows={rows.length} hasMore={false} first="newest" />
     </div>
   )
 }

@@ -57,7 +57,7 @@ interface ValueProps {
 function Value({ name, value, depth }: ValueProps) {
   const { reason } = useReader()
   if (value === null || value === "") return <em>–</em>
-  if (typeof value === "boolean") return value ? "yes" : "no"
+  if (typeof value === "boolean") return value ? "Yes" : "No"
   if (typeof value === "number") return `${value}`
   if (isLongNumber(value)) return value.rawJSON
   if (typeof value === "string")
@@ -80,7 +80,7 @@ function Value({ name, value, depth }: ValueProps) {
       />
     )
   const entries = Object.entries(value as Json[] | Fields)
-  if (!entries.length) return <em>none</em>
+  if (!entries.length) return <em>None</em>
   if (isStored(value) || entries.length > ROWS_MAX || depth >= DEPTH_MAX)
     return <JsonView value={value} name={name} open={1} />
   if (Array.isArray(value)) return <List name={name} items={value} depth={depth + 1} />
@@ -144,7 +144,7 @@ function FetchedValue({ name, value, payload, depth }: ValueProps & { payload: s
   const url = useContext(PayloadUrlContext)(payload)
   const reader = useReader()
   useEffect(() => void fetchPayload(url, reader).then(setFound, () => setFound("failed")), [url, reader])
-  if (!found) return <em>loading</em>
+  if (!found) return <em>Loading…</em>
   if (found === "failed") return <JsonView value={value} name={name} /> // this view has a retry button
   return "file" in found ? (
     <FileInfoView fileInfo={found.file} />

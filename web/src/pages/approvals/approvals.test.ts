@@ -23,7 +23,7 @@ test("a field shows which buttons require it", () => {
   const form = [{ name: "comment", description: "for the customer", required_when: ["store_credit", "no"] }]
   const fields = fieldsOf({ form, choices: ["yes", "store_credit", "no"] })
   expect(fields.map(({ description }) => description)).toEqual([
-    "for the customer; needed for Store credit and No",
+    "for the customer; required for Store credit and No",
   ])
 })
 
@@ -39,7 +39,7 @@ test("one of several approvers is informed that the approval is still pending", 
   const approval = { needed: 3, decisions: [{}] } as unknown as ApprovalDetails
   const [reject, approve] = choicesOf(plain)
   const [voucher] = choicesOf({ choices: ["voucher"] })
-  expect(confirmationMessage(approval, approve)).toBe("Your approval is counted; 1 more is needed")
+  expect(confirmationMessage(approval, approve)).toBe("Your approval was recorded. 1 more is required.")
   expect(confirmationMessage(approval, reject)).toBe("Rejected")
   expect(confirmationMessage(approval, voucher)).toBe("You chose Voucher")
 })
@@ -47,6 +47,6 @@ test("one of several approvers is informed that the approval is still pending", 
 test("the remaining time is shown in minutes, and items are numbered from one", () => {
   const now = Date.parse("2026-12-24T12:00:00Z")
   expect(formatTimeLeft("2026-12-26T15:00:30Z", now)).toBe("in 2 d 3 h")
-  expect(formatTimeLeft("2026-12-24T11:59:00Z", now)).toBe("any moment")
+  expect(formatTimeLeft("2026-12-24T11:59:00Z", now)).toBe("in under 1 min")
   expect([formatLoopItem([]), formatLoopItem([0, 2])]).toEqual(["", "item 1.3"])
 })

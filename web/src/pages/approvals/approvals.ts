@@ -49,7 +49,7 @@ export interface ApprovalChoice {
 }
 
 export const headingOf = ({ title, step }: { title?: string | null; step: string }) =>
-  title && isMask(title, isClass) ? `approval ${step} ${title}` : title || `approval ${step}`
+  title && isMask(title, isClass) ? `Approval: ${step} ${title}` : title || `Approval: ${step}`
 
 export const toLabel = (name: string) => words(name).replace(/^./, (first) => first.toUpperCase())
 
@@ -71,7 +71,7 @@ export function fieldsOf(approval: Pick<ApprovalDetails, "form" | "choices">): A
   return form.map((field) => {
     const ports = [field.required_when ?? []].flat()
     const labels = choicesOf(approval).flatMap(({ port, label }) => (ports.includes(port) ? [label] : []))
-    const needed = labels.length ? `needed for ${labels.join(" and ")}` : ""
+    const needed = labels.length ? `required for ${labels.join(" and ")}` : ""
     return {
       ...field,
       title: field.title || field.label || toLabel(field.name),
@@ -104,7 +104,7 @@ export function confirmationMessage(
 ): string {
   const left = needed - decisions.length - 1
   if (left > 0 && says.approved)
-    return `Your approval is counted; ${left} more ${left === 1 ? "is" : "are"} needed`
+    return `Your approval was recorded. ${left} more ${left === 1 ? "is" : "are"} required.`
   if ("choice" in says) return `You chose ${label}`
   return toLabel(port)
 }
@@ -112,7 +112,7 @@ export function confirmationMessage(
 /** Format the remaining time to the minute, such as "in 2 d 3 h". */
 export function formatTimeLeft(until: string, now: number): string {
   const minutes = Math.floor((ms(until) - now) / 60_000)
-  return minutes < 1 ? "any moment" : `in ${duration(minutes * 60_000)}`
+  return minutes < 1 ? "in under 1 min" : `in ${duration(minutes * 60_000)}`
 }
 
 /** Format a loop path with 1-based indexes, such as "item 3" or "item 1.2". */

@@ -113,16 +113,16 @@ test("a request that must be resent waits only for its requester", () => {
   const answer = { decisions: [agreed, { ...agreed, send_again: false }], approvals: [] }
   expect([countPending(answer, "jwt:art"), countPending(answer, "cert:art")]).toEqual([1, 0])
   expect(describeActionResult("agree", request, agreed)).toBe(
-    "Agreed; it is done when whoever asked sends it again",
+    "Approved. The requester must resubmit the request to apply it.",
   )
 })
 
 test("an approver is informed of a second rule that appears only on approval", () => {
   const asked = [...request.asked, { rule: "nights", needed: 2, who: "ops" }]
   expect(describeActionResult("agree", request, { ...request, asked, waits_for: ["2 of ops"] })).toBe(
-    "Not done yet: rule nights holds it, too. It waits for 2 of ops",
+    "Not applied yet. Policy nights also requires approval. Waiting for 2 of ops.",
   )
-  expect(describeActionResult("agree", request, request)).toBe("Agreed; it still waits for 1 of finance")
+  expect(describeActionResult("agree", request, request)).toBe("Approved. Still waiting for 1 of finance.")
 })
 
 test("what is put under a name is compared field by field, and the rules of all tenants as a text", () => {

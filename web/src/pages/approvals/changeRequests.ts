@@ -143,19 +143,21 @@ export function describeActionResult(
   after: ChangeRequest,
 ): string {
   const { status, waits_for: missing, outcome } = after
-  if (verb === "refuse") return "Refused"
-  if (verb === "withdraw") return "Withdrawn"
+  if (verb === "refuse") return "Change request rejected"
+  if (verb === "withdraw") return "Change request withdrawn"
   const more = after.asked.slice(before.asked.length).map(({ rule }) => rule)
   if (status === "waiting" && more.length)
-    return `Not done yet: rule ${joinApprovers(more)} holds it, too. It waits for ${joinApprovers(missing)}`
+    return `Not applied yet. Policy ${joinApprovers(more)} also requires approval. Waiting for ${joinApprovers(missing)}.`
   if (verb === "urgent") {
-    if (needsResubmit(after)) return "It may go first: send it again"
-    return status === "waiting" ? "Done; the agreement is due" : `Not done: ${outcome ?? status}`
+    if (needsResubmit(after)) return "Emergency change allowed. Resubmit the request to apply it."
+    return status === "waiting"
+      ? "Change applied. It still needs approval."
+      : `Not applied: ${outcome ?? status}`
   }
-  if (needsResubmit(after)) return "Agreed; it is done when whoever asked sends it again"
-  if (status === "done") return "Agreed, and done"
-  if (status === "waiting") return `Agreed; it still waits for ${joinApprovers(missing)}`
-  return `Agreed, but not done: ${outcome ?? status}`
+  if (needsResubmit(after)) return "Approved. The requester must resubmit the request to apply it."
+  if (status === "done") return "Approved and applied"
+  if (status === "waiting") return `Approved. Still waiting for ${joinApprovers(missing)}.`
+  return `Approved, but not applied: ${outcome ?? status}`
 }
 
 type ChangePreview =

@@ -7,24 +7,24 @@ import { nameOf, usePermission, useSession } from "../../session"
 import { usePendingApprovals } from "./pendingApprovals"
 import { isUnapprovedUrgent, type ChangeRequestStatus, titleOf, countPending } from "./changeRequests"
 
-const STATUS_CLASSES: Record<ChangeRequestStatus, string> = {
-  waiting: "waiting",
-  agreed: "running",
-  done: "completed",
-  refused: "failed",
-  withdrawn: "cancelled",
-  expired: "cancelled",
-  void: "failed",
+const STATUSES: Record<ChangeRequestStatus, { label: string; look: string }> = {
+  waiting: { label: "waiting", look: "waiting" },
+  agreed: { label: "approved", look: "running" },
+  done: { label: "applied", look: "completed" },
+  refused: { label: "rejected", look: "failed" },
+  withdrawn: { label: "withdrawn", look: "cancelled" },
+  expired: { label: "expired", look: "cancelled" },
+  void: { label: "failed", look: "failed" },
 }
 
 export const RequestStatusBadge = ({
   status,
-  text = status,
+  text = STATUSES[status].label,
 }: {
   status: ChangeRequestStatus
   text?: string
 }) => (
-  <span className={`status is-${STATUS_CLASSES[status]}`}>
+  <span className={`status is-${STATUSES[status].look}`}>
     <i aria-hidden="true" />
     {text}
   </span>
@@ -37,7 +37,7 @@ export function WaitingCount() {
   const waiting = latest && countPending(latest, who.subject)
   if (!waiting) return null
   return (
-    <b className="waiting" title={`${pluralize(waiting, "decision")} for you`}>
+    <b className="waiting" title={`${pluralize(waiting, "approval")} waiting for you`}>
       {count(waiting)}
       <span className="unseen"> for you</span>
     </b>
@@ -56,10 +56,10 @@ function Alarm() {
   return (
     <p className="alarm" role="alert">
       <span>
-        <strong>Done without an agreement:</strong> {titleOf(first)}, by {nameOf(first.by)}: “{first.urgent}”.
-        It still needs that of {joinApprovers(first.waits_for)}, until {formatTime(first.until)}.
+        <strong>Unapproved emergency change:</strong> {titleOf(first)}, by {nameOf(first.by)}: “{first.urgent}
+        ”. Approval from {joinApprovers(first.waits_for)} is due by {formatTime(first.until)}.
       </span>{" "}
-      <a href={href(["approvals", first.id])}>Request {first.id}</a>
+      <a href={href(["approvals", first.id])}>View request {first.id}</a>
       {found.length > 1 && <a href={href(["approvals"])}>{count(found.length - 1)} more</a>}
     </p>
   )

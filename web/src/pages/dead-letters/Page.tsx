@@ -86,23 +86,23 @@ interface Group {
 
 const ACTIONS = {
   edit: {
-    title: "Redrive with another input:",
-    about: "The step gets this value; results of other steps are not rewritten.",
+    title: "Edit and redrive",
+    about: "The step runs again with this input. The results of other steps do not change.",
     button: "Redrive",
-    done: "It is tried again with this input",
+    done: "Dead letter redriven with the new input",
   },
   resolve: {
-    title: "Give the result of",
-    about: "The execution goes on as if the step had given this value.",
+    title: "Resolve",
+    about: "The execution continues as if the step had returned this result.",
     button: "Resolve",
-    done: "Resolved",
+    done: "Dead letter resolved",
   },
   purge: {
     title: "Purge",
     about:
-      "The step fails with the error that it had, and so does its execution, if nothing there takes errors.",
+      "The step fails with its last error. The execution also fails, unless the workflow handles the error.",
     button: "Purge",
-    done: "The step has failed with its error",
+    done: "Dead letter purged",
   },
 }
 
@@ -165,7 +165,7 @@ function DeadLettersPage() {
       </header>
       <ProblemNote problem={error} />
       {!!grouped?.groups.length && (
-        <div className="groups" role="group" aria-label="Alike failures">
+        <div className="groups" role="group" aria-label="Similar failures">
           {grouped.groups.slice(0, GROUPS_MAX).map((group) => (
             <button
               key={group.fingerprint}
@@ -185,7 +185,7 @@ function DeadLettersPage() {
               </span>
             </button>
           ))}
-          <More left={grouped.groups.length - GROUPS_MAX} of="kind" />
+          <More left={grouped.groups.length - GROUPS_MAX} of="group" />
         </div>
       )}
       {!!text && (
@@ -198,13 +198,26 @@ function DeadLettersPage() {
         </p>
       )}
       {!deadLetters.length && !isLoading && !error && !chosen ? (
-        <Empty title={text ? "Nothing matches" : "No step has failed for good"}>
+        <Empty title={text ? "No dead letters match these filters" : "No dead letters"}>
           {filter.execution ? (
-            <a href={href(["executions", filter.execution])}>Back to the execution</a>
+            <a className="button" href={href(["executions", filter.execution])}>
+              Back to execution
+            </a>
+          ) : text ? (
+            <a className="button" href={href(["dead-letters"])}>
+              Clear filters
+            </a>
           ) : (
             <>
-              A step whose policy says <code>on_exhausted: dead_letter</code> waits here when no attempt is
-              left, instead of failing its execution.
+              <p>
+                A step that runs out of retries can wait here instead of failing its execution. You turn this
+                on in the step's settings.
+              </p>
+              <div className="actions">
+                <a className="button" href={href(["executions"], { status: "failed" })}>
+                  View failed executions
+                </a>
+              </div>
             </>
           )}
         </Empty>
@@ -339,7 +352,7 @@ function DeadLetterPanel({
       <p className="line">
         <span className="id">
           <span className="mono">{id}</span>
-          <CopyButton text={id} label="Copy the id of this dead letter" />
+          <CopyButton text={id} label="Copy dead letter ID" />
         </span>
         <a href={href(["executions", letter.execution_id], { step: letter.step })}>
           Execution {shortId(letter.execution_id)}
@@ -356,7 +369,7 @@ function DeadLetterPanel({
         <div className="line">
           <button
             className="primary"
-            onClick={() => void runWithToast("It is tried again", () => change("redrive"))}
+            onClick={() => void runWithToast("Dead letter redriven", () => change("redrive"))}
           >
             Redrive
           </button>
@@ -380,7 +393,7 @@ function DeadLetterPanel({
         </div>
       </IfPermitted>
       {letter.input_fixed_because && (
-        <p className="hint">Its input cannot be edited: {letter.input_fixed_because}</p>
+        <p className="hint">The input cannot be edited: {letter.input_fixed_because}</p>
       )}
       {isInDoubt(letter) && !letter.writes?.some(({ in_doubt }) => in_doubt) && (
         <p className="note wait">
@@ -388,7 +401,7 @@ function DeadLetterPanel({
         </p>
       )}
       <Writes writes={letter.writes} execution={letter.execution_id} verb="redrive" />
-      <Collapsible title="What the step gets" open>
+      <Collapsible title="Input" open>
         {Object.entries(inputs).map(([source, one]) => (
           <div key={source}>
             <h3>from {source}</h3>
@@ -409,7 +422,9 @@ function DeadLetterPanel({
         </ol>
       </Collapsible>
       {letter.expires_at && (
-        <p className="hint">It is purged by itself in {duration(ms(letter.expires_at) - now)}.</p>
+        <p className="hint">
+          This dead letter will be purged automatically in {duration(ms(letter.expires_at) - now)}.
+        </p>
       )}
       {dialog && (
         <Dialog title={`${ACTIONS[dialog].title} ${letter.step}`} onClose={() => setDialog(undefined)}>
@@ -424,8 +439,8 @@ function DeadLetterPanel({
                 placeholder="null"
                 hint={
                   dialog === "edit" && hasMasks(filledWith)
-                    ? "in JSON, with values in place of the masks"
-                    : "in JSON"
+                    ? "Enter a JSON value, and replace every masked value."
+                    : "Enter a JSON value."
                 }
                 rows={8}
               />
@@ -464,20 +479,20 @@ function BulkActionDialog({ verb, filter, onClose, onDone }: BulkActionProps) {
   const run = async () => {
     await post(`/v1/dead-letters:${verb}`, { ...body, up_to: preview!.up_to })
     onDone()
-    return verb === "redrive" ? "They are tried again" : "Purged"
+    return verb === "redrive" ? "Dead letters redriven" : "Dead letters purged"
   }
   return (
     <Dialog title={verb === "redrive" ? "Redrive dead letters" : "Purge dead letters"} onClose={onClose}>
       <Form work={run} onDone={onClose}>
         <p>
           {preview
-            ? pluralize(preview.matched, "step")
+            ? `${pluralize(preview.matched, "dead letter")} selected.`
             : problem
-              ? "It is not known how many steps"
+              ? "Could not count the dead letters."
               : "Counting…"}{" "}
           {verb === "redrive"
-            ? "are tried again, with new attempts. In-doubt writes keep their idempotency keys."
-            : "fail with the errors that they had; so do their executions."}
+            ? "Each step runs again, with a new set of attempts. In-doubt writes keep their idempotency keys."
+            : "Each step fails with its last error. Its execution also fails, unless the workflow handles the error."}
         </p>
         <ProblemNote problem={problem} />
         <footer>

@@ -24,18 +24,18 @@ export const describeDenial = ({ text }: AccessDenial) => text.replace(/^step .*
 export function AccessDenials({ refusals }: { refusals: AccessDenial[] }) {
   if (!refusals.length) return null
   return (
-    <section aria-label="What it was refused">
+    <section aria-label="Access denials">
       <ol className="failures">
         {refusals.slice(0, SHOWN_MAX).map((refusal) => (
           <li key={refusal.text}>
             <time title={formatUtcTime(refusal.time)}>{formatTime(refusal.time)}</time> attempt{" "}
-            {refusal.attempt}, refused
-            <p>It {describeDenial(refusal)}</p>
+            {refusal.attempt}, access denied
+            <p>This step {describeDenial(refusal)}</p>
             <Remedy refusal={refusal} />
           </li>
         ))}
       </ol>
-      <More left={refusals.length - SHOWN_MAX} of="refusal" />
+      <More left={refusals.length - SHOWN_MAX} of="denial" />
     </section>
   )
 }
@@ -45,18 +45,19 @@ function Remedy({ refusal: { to_change, rules } }: { refusal: AccessDenial }) {
   const toRules = (
     <IfPermitted may="access:manage">
       <a className="button" href={href(["access"], { tab: "rules" })}>
-        See the rules
+        View policies
       </a>
     </IfPermitted>
   )
-  if (rules.length) return <div className="line">A forbid beats every permit. {toRules}</div>
+  if (rules.length)
+    return <div className="line">A forbid policy overrides all permit policies. {toRules}</div>
   if (!rule) return <div>{to_change}</div>
   return (
     <>
-      <div>To permit it, {words}:</div>
+      <div>To allow this, {words}:</div>
       <div className="remedy">
         <code>{rule}</code>
-        <CopyButton text={rule} label="Copy the rule" />
+        <CopyButton text={rule} label="Copy policy" />
       </div>
       {toRules}
     </>

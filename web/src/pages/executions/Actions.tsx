@@ -25,7 +25,7 @@ import { SignalDialog } from "./SignalDialog"
 import type { DiagnosisResponse } from "./Diagnosis"
 import { Writes } from "./Writes"
 
-const RETRIED = "It runs again from where it failed"
+const RETRIED = "Retrying from the failed step"
 
 interface ActionsProps {
   execution: Execution
@@ -56,7 +56,7 @@ export function Actions({ execution, inputs, definition, step, onDone }: Actions
         execution: id,
       })}
     >
-      <Pencil size={13} aria-hidden="true" /> Edit
+      <Pencil size={13} aria-hidden="true" /> Edit workflow
     </a>
   )
   if (!usePermission("executions:operate"))
@@ -76,7 +76,7 @@ export function Actions({ execution, inputs, definition, step, onDone }: Actions
         </button>
       )}
       {isLive && execution.status === "paused" && (
-        <button className="primary" onClick={() => run("resume", "Resumed")}>
+        <button className="primary" onClick={() => run("resume", "Execution resumed")}>
           <Play size={14} aria-hidden="true" /> Resume
         </button>
       )}
@@ -84,7 +84,11 @@ export function Actions({ execution, inputs, definition, step, onDone }: Actions
         <ContinueButton execution={id} />
       )}
       {isLive && !["paused", "cancelling"].includes(execution.status) && (
-        <button onClick={() => run("pause", "Paused: what runs goes on, nothing more is handed out")}>
+        <button
+          onClick={() =>
+            run("pause", "Execution paused. Running steps will finish, and no new steps will start.")
+          }
+        >
           <Pause size={14} aria-hidden="true" /> Pause
         </button>
       )}
@@ -134,7 +138,7 @@ function RetryDialog({
     return RETRIED
   }
   return (
-    <Dialog title="Retry this execution" onClose={onClose}>
+    <Dialog title="Retry execution" onClose={onClose}>
       <Form work={retry} onDone={onClose}>
         <p>
           The execution continues from its unfinished steps. Writes that have succeeded are not sent again.
@@ -161,22 +165,27 @@ function StopDialog({
   const stop = async (verb: string) => {
     await post(apiPath("executions", execution.id, verb), { reason })
     onDone()
-    return verb === "cancel" ? "Cancelling" : "Terminated"
+    return verb === "cancel" ? "Cancelling execution" : "Execution terminated"
   }
   return (
-    <Dialog title="Stop this execution" onClose={onClose}>
+    <Dialog title="Stop execution" onClose={onClose}>
       <Form work={stop} onDone={onClose}>
         <p>
-          <b>Cancel</b> starts nothing more, waits for running writes, and stores their results.{" "}
+          <b>Cancel</b> starts no new steps, waits for running writes, and stores their results.{" "}
           <b>Terminate</b> ends the execution immediately, and records each interrupted write as in doubt.
         </p>
-        <TextArea label="Reason" text={reason} onText={setReason} placeholder="kept in the history" />
+        <TextArea
+          label="Reason"
+          text={reason}
+          onText={setReason}
+          placeholder="Saved in the execution history"
+        />
         <footer>
           <button className="danger" value="terminate">
             Terminate
           </button>
           <button className="primary" value="cancel" disabled={execution.status === "cancelling"}>
-            Cancel it
+            Cancel execution
           </button>
         </footer>
       </Form>

@@ -32,6 +32,10 @@ export function Compare({ execution, states, other, onOther }: CompareProps) {
   )
   const [text, setText] = useState(other)
   const candidates = data?.executions.filter(({ id }) => id !== execution.id) ?? []
+  const choose = (id: string) => {
+    setText(id)
+    onOther(id)
+  }
   return (
     <div className="compare">
       <form
@@ -41,11 +45,11 @@ export function Compare({ execution, states, other, onOther }: CompareProps) {
           onOther(text.trim())
         }}
       >
-        <label htmlFor="other">With</label>
+        <label htmlFor="other">Compare with</label>
         <input
           id="other"
           list="others"
-          placeholder="id of another execution"
+          placeholder="Execution ID"
           value={text}
           onChange={({ target }) => {
             setText(target.value)
@@ -62,7 +66,14 @@ export function Compare({ execution, states, other, onOther }: CompareProps) {
       {other ? (
         <Difference execution={execution} states={states} other={other} />
       ) : (
-        <Empty title="Choose another execution">Of the same workflow, differences say most.</Empty>
+        <Empty title="Choose an execution to compare">
+          <p>Enter an execution ID to see which steps had a different status or result.</p>
+          {candidates.length > 0 && (
+            <div className="actions">
+              <button onClick={() => choose(candidates[0].id)}>Compare with latest execution</button>
+            </div>
+          )}
+        </Empty>
       )}
     </div>
   )
@@ -110,17 +121,17 @@ function Difference({
       <p className="line">
         {different.length
           ? `${different.length} of ${rows.length} steps differ`
-          : `Every step went the same way${masked ? "" : ", with the same values"}`}
+          : `All steps have the same status${masked ? "" : " and result"}`}
         {masked > 0 && <em>{pluralize(masked, "masked value")} not compared</em>}
         <label>
-          <input type="checkbox" checked={all} onChange={() => setAll(!all)} /> all steps
+          <input type="checkbox" checked={all} onChange={() => setAll(!all)} /> Show all steps
         </label>
       </p>
       <table className="plain">
         <thead>
           <tr>
             <th>Step</th>
-            <th colSpan={2}>This one</th>
+            <th colSpan={2}>This execution</th>
             <th colSpan={2}>
               <ExecutionId id={other} href={href(["executions", other])} />
             </th>

@@ -10,12 +10,12 @@ import type { WaitReason } from "./Diagnosis"
 
 /** Describe a pause using the `why` endpoint, because the history does not record when a breakpoint is extended. */
 export const describeBreakpoint = ({ since, until }: WaitReason) =>
-  `held at a breakpoint, since ${formatTime(since)}, until ${formatTime(until)}`
+  `paused at a breakpoint since ${formatTime(since)}, until ${formatTime(until)}`
 
 /** Continues the step given by `breakpoint`, or all paused steps if it is omitted. */
 export function ContinueButton({ execution, breakpoint }: { execution: string; breakpoint?: WaitReason }) {
   const body = { step: breakpoint?.step, path: breakpoint?.path, reason: "from the console" }
-  const done = breakpoint ? `${keyOf(breakpoint.step, breakpoint.path)} goes on` : "All go on"
+  const done = breakpoint ? `Continued ${keyOf(breakpoint.step, breakpoint.path)}` : "Continued all steps"
   return (
     <IfPermitted may="executions:operate">
       <button

@@ -3,6 +3,7 @@
 import { CircleHelp } from "lucide-react"
 import { useCallback, useState } from "react"
 import { apiPath, ENDED, type Execution, get, type Json, post, type Write } from "../../api"
+import { pluralize } from "../../format"
 import { usePolling, useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
 import { useReader } from "../../masks/RevealScope"
@@ -111,11 +112,7 @@ function Reasons({
   const isInDoubt = !!data?.writes?.some(({ in_doubt }) => in_doubt)
   const inDoubt = <InDoubtItems writes={data?.writes} execution={execution.id} mayResolve />
   const onlyNotes = (refusals.length > 0 || isInDoubt) && (
-    <div
-      className="why"
-      role="status"
-      aria-label={isInDoubt ? "In-doubt writes" : "What its steps were refused"}
-    >
+    <div className="why" role="status" aria-label={isInDoubt ? "In-doubt writes" : "Access denials"}>
       <CircleHelp size={16} aria-hidden="true" />
       <ul>
         {inDoubt}
@@ -145,7 +142,7 @@ function Reasons({
             : <Masked text={message} /> <small>{code}</small>{" "}
             {CONNECTION_ERROR_CODES.has(code) && (
               <a className="button" href={href(["connections"])}>
-                See the connections
+                View connections
               </a>
             )}
           </li>
@@ -165,7 +162,7 @@ function Reasons({
   const shown = isOpen ? data.reasons : causes.slice(0, SHOWN_MAX)
   if (causes.every(runsAsUsual) && !isOpen && execution.status === "running") return onlyNotes
   return (
-    <div className="why" role="status" aria-label="Why it waits">
+    <div className="why" role="status" aria-label="Wait reasons">
       <CircleHelp size={16} aria-hidden="true" />
       <ul>
         {text !== "under way" && text && (
@@ -179,7 +176,7 @@ function Reasons({
                   className="button"
                   href={href(["cost"], { tab: "budgets", tenant: who.everywhere ? who.tenant : "" })}
                 >
-                  See the budgets
+                  View budgets
                 </a>
               </>
             )}
@@ -202,9 +199,7 @@ function Reasons({
         {hidden > 0 && (
           <li>
             <button className="link" onClick={() => setOpen(!isOpen)}>
-              {isOpen
-                ? "Only the causes"
-                : `${hidden} more ${hidden === 1 ? "step waits" : "steps wait"} for these`}
+              {isOpen ? "Show only causes" : `Show ${pluralize(hidden, "more waiting step")}`}
             </button>
           </li>
         )}
@@ -217,7 +212,7 @@ function Reasons({
 const describeReason = (reason: WaitReason) =>
   isBreakpointReason(reason)
     ? `is ${describeBreakpoint(reason)}`
-    : reason.text.replace(`waiting for signal approval:${reason.step} `, "waiting for an answer ")
+    : reason.text.replace(`waiting for signal approval:${reason.step} `, "waiting for approval ")
 
 /** Shows the action that resolves a wait, or the node's advice if the console has no such action. */
 function Remedy({
@@ -243,9 +238,9 @@ function Remedy({
       return (
         <IfPermitted may="executions:operate">
           {approvers ? (
-            <button onClick={decide}>Decide…</button>
+            <button onClick={decide}>Review…</button>
           ) : (
-            <button onClick={() => onSignal({ name })}>Send it…</button>
+            <button onClick={() => onSignal({ name })}>Send signal…</button>
           )}
         </IfPermitted>
       )
@@ -255,7 +250,7 @@ function Remedy({
     case "breaker":
       return (
         <a className="button" href={href(["queues"])}>
-          See the breaker
+          View circuit breaker
         </a>
       )
     case "queue_paused":
@@ -263,19 +258,19 @@ function Remedy({
         <IfPermitted may="cluster:operate">
           <button
             onClick={() =>
-              void runWithToast("The queue hands out again", () =>
+              void runWithToast("Queue resumed", () =>
                 post(apiPath("queues", `${detail.queue ?? "default"}`, "resume")),
               )
             }
           >
-            Resume the queue
+            Resume queue
           </button>
         </IfPermitted>
       )
     case "dead_letter":
       return (
         <a className="button" href={href(["dead-letters"], { execution })}>
-          Look at the dead letter
+          View dead letter
         </a>
       )
     case "paused":
@@ -283,7 +278,7 @@ function Remedy({
         <IfPermitted may="executions:operate">
           <button
             onClick={() =>
-              void runWithToast("Resumed", () => post(apiPath("executions", execution, "resume")))
+              void runWithToast("Execution resumed", () => post(apiPath("executions", execution, "resume")))
             }
           >
             Resume
@@ -293,21 +288,21 @@ function Remedy({
     case "child":
       return typeof detail.execution === "string" ? (
         <a className="button" href={href(["executions", detail.execution])}>
-          Open it
+          View child execution
         </a>
       ) : null
     case "no_package": {
       const [name, version] = `${detail.package}`.split("==")
       return (
         <a className="button" href={href(["integrations", name], { version })}>
-          See the package
+          View integration
         </a>
       )
     }
     case "quota":
       return (
         <em>
-          an admin of the cluster can raise it: <code>{reason.to_change}</code>
+          A cluster admin can raise the quota: <code>{reason.to_change}</code>
         </em>
       )
     case "too_big":
@@ -327,7 +322,7 @@ function Remedy({
           {reason.to_change && <em>{reason.to_change}</em>}{" "}
           <IfPermitted may="cluster:read">
             <a className="button" href={href(["cluster"])}>
-              See the nodes
+              View nodes
             </a>
           </IfPermitted>
         </>

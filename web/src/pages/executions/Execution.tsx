@@ -39,7 +39,7 @@ import { Timeline } from "./Timeline"
 import { useHistory } from "./useHistory"
 import { DIAGNOSIS_POLL_MS, Diagnosis } from "./Diagnosis"
 
-const Origin = lazy(() => import("./time-travel/Lineage"))
+const Lineage = lazy(() => import("./time-travel/Lineage"))
 
 const NARROW = "(max-width: 760px)"
 
@@ -49,7 +49,7 @@ const TABS = [
   ["logs", "Logs"],
   ["data", "Input and result"],
   ["compare", "Compare"],
-  ["origin", "Origin"], // Shown once the user requests a value's lineage.
+  ["origin", "Lineage"], // Shown once the user requests a value's lineage.
 ] as const
 type Tab = (typeof TABS)[number][0]
 
@@ -172,9 +172,13 @@ export function ExecutionPage({ id }: { id: string }) {
 
   if (!execution)
     return error?.status === 404 ? (
-      <Empty title="There is no such execution">
-        It may have been removed by the retention of the history.{" "}
-        <a href={href(["executions"])}>All executions</a>
+      <Empty title="Execution not found">
+        <p>The ID may be wrong, or the execution was deleted after its retention period.</p>
+        <div className="actions">
+          <a className="button" href={href(["executions"])}>
+            View all executions
+          </a>
+        </div>
       </Empty>
     ) : (
       <ProblemNote problem={error} />
@@ -217,7 +221,7 @@ export function ExecutionPage({ id }: { id: string }) {
       </header>
       <dl className="facts">
         <Fact name="Execution">
-          <span className="mono">{id}</span> <CopyButton text={id} label="Copy the id" />
+          <span className="mono">{id}</span> <CopyButton text={id} label="Copy execution ID" />
         </Fact>
         {!!execution.workflow_version && (
           <Fact name="Version">
@@ -227,14 +231,14 @@ export function ExecutionPage({ id }: { id: string }) {
               {execution.workflow_version}
             </a>
             {execution.workflow_label && (
-              <span className="tag" title="The label by which it was started">
+              <span className="tag" title="The label that was used to start this execution">
                 {execution.workflow_label}
               </span>
             )}
             {migrations.length > 0 && <em>migrated from {`${migrations.at(-1)!.detail?.from_version}`}</em>}
           </Fact>
         )}
-        <Fact name="Accepted">
+        <Fact name="Started">
           <time title={formatUtcTime(execution.created_at)}>{formatTime(execution.created_at)}</time>
         </Fact>
         <Fact name="Duration">{executionDuration(execution, now)}</Fact>
@@ -242,8 +246,8 @@ export function ExecutionPage({ id }: { id: string }) {
           <Fact name="Waited for other regions">{duration(execution.waited_for_regions_s * 1000)}</Fact>
         )}
         {execution.expected_end && (
-          <Fact name="Expected end">
-            <span title="80 of 100 executions like this one end within that time">
+          <Fact name="ETA">
+            <span title="80% of similar executions end within this range">
               {formatEtaRange(execution.expected_end, now)}
             </span>
           </Fact>
@@ -255,7 +259,7 @@ export function ExecutionPage({ id }: { id: string }) {
         </Fact>
         {execution.parent && <RelatedExecution name="Started by" id={execution.parent} />}
         {execution.started_by && (
-          <Fact name="Schedule">
+          <Fact name="Trigger">
             <a href={href(["triggers", execution.started_by.name])}>{execution.started_by.name}</a>
           </Fact>
         )}
@@ -284,7 +288,7 @@ export function ExecutionPage({ id }: { id: string }) {
                     status: one?.status ?? "pending",
                     took: one?.took,
                     attempt: one?.attempt,
-                    note: isAtBreakpoint(waitsFor) ? "held at a breakpoint" : waitsFor,
+                    note: isAtBreakpoint(waitsFor) ? "paused at a breakpoint" : waitsFor,
                     isPaused: isAtBreakpoint(waitsFor),
                     runs: one && one.runs > 1 ? `${one.done}/${one.runs}` : undefined,
                     isCritical: critical.has(step),
@@ -313,7 +317,7 @@ export function ExecutionPage({ id }: { id: string }) {
               tabs={tabs}
               chosen={tab}
               onChoose={(next) => updateQueryParams({ tab: next })}
-              label="About this execution"
+              label="Execution details"
             />
             <div
               className="pane"
@@ -342,7 +346,7 @@ export function ExecutionPage({ id }: { id: string }) {
               {tab === "logs" && <Logs id={id} isLive={isLive} onChoose={choose} />}
               {tab === "origin" && lineageQuery && (
                 <Suspense>
-                  <Origin lineageQuery={lineageQuery} seq={position.at} />
+                  <Lineage lineageQuery={lineageQuery} seq={position.at} />
                 </Suspense>
               )}
               {tab === "data" && past && computed && (
@@ -353,11 +357,11 @@ export function ExecutionPage({ id }: { id: string }) {
               {tab === "data" && !(past && computed) && (
                 <div className="columns">
                   <section>
-                    <h3>Inputs</h3>
+                    <h3 aria-level={2}>Inputs</h3>
                     <JsonView value={inputs ?? null} name="inputs" />
                   </section>
                   <section>
-                    <h3>Result{past && " at the end"}</h3>
+                    <h3 aria-level={2}>Result{past && " at the end"}</h3>
                     <JsonView value={execution.final_output} name="result" />
                   </section>
                 </div>

@@ -89,7 +89,7 @@ export default function ForkDialog({
       key: keyFor(sent),
     })
     go(["executions", made.id])
-    return "Forked"
+    return "Execution forked"
   }
   const inputsField = (
     <JsonField
@@ -99,24 +99,24 @@ export default function ForkDialog({
       isStructure
       hint={
         hasMasks(before)
-          ? "Left as they are, the fork gets the values behind the masks. To change one input it needs them all."
+          ? "If you leave the inputs unchanged, the fork uses the original values. To change any input, replace every masked value."
           : undefined
       }
     />
   )
   return (
     <Dialog
-      title={event ? `Fork from event ${event.seq}` : "Fork: run again from a step"}
+      title={event ? `Fork from event ${event.seq}` : "Fork from a step"}
       onClose={onClose}
       wide={!!event}
     >
       <Form work={fork} onDone={onClose}>
         <p>
-          A new execution takes over{" "}
+          A fork is a new execution. It reuses{" "}
           {event
-            ? `what was settled at this event (${event.description})`
-            : "the results of everything that does not follow this step"}
-          . This one stays as it is.
+            ? `the results that existed at this event (${event.description})`
+            : "the other results, and reruns the selected step and its downstream steps"}
+          . The original execution is not changed.
         </p>
         <LanguageVersionContext value={definition?.language === 2 ? 2 : 1}>
           {event ? (
@@ -134,7 +134,7 @@ export default function ForkDialog({
                   label="Start paused"
                   value={isPaused}
                   onChange={setPaused}
-                  hint="Nothing runs until you resume it."
+                  hint="No steps run until you resume the fork."
                 />
               </div>
               <ForkPreview {...forecast} validationMessage={validationMessage} />
@@ -156,7 +156,7 @@ export default function ForkDialog({
         <RepeatWarning forecast={forecast.own ? forecast.own.response : forecast.earlier} />
         {!needsDryRun && forecast.own?.problem && (
           <p className="note wait">
-            The check for repeated writes has failed. A fork sends its writes under new idempotency keys.
+            Could not check for repeated writes. A fork sends its writes under new idempotency keys.
           </p>
         )}
         <footer>
@@ -171,10 +171,11 @@ export default function ForkDialog({
 
 /** Return the reason that the form is not ready for a dry run, or "" if it is ready. */
 function validationError(inputs: Json | undefined, results: SuppliedResult[]): string {
-  if (inputs === undefined) return "Write the inputs as a JSON object; {} is none."
+  if (inputs === undefined) return "Enter the inputs as a JSON object, or {} for no inputs."
   if (results.some(({ step, value }) => !step.trim() || value === undefined))
-    return "Each result needs its step and its value."
-  if (new Set(results.map(({ step }) => step.trim())).size < results.length) return "A step has two results."
+    return "Enter a step and a result for each override."
+  if (new Set(results.map(({ step }) => step.trim())).size < results.length)
+    return "A step can have only one override."
   return ""
 }
 
@@ -198,14 +199,14 @@ function SuppliedResultFields({ results, onChange, steps, first }: SuppliedResul
     <>
       {results.map((one, index) => (
         <fieldset key={one.key} className="given">
-          <legend>Given result {index + 1}</legend>
+          <legend>Override {index + 1}</legend>
           <TextField
             label="Step"
             autoFocus
             value={one.step}
             onText={(step) => change(one, { step })}
             options={steps}
-            hint="In a loop with its round: discount[2]"
+            hint="For a step in a loop, add the iteration, such as discount[2]."
           />
           <JsonField label="Result" rows={2} value={one.value} onChange={(value) => change(one, { value })} />
           <button
@@ -219,9 +220,9 @@ function SuppliedResultFields({ results, onChange, steps, first }: SuppliedResul
       ))}
       <p>
         <button type="button" onClick={add}>
-          Give a result
+          Override a result
         </button>{" "}
-        <small>in place of running a step</small>
+        <small>Uses your value instead of running the step.</small>
       </p>
     </>
   )
@@ -237,8 +238,8 @@ function VersionField(props: { execution: Execution; version: string; onText: (v
         label="Version"
         value={props.version}
         onText={props.onText}
-        options={[["", "The same definition"], ...versionOptions(undefined, data?.versions ?? [])]}
-        hint="From the first difference on, steps run again."
+        options={[["", "Same as this execution"], ...versionOptions(undefined, data?.versions ?? [])]}
+        hint="Steps run again, starting at the first difference between the versions."
       />
     )
   )

@@ -36,13 +36,13 @@ export function History({ events, isWhole, current, onChoose }: HistoryProps) {
     <div className="history">
       <input
         type="search"
-        placeholder="Step, kind, error…"
-        aria-label="Find in the history"
+        placeholder="Search by step, event or error"
+        aria-label="Search history"
         value={text}
         onChange={(event) => setText(event.target.value)}
       />
       {!isWhole && (
-        <p className="hint">Only the first {events.length} events are shown; the API has all of them.</p>
+        <p className="hint">Only the first {events.length} events are shown. Use the API to get the rest.</p>
       )}
       <Table
         label="History"

@@ -58,9 +58,7 @@ export function Logs({
   if (!lines.length && missing) return <Empty title="Logs may be missing">{missing}</Empty>
   if (!lines.length)
     return (
-      <Empty title="Its steps have printed nothing">
-        What they print, and log with Python's logging, is shown here.
-      </Empty>
+      <Empty title="No logs">Text that steps print, or log with Python's logging module, appears here.</Empty>
     )
   return (
     <div className="history">
@@ -76,7 +74,7 @@ export function Logs({
           <>
             <span role="columnheader">Time (UTC)</span>
             <span role="columnheader">Step</span>
-            <span role="columnheader">Text</span>
+            <span role="columnheader">Message</span>
           </>
         }
         cells={(line) => (
@@ -102,13 +100,13 @@ export function Logs({
 export function StepLogs({ id, step, isLive }: { id: string; step: string; isLive: boolean }) {
   const { lines, omitted, missing } = useLines(id, isLive, step)
   if (!lines?.length && missing) return <p className="hint">Logs may be missing. {missing}</p>
-  if (!lines?.length) return <p className="hint">It has printed nothing.</p>
+  if (!lines?.length) return <p className="hint">This step has no logs.</p>
   return (
-    <pre className="command" tabIndex={0} aria-label={`Log of ${step}`}>
+    <pre className="command" tabIndex={0} aria-label={`Logs of ${step}`}>
       {missing && <small>{`Logs may be missing. ${missing}\n`}</small>}
       {omitted > 0 && (
         <small>
-          {omitted} lines before{"\n"}
+          {omitted} earlier lines are not shown{"\n"}
         </small>
       )}
       {lines.map((line, index) => (

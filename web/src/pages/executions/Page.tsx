@@ -12,7 +12,7 @@ import {
   type ExecutionSummary,
   ApprovalRequired,
 } from "../../api"
-import { ago, brief, count, executionDuration, formatUtcTime } from "../../format"
+import { ago, brief, count, executionDuration, formatUtcTime, pluralize } from "../../format"
 import { useNow, useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
 import { ShowButton, RevealScope, useReader } from "../../masks/RevealScope"
@@ -104,17 +104,17 @@ function ExecutionsPage() {
           <ShowButton all="executions" />
           <IfPermitted may="executions:start">
             <a className="button primary" href={href(["workflows"])}>
-              <Plus size={14} aria-hidden="true" /> Start
+              <Plus size={14} aria-hidden="true" /> Start workflow
             </a>
           </IfPermitted>
         </div>
       </header>
       <div className="filters">
-        <FilterField name="text" value={query.get("text")} hint="Find by id, error or tag" onSet={set} />
-        <FilterField name="workflow" value={query.get("workflow")} hint="Workflow id" onSet={set} />
+        <FilterField name="text" value={query.get("text")} hint="Search by ID, error or tag" onSet={set} />
+        <FilterField name="workflow" value={query.get("workflow")} hint="Workflow ID" onSet={set} />
         <FilterField name="tag" value={query.get("tag")} hint="tag:value" onSet={set} />
         <select
-          aria-label="Accepted"
+          aria-label="Time range"
           value={query.get("time") ?? ""}
           onChange={(event) => set("time", event.target.value)}
         >
@@ -145,16 +145,24 @@ function ExecutionsPage() {
         <BulkActions rows={rows.filter(({ id }) => selected.has(id))} onDone={() => setSelected(new Set())} />
       )}
       {!rows.length && !isLoading && !error ? (
-        <Empty title={isFiltered ? "Nothing matches these filters" : "Nothing has run yet"}>
+        <Empty title={isFiltered ? "No executions match these filters" : "No executions yet"}>
           {isFiltered ? (
-            <a href={href(["executions"])}>Show all executions</a>
+            <a className="button" href={href(["executions"])}>
+              Clear filters
+            </a>
           ) : (
             <>
-              Start a <a href={href(["workflows"])}>workflow</a>
-              <IfPermitted may="workflows:write">
-                , or <a href={href(["editor"])}>draw one</a>
-              </IfPermitted>
-              .
+              <p>Each run of a workflow appears here as an execution.</p>
+              <div className="actions">
+                <a className="button" href={href(["workflows"])}>
+                  View workflows
+                </a>
+                <IfPermitted may="workflows:write">
+                  <a className="button primary" href={href(["editor"], { draft: "new" })}>
+                    Create workflow
+                  </a>
+                </IfPermitted>
+              </div>
               <ExampleList />
             </>
           )}
@@ -171,14 +179,16 @@ function ExecutionsPage() {
           onView={onView}
           head={
             <>
-              <span role="columnheader" aria-label="Marked" />
+              <span role="columnheader">
+                <span className="unseen">Selected</span>
+              </span>
               <span role="columnheader">Status</span>
               <span role="columnheader">Workflow</span>
               <span role="columnheader">Execution</span>
               <span role="columnheader">Steps</span>
               <span role="columnheader">Started</span>
               <span role="columnheader">Duration</span>
-              <span role="columnheader">Tags, error</span>
+              <span role="columnheader">Tags and error</span>
             </>
           }
           cells={(row) => (
@@ -186,7 +196,7 @@ function ExecutionsPage() {
               <span role="gridcell">
                 <input
                   type="checkbox"
-                  aria-label={`Mark ${row.id}`}
+                  aria-label={`Select ${row.id}`}
                   checked={selected.has(row.id)}
                   onChange={(event) => toggleSelection(row, (event.nativeEvent as MouseEvent).shiftKey)}
                 />
@@ -203,13 +213,13 @@ function ExecutionsPage() {
               <span
                 role="gridcell"
                 className="progress"
-                title={isCompleted(row) ? "all steps are done, or skipped" : "steps with a result"}
+                title={isCompleted(row) ? "All steps are completed or skipped" : "Finished steps"}
               >
                 <meter
                   min={0}
                   max={row.steps_total || 1}
                   value={isCompleted(row) ? row.steps_total || 1 : row.steps_done}
-                  aria-label="Steps with a result"
+                  aria-label="Finished steps"
                 />
                 {isCompleted(row) ? row.steps_total : `${row.steps_done}/${row.steps_total}`}
               </span>
@@ -236,7 +246,7 @@ function ExecutionsPage() {
         />
       )}
       <Count of="execution" rows={rows.length} hasMore={hasMore} first="newest">
-        {selected.size > 0 && `, ${selected.size} marked`}
+        {selected.size > 0 && `, ${selected.size} selected`}
       </Count>
     </div>
   )
@@ -277,7 +287,7 @@ function SavedFilters({ query }: { query: string }) {
           <a href={href(["executions"], new URLSearchParams(savedQuery))}>{name}</a>
           <button
             className="icon quiet"
-            aria-label={`Forget the filter ${name}`}
+            aria-label={`Delete filter ${name}`}
             onClick={() => setSaved(saveFilter(name, undefined))}
           >
             <X size={11} />
@@ -293,7 +303,7 @@ function SavedFilters({ query }: { query: string }) {
           }}
         >
           <Bookmark size={13} aria-hidden="true" />
-          <input name="name" placeholder="Save as…" aria-label="Save this filter as" maxLength={40} />
+          <input name="name" placeholder="Save filter as…" aria-label="Save this filter as" maxLength={40} />
         </form>
       )}
     </div>
@@ -337,20 +347,20 @@ function BulkActions({ rows, onDone }: { rows: ExecutionSummary[]; onDone: () =>
     await Promise.all(Array.from({ length: CONCURRENT_REQUESTS_MAX }, work))
     const [first] = refused
     if (first)
-      showToast(`${refused.length} of ${chosen.length} were refused: ${first.message}`, {
+      showToast(`${refused.length} of ${chosen.length} failed: ${first.message}`, {
         bad: true,
         problem: first,
       })
-    else if (chosen.length > waits) showToast(`${chosen.length - waits} done`)
+    else if (chosen.length > waits) showToast(`${pluralize(chosen.length - waits, "execution")} updated`)
     if (waits)
-      showToast(`${waits} of ${chosen.length} are not done yet: others have to agree first.`, {
-        link: { title: "Decisions", target: href(["approvals"]) },
+      showToast(`Approval is required for ${waits} of ${pluralize(chosen.length, "execution")}.`, {
+        link: { title: "View approvals", target: href(["approvals"]) },
       })
     onDone()
   }
   return (
-    <div className="bulk" role="toolbar" aria-label="Marked executions">
-      <strong>{rows.length} marked</strong>
+    <div className="bulk" role="toolbar" aria-label="Selected executions">
+      <strong>{rows.length} selected</strong>
       {ACTIONS.map(({ verb, title, fits }) => {
         const chosen = rows.filter(fits)
         return (
@@ -370,7 +380,7 @@ function BulkActions({ rows, onDone }: { rows: ExecutionSummary[]; onDone: () =>
         Redrive dead letters
       </button>
       <button className="quiet" onClick={onDone}>
-        {left ? `${left} left…` : "Unmark"}
+        {left ? `${left} left…` : "Clear selection"}
       </button>
     </div>
   )

@@ -33,9 +33,9 @@ function useSignal(execution: string) {
       key: keyOf([name, payload]),
       require_path: true,
     })
-    if (!signal || signal.taken) return "Sent"
-    const waits = signal.waits.length ? `what waits now is ${signal.waits.join(", ")}` : "no step waits now"
-    return `No step waits for ${name}: it is kept until one does; ${waits}.`
+    if (!signal || signal.taken) return "Signal sent"
+    const waits = signal.waits.length ? ` Steps are currently waiting for: ${signal.waits.join(", ")}.` : ""
+    return `Signal ${name} is stored until a step waits for it.${waits}`
   }
 }
 
@@ -55,7 +55,7 @@ export function SignalDialog({ execution, name: initialName, onClose }: SignalPr
           value={payload}
           onChange={setPayload}
           placeholder="null"
-          hint="what the step gets as its result, in JSON"
+          hint="A JSON value, which becomes the result of the waiting step."
         />
         <footer>
           <button className="primary">Send</button>

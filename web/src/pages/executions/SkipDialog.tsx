@@ -27,18 +27,24 @@ export function SkipDialog({ execution, step, isInDoubt, onClose, onDone }: Skip
     }
     await post(apiPath("executions", execution, "steps", step.id, "skip"), body)
     onDone?.()
-    return isInDoubt ? "Resolved" : "Skipped"
+    return isInDoubt ? "Write resolved" : "Step skipped"
   }
   return (
     <Dialog title={`${isInDoubt ? "Resolve" : "Skip"} ${keyOf(step.id, step.path)}`} onClose={onClose}>
       <Form work={skip} onDone={onClose}>
         <p>
           {isInDoubt && "Resolve the write only if it took effect, because it is not sent again. "}
-          The execution goes on as if the step had given this value.
+          The execution continues as if the step had returned this result.
         </p>
-        <JsonField label="Result" value={value} onChange={setValue} placeholder="null" hint="in JSON" />
+        <JsonField
+          label="Result"
+          value={value}
+          onChange={setValue}
+          placeholder="null"
+          hint="Enter a JSON value."
+        />
         <footer>
-          <button className="primary">{isInDoubt ? "Resolve" : "Skip it"}</button>
+          <button className="primary">{isInDoubt ? "Resolve" : "Skip step"}</button>
         </footer>
       </Form>
     </Dialog>

@@ -78,7 +78,7 @@ export function StepPanel(props: StepPanelProps) {
         {stateAtEvent && (place.at !== undefined || stateAtEvent.at < stateAtEvent.events) && (
           <span className="tag">at event {stateAtEvent.at}</span>
         )}
-        <button className="icon quiet" aria-label="Close the step" onClick={onClose}>
+        <button className="icon quiet" aria-label="Close step details" onClick={onClose}>
           <X size={16} />
         </button>
       </header>
@@ -86,7 +86,7 @@ export function StepPanel(props: StepPanelProps) {
         {main && <StatusMark status={main.status} />} <span className="hint">{node?.type}</span>
         {canFork && (
           <button onClick={() => setForking(true)}>
-            <GitFork size={13} aria-hidden="true" /> Again from here…
+            <GitFork size={13} aria-hidden="true" /> Rerun from here…
           </button>
         )}
         {breakpoint && <ContinueButton execution={execution.id} breakpoint={breakpoint} />}
@@ -112,13 +112,13 @@ export function StepPanel(props: StepPanelProps) {
       {latest !== undefined && (
         <p className="line">
           <button className="link" onClick={() => onGo({ at: latest })}>
-            Hold this moment, for rounds and origins
+            Inspect iterations and lineage at this event
           </button>
         </p>
       )}
       {child && main?.waitsFor !== `child ${child}` && (
         <p className="note">
-          Has started <Linked text={`child ${child}`} />
+          Started <Linked text={`child ${child}`} />
         </p>
       )}
       {breakpoint && (
@@ -128,26 +128,26 @@ export function StepPanel(props: StepPanelProps) {
       )}
       {main?.waitsFor && !breakpoint && (
         <p className="note">
-          Waits for <Linked text={main.waitsFor} />
+          Waiting for <Linked text={main.waitsFor} />
         </p>
       )}
       {Number(node?.data?.needed) > 1 && (
         <ApprovalProgress states={all} needed={Number(node?.data?.needed)} />
       )}
       {why?.writes?.some((one) => one.in_doubt && one.execution_id === execution.id && one.step === step) && (
-        <p className="note wait">A write of this step is in doubt: it may have taken effect.</p>
+        <p className="note wait">This step has an in-doubt write, which may have taken effect.</p>
       )}
       <AccessDenials refusals={refusals} />
       {all.some(({ failures }) => failures.length) && <Failures states={all} />}
       <InputsAndOutput {...props} />
       <Collapsible
-        title={`Attempts${all.length > 1 ? `, in ${all.length} rounds` : ""}`}
+        title={`Attempts${all.length > 1 ? ` (${all.length} iterations)` : ""}`}
         open={all.length === 1}
       >
         <Spans states={all} />
         {usage && <UsageSummary usage={usage} />}
       </Collapsible>
-      <Collapsible title="Log">
+      <Collapsible title="Logs">
         <StepLogs id={execution.id} step={step} isLive={!ENDED.has(execution.status)} />
       </Collapsible>
       {node?.data && (
@@ -228,7 +228,7 @@ function InputsAndOutput({
   const placeholder =
     !values &&
     (!isPresent || (isInRounds && timeTravel.isLoading)) &&
-    (timeTravel.isLoading ? "Computing…" : "Not known: the line below the slider says why.")
+    (timeTravel.isLoading ? "Loading…" : "Not available. See the message below the slider.")
   const isOutdated = timeTravel.isSlow && !!values
   return (
     <div className={isOutdated ? "outdated" : ""} aria-busy={timeTravel.isLoading}>
@@ -239,15 +239,15 @@ function InputsAndOutput({
           <p className="hint">
             {placeholder ||
               (isInRounds
-                ? "Each round has its own: the result of the loop has them all."
+                ? "Each iteration has its own output. The loop's output contains all of them."
                 : values?.error
-                  ? "Nothing: it has failed."
-                  : "Nothing yet.")}
+                  ? "No output, because the step failed."
+                  : "No output yet.")}
           </p>
         )}
       </Collapsible>
       <Collapsible title={`Input${stepInputs.length > 1 ? `: ${stepInputs.length} values` : ""}`} open>
-        {values?.edited && <p className="note">Somebody has edited this input.</p>}
+        {values?.edited && <p className="note">This input was edited manually.</p>}
         {stepInputs.map(({ title, name, value }) => (
           <div key={title}>
             <h3>
@@ -265,10 +265,10 @@ function InputsAndOutput({
           <p className="hint">
             {placeholder ||
               (isInRounds
-                ? "Each round has its own."
+                ? "Each iteration has its own input."
                 : sources.length
-                  ? "Nothing has arrived yet."
-                  : "It begins the workflow.")}
+                  ? "No input yet."
+                  : "This step has no upstream steps.")}
           </p>
         )}
       </Collapsible>
@@ -282,7 +282,7 @@ function ApprovalProgress({ states, needed }: { states: StepState[]; needed: num
   return waiting.map(({ id, path, agreed }) => (
     <p key={keyOf(id, path)} className="note">
       {path.length > 0 && `${keyOf(id, path)}: `}
-      {agreed.length ? agreed.map(nameOf).join(", ") : "Nobody"} agreed, {needed - agreed.length} more must
+      {agreed.length} of {needed} approvals{agreed.length > 0 && ` (${agreed.map(nameOf).join(", ")})`}
     </p>
   ))
 }
@@ -293,9 +293,7 @@ function Linked({ text }: { text: string }) {
   if (child) return <a href={href(["executions", child])}>execution {shortId(child)}</a>
   const deadLetterId = /^dead letter (dl-\d+)$/.exec(text)?.[1]
   if (deadLetterId)
-    return (
-      <a href={href(["dead-letters"], { letter: deadLetterId })}>a decision, as dead letter {deadLetterId}</a>
-    )
+    return <a href={href(["dead-letters"], { letter: deadLetterId })}>action on dead letter {deadLetterId}</a>
   return <Masked text={text} />
 }
 
@@ -303,7 +301,7 @@ function UsageSummary({ usage }: { usage: Usage }) {
   return (
     <p className="hint">
       CPU {duration(usage.cpu_s * 1000)}, {bytes(usage.bytes_in)} in, {bytes(usage.bytes_out)} out
-      {usage.memory_peak_bytes > 0 && <>, up to {bytes(usage.memory_peak_bytes)} of memory</>}
+      {usage.memory_peak_bytes > 0 && <>, peak memory {bytes(usage.memory_peak_bytes)}</>}
       {usage.calls > 0 && <>, {pluralize(usage.calls, "call")}</>}
       {Object.entries(usage.meters ?? {}).map(([name, amount]) => `, ${amount} ${name}`)}
     </p>
@@ -347,7 +345,7 @@ function Spans({ states }: { states: StepState[] }) {
                 <td>
                   {span.kind === "run"
                     ? `attempt ${span.attempt || 1}`
-                    : { queue: "queued", wait: "waited", retry: "before retry" }[span.kind]}
+                    : { queue: "queued", wait: "waited", retry: "retry delay" }[span.kind]}
                 </td>
                 <td className="figure">{span.to === null ? "…" : duration(span.to - span.from)}</td>
                 <td className="hint">{span.failed ? "failed" : <Linked text={span.text} />}</td>
@@ -356,7 +354,7 @@ function Spans({ states }: { states: StepState[] }) {
           )}
         </tbody>
       </table>
-      <More left={states.length - ITERATIONS_MAX} of="round" />
+      <More left={states.length - ITERATIONS_MAX} of="iteration" />
     </>
   )
 }

@@ -7,7 +7,7 @@ import { isAtBreakpoint, keyOf, type Span, type StepStates } from "./replay"
 
 const ROW_HEIGHT = 24
 const TICKS = 5
-const KINDS = { queue: "queued", run: "ran", wait: "waited", retry: "waited for its next attempt" }
+const KINDS = { queue: "queued", run: "ran", wait: "waited", retry: "retry delay" }
 
 interface TimelineProps {
   states: StepStates
@@ -33,7 +33,7 @@ export function Timeline({ states, now, isLive, chosen, critical, onChoose }: Ti
     estimateSize: () => ROW_HEIGHT,
     overscan: 20,
   })
-  if (!rows.length) return <p className="hint">Nothing has been handed out yet.</p>
+  if (!rows.length) return <p className="hint">No steps have started yet.</p>
   const startTime = rows[0].spans[0].from
   const lastEnd = rows.reduce(
     (end, { spans }) => Math.max(end, spans.at(-1)!.to ?? spans.at(-1)!.from),
@@ -46,7 +46,7 @@ export function Timeline({ states, now, isLive, chosen, critical, onChoose }: Ti
     return { left: `${from}%`, width: `max(2px, ${to - from}%)` }
   }
   const describeSpan = (span: Span) =>
-    `${isAtBreakpoint(span.text) ? "held" : KINDS[span.kind]} ${duration((span.to ?? end) - span.from)}${span.text && `: ${span.text}`}${span.failed ? ", failed" : ""}`
+    `${isAtBreakpoint(span.text) ? "paused" : KINDS[span.kind]} ${duration((span.to ?? end) - span.from)}${span.text && `: ${span.text}`}${span.failed ? ", failed" : ""}`
   return (
     <div className="timeline">
       <div className="axis" aria-hidden="true">
@@ -59,7 +59,7 @@ export function Timeline({ states, now, isLive, chosen, critical, onChoose }: Ti
           ))}
         </span>
       </div>
-      <div className="lines" ref={scroller} tabIndex={0} role="list" aria-label="Steps in time">
+      <div className="lines" ref={scroller} tabIndex={0} role="list" aria-label="Step timeline">
         <div className="extent" role="presentation" style={{ height: virtual.getTotalSize() }}>
           {virtual.getVirtualItems().map(({ index, start }) => {
             const state = rows[index]
@@ -107,7 +107,7 @@ export function Timeline({ states, now, isLive, chosen, critical, onChoose }: Ti
         </span>
         {rows.some(({ spans }) => spans.some(({ text }) => isAtBreakpoint(text))) && (
           <span>
-            <i className="span held" /> held at a breakpoint
+            <i className="span held" /> paused at a breakpoint
           </span>
         )}
         {critical.size > 0 && (

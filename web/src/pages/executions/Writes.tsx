@@ -46,7 +46,7 @@ export function InDoubtItems({ writes, execution, mayResolve }: WritesProps & { 
           <WriteName write={write} execution={execution} /> is in doubt: it may have taken effect
           {write.key && (
             <>
-              {" under the key "}
+              {" with the idempotency key "}
               <code>{write.key}</code>
             </>
           )}
@@ -113,8 +113,8 @@ export function Writes({
           <ul>
             {toSend.slice(0, SHOWN_MAX).map((write) => (
               <li key={idOf(write)}>
-                <WriteName write={write} execution={execution} /> under the{" "}
-                {write.retry_key === write.key && "same "}key <code>{write.retry_key}</code>
+                <WriteName write={write} execution={execution} /> with the{" "}
+                {write.retry_key === write.key && "same "}idempotency key <code>{write.retry_key}</code>
               </li>
             ))}
           </ul>

@@ -159,7 +159,7 @@ function apply(states: StepStates, event: HistoryEvent) {
     case "step_held_by_breaker":
       close(state, time)
       state.status = "waiting"
-      state.waitsFor = `${detail.destination || "its service"} to be back`
+      state.waitsFor = `${detail.destination || "the service"} to recover`
       open(state, "wait", time, state.waitsFor)
       break
     case "attempt_failed":

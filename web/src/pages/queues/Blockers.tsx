@@ -36,7 +36,7 @@ export function Blockers() {
               <h2>{blocker.workflow ?? (blocker.tenant ? `Tenant ${blocker.tenant}` : "Cluster")}</h2>
             </header>
             <p>{blocker.text}</p>
-            {blocker.to_change && <p className="hint">To change it: {blocker.to_change}</p>}
+            {blocker.to_change && <p className="hint">How to fix: {blocker.to_change}</p>}
             {blocker.execution_id && (
               <p>
                 {blocker.waiting > 0 && `${count(blocker.waiting)} waiting. `}

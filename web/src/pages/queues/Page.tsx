@@ -4,7 +4,7 @@ import { Boxes } from "lucide-react"
 import { useEffect, useRef, useState } from "react"
 import type { Page } from ".."
 import { apiPath, post } from "../../api"
-import { ago, count, duration, ms } from "../../format"
+import { ago, count, duration, ms, pluralize } from "../../format"
 import { useNow, useQuery } from "../../live"
 import { runWithToast, Empty, ProblemNote, StatusMark } from "../../components/basics"
 import { href } from "../../route"
@@ -54,10 +54,12 @@ interface Breaker {
 export default function QueuesPage() {
   return (
     <div className="page">
-      <header className="top">
-        <h1>Queues</h1>
-      </header>
-      <Queues />
+      <IfPermitted may="cluster:read">
+        <header className="top">
+          <h1>Queues</h1>
+        </header>
+        <Queues />
+      </IfPermitted>
       <Blockers />
       <header className="top">
         <h1>Circuit breakers</h1>
@@ -94,8 +96,13 @@ function Queues() {
   if (error && !data) return <ProblemNote problem={error} />
   if (data && !data.queues.length)
     return (
-      <Empty title="Nothing waits in any queue">
-        Queues appear here when a step names one, or when tasks wait.
+      <Empty title="No active queues">
+        <p>A queue appears here when it has tasks, is paused, or is named by a worker.</p>
+        <div className="actions">
+          <a className="button" href={href(["cluster"])}>
+            View nodes
+          </a>
+        </div>
       </Empty>
     )
   return (
@@ -103,7 +110,7 @@ function Queues() {
       {data?.queues.map((queue) => {
         const isPaused = queue.paused_since !== null
         const togglePause = () =>
-          runWithToast(isPaused ? "It hands out again" : "Paused: what runs goes on", () =>
+          runWithToast(isPaused ? "Queue resumed" : "Queue paused. Running tasks will finish.", () =>
             post(apiPath("queues", queue.name, isPaused ? "resume" : "pause"), { reason: "" }),
           ).then(reload)
         const isStuck = queue.waiting > 0 && queue.workers === 0
@@ -125,11 +132,11 @@ function Queues() {
                 <dd>{count(queue.waiting)}</dd>
               </div>
               <div className="fact big">
-                <dt>Oldest</dt>
+                <dt>Oldest task</dt>
                 <dd>{queue.waiting_since ? duration(now - ms(queue.waiting_since)) : "–"}</dd>
               </div>
               <div className="fact big">
-                <dt>Handed out</dt>
+                <dt>Dispatched</dt>
                 <dd>{(rates.get(queue.name) ?? 0).toFixed(1)}/s</dd>
               </div>
               <div className="fact big">
@@ -139,14 +146,14 @@ function Queues() {
             </dl>
             {isStuck && (
               <p className="bad">
-                No worker takes this queue. Start one with <code>--queues {queue.name}</code>, or see the{" "}
-                <a href={href(["cluster"])}>nodes</a>.
+                No worker serves this queue. Start a node with <code>--queues {queue.name}</code>, or{" "}
+                <a href={href(["cluster"])}>view nodes</a>.
               </p>
             )}
             {!isStuck && queue.unfit > 0 && (
               <p className="bad">
-                {queue.unfit === queue.waiting ? "What waits" : `${count(queue.unfit)} of these`} needs labels
-                that no node has. See the <a href={href(["cluster"])}>nodes</a>.
+                No node has the labels required by {pluralize(queue.unfit, "waiting task")}.{" "}
+                <a href={href(["cluster"])}>View nodes</a>.
               </p>
             )}
             {isPaused && (
@@ -169,13 +176,13 @@ function Breakers() {
   if (error && !data) return <ProblemNote problem={error} />
   if (data && !data.breakers.length)
     return (
-      <Empty title="No calls to other services lately">
-        A breaker opens when a service fails or is slow, holds the steps that need it, and probes it until it
-        is back.
+      <Empty title="No recent calls to external services">
+        A circuit breaker opens when a service fails or is slow. Steps that call the service then wait until
+        it recovers.
       </Empty>
     )
   const force = (breaker: Breaker, state: string) =>
-    void runWithToast(state === "auto" ? "It decides by itself again" : `Forced ${state}`, () =>
+    void runWithToast(state === "auto" ? "Override removed" : `Circuit breaker forced ${state}`, () =>
       post(apiPath("breakers", breaker.id, "force"), { state }),
     ).then(reload)
   return (
@@ -189,9 +196,9 @@ function Breakers() {
             <th>Calls</th>
             <th>Failed</th>
             <th>Slow</th>
-            <th>Steps held</th>
+            <th>Waiting steps</th>
             <th>Next probe</th>
-            {canForce && <th>Force</th>}
+            {canForce && <th>Override</th>}
           </tr>
         </thead>
         <tbody>
@@ -215,11 +222,11 @@ function Breakers() {
               {canForce && (
                 <td className="line">
                   {breaker.forced ? (
-                    <button onClick={() => force(breaker, "auto")}>Let it decide</button>
+                    <button onClick={() => force(breaker, "auto")}>Remove override</button>
                   ) : (
                     <>
-                      <button onClick={() => force(breaker, "open")}>Open</button>
-                      <button onClick={() => force(breaker, "closed")}>Close</button>
+                      <button onClick={() => force(breaker, "open")}>Force open</button>
+                      <button onClick={() => force(breaker, "closed")}>Force closed</button>
                     </>
                   )}
                 </td>

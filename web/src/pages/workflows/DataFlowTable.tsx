@@ -29,7 +29,7 @@ export interface DataFlow {
 
 const KINDS = {
   http: "host",
-  client: "client",
+  client: "connection",
   python: "Python step",
   sub_workflow: "workflow",
   cache: "cache",
@@ -46,7 +46,7 @@ const destinationsOf = (way: DataFlow, name: string): string[] => [
   ...way.exits
     .filter(({ classes }) => classes.includes(name))
     .map(
-      (exit) => describeDestination(exit) + (way.sub_workflows[exit.step] === null ? " (not followed)" : ""),
+      (exit) => describeDestination(exit) + (way.sub_workflows[exit.step] === null ? " (not analyzed)" : ""),
     ),
   ...Object.values(way.sub_workflows).flatMap((inner) => (inner ? destinationsOf(inner, name) : [])),
 ]
@@ -63,7 +63,7 @@ export function dataFlowStyles(way: DataFlow, only: string) {
       const [step, exit] = [steps.get(id), exits.get(id)]
       const seen = filterClasses(step?.seen).join(", ")
       return {
-        classes: step?.lets_go && seen ? `lets go of ${seen}` : filterClasses(step?.classes).join(", "),
+        classes: step?.lets_go && seen ? `declassifies ${seen}` : filterClasses(step?.classes).join(", "),
         note: exit && `to ${describeDestination(exit)}`,
       }
     },
@@ -96,14 +96,14 @@ export function DataFlowTable({
     ...way.steps.filter(({ brings }) => brings.includes(name)).map(({ id }) => `step ${id}`),
   ]
   return (
-    <section className="way" aria-label="The way of its data" tabIndex={0}>
+    <section className="way" aria-label="Data flow" tabIndex={0}>
       <table className="plain">
         <thead>
           <tr>
-            <th>Class</th>
-            <th>Comes from</th>
-            <th>Let go by</th>
-            <th>Goes to</th>
+            <th>Data class</th>
+            <th>Sources</th>
+            <th>Declassified by</th>
+            <th>Destinations</th>
           </tr>
         </thead>
         <tbody>
@@ -111,7 +111,7 @@ export function DataFlowTable({
             <tr key={name}>
               <th scope="row">
                 <button
-                  title="Follow only this class"
+                  title="Highlight this data class"
                   aria-pressed={name === only}
                   onClick={() => onChoose(name === only ? undefined : name)}
                 >
@@ -132,10 +132,10 @@ export function DataFlowTable({
       <p className="hint">
         {subjects.length ? (
           <>
-            It is about <code>{listed(subjects)}</code>
+            Data subject: <code>{listed(subjects)}</code>
           </>
         ) : (
-          "It has no subject of its own, by which a person's data is found."
+          "This workflow declares no data subject of its own. A data subject is used to find a person's data."
         )}
       </p>
       {way.warnings.map((warning) => (

@@ -51,7 +51,7 @@ export function LabelActionDialog(props: LabelActionDialogProps) {
 }
 
 const ReasonInput = (field: { value: string; onText: (text: string) => void }) => (
-  <TextField label="Reason" placeholder="kept with the move" maxLength={1000} {...field} />
+  <TextField label="Reason" placeholder="Saved in the label history" maxLength={1000} {...field} />
 )
 
 /** Text in the errors that `force` overrides: a new data subject, or an undeclared key. */
@@ -95,7 +95,7 @@ function useTarget({ known, versions, version: first }: LabelActionDialogProps, 
         .catch((problem) => {
           if (problem.code === "callers_break") reload()
           else if (problem.message.includes(FORCE)) {
-            problem.message = problem.message.replace(FORCE, "“Do it all the same”")
+            problem.message = problem.message.replace(FORCE, "“Proceed anyway”")
             forceOption.offer()
           }
           throw problem
@@ -109,8 +109,8 @@ function useTarget({ known, versions, version: first }: LabelActionDialogProps, 
         options={versionOptions(known, versions)}
         hint={
           from === version
-            ? `${label} is there already.`
-            : isRolledBack && <span className="wait">It was turned back before.</span>
+            ? `${label} already points to this version.`
+            : isRolledBack && <span className="wait">This version was rolled back earlier.</span>
         }
       />
     ),
@@ -145,15 +145,15 @@ function ReleaseDialog(props: LabelActionDialogProps) {
     )
     // Starts from this page then use the live label.
     if (label === LIVE) updateQueryParams({ version: undefined, against: undefined })
-    return `Version ${version} gets ${percent(started?.share ?? 100)} of the starts`
+    return `Version ${version} gets ${percent(started?.share ?? 100)} of new executions`
   }
   return (
     <Dialog title={`Release ${known.id}`} onClose={onClose}>
       <Form work={release} onDone={onClose}>
         <p>
           {from
-            ? `Its share of the starts grows while it does no worse than version ${from}. When it surely does worse, ${label} turns back by itself.`
-            : "No version is live yet, so this one gets all starts at once."}
+            ? `The new version gets a growing share of new executions. If it performs significantly worse than version ${from}, ${label} is rolled back automatically.`
+            : "No version is live yet, so this version gets all new executions immediately."}
         </p>
         <div className="abreast">
           {above}
@@ -169,36 +169,36 @@ function ReleaseDialog(props: LabelActionDialogProps) {
         {!!from && (
           <>
             <TextField
-              label="Steps"
+              label="Stages"
               value={steps}
               onText={setSteps}
               required
-              hint="Percent of the starts. With 100 alone all move at once, and are watched."
+              hint="Percentage of new executions in each stage. Enter 100 to switch at once, with automatic rollback."
             />
             <div className="abreast">
               <TextField
-                label="Interval"
+                label="Stage duration"
                 value={every}
                 onText={setEvery}
                 required
-                hint="The least time of a step."
+                hint="Minimum time in each stage."
               />
               <TextField
-                label="Minimum"
+                label="Minimum executions"
                 type="number"
                 min={1}
                 value={min}
                 onText={setMin}
                 required
-                hint="Judged executions to go on."
+                hint="Evaluated before the release advances."
               />
             </div>
             <TextField
-              label="Key"
+              label="Routing key"
               value={key}
               onText={setKey}
               placeholder="inputs.customer"
-              hint="Starts with the same value stay on one side. Empty: each is drawn alone."
+              hint="Executions with the same key get the same version. If empty, each is assigned independently."
             />
           </>
         )}
@@ -222,7 +222,7 @@ function LabelDialog(props: LabelActionDialogProps) {
     return `${label} points to version ${version}`
   }
   return (
-    <Dialog title={props.label ? `Move the label ${label}` : "New label"} onClose={onClose}>
+    <Dialog title={props.label ? `Move label ${label}` : "New label"} onClose={onClose}>
       <Form work={put} onDone={onClose}>
         {!props.label && (
           <TextField
@@ -231,11 +231,11 @@ function LabelDialog(props: LabelActionDialogProps) {
             placeholder="staging"
             value={label}
             onText={(text) => setLabel(text.trim())}
-            problem={label === LIVE ? "That one is moved by a release." : undefined}
+            problem={label === LIVE ? "To move the live label, start a release." : undefined}
             hint={
               from
-                ? `There is such a label: it moves from version ${from}.`
-                : `It is started as ${known.id}@${label || "staging"}.`
+                ? `This label already exists, and will be moved from version ${from}.`
+                : `Callers start this version as ${known.id}@${label || "staging"}.`
             }
           />
         )}
@@ -243,7 +243,7 @@ function LabelDialog(props: LabelActionDialogProps) {
         {below}
         <footer>
           <button className="primary" disabled={label === LIVE || from === version}>
-            {from ? "Move it" : "Add it"}
+            {from ? "Move label" : "Create label"}
           </button>
         </footer>
       </Form>
@@ -260,14 +260,14 @@ function dialogTexts({
   const release = runningRelease(known, label)
   if (verb === "unlabel")
     return [
-      `Remove the label ${label}`,
-      `Starts of ${name} are refused from then on. Its version stays.`,
-      "Remove it",
-      "Removed",
+      `Remove label ${label}`,
+      `Requests to start ${name} will be rejected. The version is not deleted.`,
+      "Remove label",
+      "Label removed",
     ]
   if (verb === "rollback" || !release) {
     const to = release?.old.version ?? labelOf(known, label)?.before
-    const about = `All starts get version ${to} again, at once. Executions under way go on with version ${expectedVersion(known, label)} unless you move them.`
+    const about = `All new executions will use version ${to}, effective immediately. Running executions stay on version ${expectedVersion(known, label)} unless you migrate them.`
     return [`Roll back ${name}`, about, `Roll back to version ${to}`, `Rolled back to version ${to}`]
   }
   const [version, share, next] = [
@@ -277,28 +277,32 @@ function dialogTexts({
   ]
   if (verb === "hold")
     return [
-      "Hold the release",
-      `Version ${version} keeps ${share} of the starts until somebody lets it go on. It still turns back by itself.`,
-      "Hold",
-      "The release is held",
+      "Pause release",
+      `Version ${version} stays at ${share} of new executions until the release is resumed. Automatic rollback remains active.`,
+      "Pause",
+      "Release paused",
     ]
-  const title = "Go on with the release"
   if (release.status === "held")
     return [
-      title,
-      `It goes on at ${share}, and takes its next steps by itself.`,
-      "Go on",
-      "The release goes on",
+      "Resume release",
+      `The release resumes at ${share}, and advances automatically.`,
+      "Resume",
+      "Release resumed",
     ]
   if (!next)
     return [
-      title,
-      `It ends at once: version ${version} keeps all starts, and is not watched any more.`,
-      "Complete it",
-      "The release is completed",
+      "Complete release",
+      `The release ends now. Version ${version} gets all new executions, and automatic rollback stops.`,
+      "Complete release",
+      "Release completed",
     ]
-  const gets = `Version ${version} gets ${percent(next)} of the starts`
-  return [title, `${gets} at once, whatever has been judged so far.`, `Go on to ${percent(next)}`, gets]
+  const gets = `Version ${version} gets ${percent(next)} of new executions`
+  return [
+    "Advance release",
+    `${gets} immediately, without waiting for canary analysis.`,
+    `Advance to ${percent(next)}`,
+    gets,
+  ]
 }
 
 /** Shows how a rollback changes data classification. Values that are encrypted now may be readable afterwards. */

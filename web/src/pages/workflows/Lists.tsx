@@ -60,7 +60,7 @@ export function LabelList({
         </IfPermitted>
       </header>
       {!labelOf(known) && (
-        <p className="wait">No version is live: a start has to name a version or a label.</p>
+        <p className="wait">No version is live. To start this workflow, choose a version or a label.</p>
       )}
       <ul className="versions">
         {known.labels.map((one) => {
@@ -115,8 +115,8 @@ export function MoveList({ known: { moves } }: { known: Labels }) {
   const [isAll, setAll] = useState(false)
   if (!moves.length) return null
   return (
-    <section aria-label="Moves of labels">
-      <h2>Moves of labels</h2>
+    <section aria-label="Label history">
+      <h2>Label history</h2>
       <ol className="versions moves">
         {(isAll ? moves : moves.slice(0, INITIAL_ROWS)).map((move) => (
           <li key={move.number}>
@@ -133,7 +133,7 @@ export function MoveList({ known: { moves } }: { known: Labels }) {
       </ol>
       {moves.length > INITIAL_ROWS && (
         <button className="link" onClick={() => setAll(!isAll)}>
-          {isAll ? "Only the latest moves" : "Earlier moves"}
+          {isAll ? "Show less" : "Show full history"}
         </button>
       )}
     </section>
@@ -194,7 +194,7 @@ export function VersionList({ newest, known, shown, against }: VersionsProps) {
       </ol>
       {(next ?? before) !== undefined && (
         <button className="link" onClick={() => setBefore(next)}>
-          {next === undefined ? "Only the latest versions" : "Older versions"}
+          {next === undefined ? "Show latest versions" : "Show older versions"}
         </button>
       )}
     </section>
@@ -207,17 +207,17 @@ export function VersionUsageList({ use, onMove }: { use: VersionUsage; onMove?: 
   return (
     <>
       {used.length > 0 && (
-        <section aria-label="Under way">
+        <section aria-label="In progress">
           <header>
-            <h2>Under way</h2>
+            <h2>In progress</h2>
             <IfPermitted may="executions:operate">
-              {onMove && <button onClick={onMove}>Move executions…</button>}
+              {onMove && <button onClick={onMove}>Migrate executions…</button>}
             </IfPermitted>
           </header>
           <ul className="versions">
             {used.map(({ version, executions }) => (
               <li key={version}>
-                {pluralize(executions, "execution")} of version {version}
+                {pluralize(executions, "execution")} on version {version}
               </li>
             ))}
           </ul>
@@ -231,9 +231,10 @@ export function VersionUsageList({ use, onMove }: { use: VersionUsage; onMove?: 
               const name = Object.entries(labels)
                 .map((pair) => pair.join("="))
                 .join(",")
-              const needs = [executions && pluralize(executions, "execution"), starts && "new starts"].filter(
-                Boolean,
-              )
+              const needs = [
+                executions && pluralize(executions, "execution"),
+                starts && "new executions",
+              ].filter(Boolean)
               return (
                 <li key={name}>
                   <code>{name}</code>
@@ -243,8 +244,8 @@ export function VersionUsageList({ use, onMove }: { use: VersionUsage; onMove?: 
                   <p className="hint">
                     Version {versions.join(", ")}:{" "}
                     {needs.length
-                      ? `needed by ${needs.join(" and ")}`
-                      : "no execution or label of this workflow needs it"}
+                      ? `required by ${needs.join(" and ")}`
+                      : "not required by any execution or label of this workflow"}
                   </p>
                 </li>
               )

@@ -83,11 +83,11 @@ export function MigrateDialog({ known, versions, use, onClose }: MigrateProps) {
     return ""
   }
   return (
-    <Dialog title={`Move executions of ${known.id}`} onClose={onClose} wide>
+    <Dialog title={`Migrate executions of ${known.id}`} onClose={onClose} wide>
       <Form work={work} onDone={onClose}>
         <p>
-          Results stay, and a step that has one does not run again. Steps that have not begun are those of the
-          other version.
+          Completed steps keep their results and do not run again. Steps that have not started use the target
+          version.
         </p>
         <div className="abreast">
           <SelectField
@@ -96,7 +96,7 @@ export function MigrateDialog({ known, versions, use, onClose }: MigrateProps) {
             onText={(text) => setRequest({ ...request, from: Number(text) })}
             options={used.map(({ version, executions }) => [
               `${version}`,
-              `Version ${version} (${count(executions)} under way)`,
+              `Version ${version} (${count(executions)} in progress)`,
             ])}
           />
           <SelectField
@@ -104,12 +104,12 @@ export function MigrateDialog({ known, versions, use, onClose }: MigrateProps) {
             value={`${request.to}`}
             onText={(text) => setRequest({ ...request, to: Number(text) })}
             options={versionOptions(known, versions)}
-            hint={request.from === request.to && "They have this one: choose another."}
+            hint={request.from === request.to && "Choose a different version."}
           />
         </div>
         <TextField
           label="Reason"
-          placeholder="kept in their histories"
+          placeholder="Saved in each execution's history"
           maxLength={1000}
           value={reason}
           onText={setReason}
@@ -119,8 +119,8 @@ export function MigrateDialog({ known, versions, use, onClose }: MigrateProps) {
         </div>
         {(request.resend_unknown || found?.refusals.some((one) => one.reason === "outcome_unknown")) && (
           <CheckField
-            label="Also those with a write whose outcome is unknown"
-            hint="It is sent again under the same key: a service that does not look at the key does it twice."
+            label="Include executions with in-doubt writes"
+            hint="Each write is sent again with the same idempotency key. A service that ignores the key may apply it twice."
             value={request.resend_unknown}
             onChange={(resend_unknown) => setRequest({ ...request, resend_unknown })}
           />
@@ -131,7 +131,7 @@ export function MigrateDialog({ known, versions, use, onClose }: MigrateProps) {
             Dry run
           </button>
           <button className={found?.moved ? "primary" : ""} value="move" disabled={!found?.moved}>
-            Move them
+            Migrate
           </button>
         </footer>
       </Form>
@@ -144,15 +144,15 @@ function Outcome({ of }: { of: Migration }) {
   return (
     <div className="migration">
       <dl className="facts">
-        <Fact name={isDry ? "Can move" : "Moved"}>
+        <Fact name={isDry ? "Can be migrated" : "Migrated"}>
           <b>{`${count(of.moved)} of ${count(of.total)}`}</b>
         </Fact>
-        <Fact name="Cannot move">{count(of.refused)}</Fact>
-        {of.held > 0 && <Fact name="Wait for a step that runs">{count(of.held)}</Fact>}
-        {of.ended > 0 && <Fact name="Ended before their turn">{count(of.ended)}</Fact>}
+        <Fact name="Cannot be migrated">{count(of.refused)}</Fact>
+        {of.held > 0 && <Fact name="Waiting for a running step">{count(of.held)}</Fact>}
+        {of.ended > 0 && <Fact name="Ended before migration">{count(of.ended)}</Fact>}
       </dl>
-      <Groups title="Why they cannot move" groups={of.refusals} />
-      <Groups title="What happens to those that move" groups={of.effects} />
+      <Groups title="Blocking issues" groups={of.refusals} />
+      <Groups title="Effects on migrated executions" groups={of.effects} />
     </div>
   )
 }
@@ -189,7 +189,7 @@ export function MigrationDialog({ id, migration }: { id: string; migration: stri
         <>
           <p className="line" role="status">
             <StatusMark status={data.status} />
-            {describeVersions(data)}, begun {formatTime(data.started_at)} by {nameOf(data.by)}
+            {describeVersions(data)}, started {formatTime(data.started_at)} by {nameOf(data.by)}
             {data.reason && ` (“${data.reason}”)`}
           </p>
           {data.outcome && (
@@ -200,17 +200,17 @@ export function MigrationDialog({ id, migration }: { id: string; migration: stri
           <Outcome of={data} />
           {data.status === "running" && (
             <footer>
-              <small>It goes on when this is closed.</small>
+              <small>The migration continues if you close this dialog.</small>
               <IfPermitted may="executions:operate">
                 <button
                   className="danger"
                   onClick={() =>
-                    void runWithToast("Stopped: what has moved stays so", () => post(`${path}/stop`)).then(
-                      refetchAll,
-                    )
+                    void runWithToast("Migration stopped. Migrated executions stay on the new version.", () =>
+                      post(`${path}/stop`),
+                    ).then(refetchAll)
                   }
                 >
-                  Stop it
+                  Stop migration
                 </button>
               </IfPermitted>
             </footer>
@@ -227,8 +227,8 @@ export function MigrationList({ id }: { id: string }) {
   })
   if (!data?.migrations.length) return null
   return (
-    <section aria-label="Latest migrations">
-      <h2>Latest migrations</h2>
+    <section aria-label="Recent migrations">
+      <h2>Recent migrations</h2>
       <ol className="versions moves">
         {data.migrations.slice(0, LISTED_MAX).map((one) => (
           <li key={one.id}>
@@ -240,7 +240,7 @@ export function MigrationList({ id }: { id: string }) {
             {one.status !== "completed" && <StatusMark status={one.status} />}
             <small>{formatTime(one.started_at)}</small>
             <p className="hint">
-              {count(one.moved)} of {count(one.total)} moved by {nameOf(one.by)}
+              {count(one.moved)} of {count(one.total)} migrated by {nameOf(one.by)}
               {one.reason && `: ${one.reason}`}
             </p>
           </li>

@@ -73,10 +73,10 @@ function WorkflowsPage() {
               onChange={({ target }) => target.files?.[0] && openInEditor(target.files[0])}
             />
             <button onClick={() => file.current?.click()}>
-              <FolderOpen size={14} aria-hidden="true" /> Open a file…
+              <FolderOpen size={14} aria-hidden="true" /> Import…
             </button>
             <a className="button primary" href={href(["editor"], { draft: "new" })}>
-              <Plus size={14} aria-hidden="true" /> New
+              <Plus size={14} aria-hidden="true" /> New workflow
             </a>
           </div>
         </IfPermitted>
@@ -86,7 +86,7 @@ function WorkflowsPage() {
         <input
           type="search"
           data-filter=""
-          placeholder="Name"
+          placeholder="Filter by name"
           aria-label="Filter by name"
           value={text}
           onChange={(event) => setText(event.target.value)}
@@ -94,12 +94,25 @@ function WorkflowsPage() {
       </div>
       <ProblemNote problem={error} />
       {!rows.length && !isLoading && !(text && hasMore) && !error ? (
-        <Empty title={text ? "No workflow has such a name" : "No workflow is registered yet"}>
-          <IfPermitted may="workflows:write">
-            <a href={href(["editor"])}>Draw one</a>, take a <a href={href(["templates"])}>template</a>, or
-            open a file of the Thaiyyal editor, or any workflow in JSON or YAML.
-          </IfPermitted>
-          {!text && <ExampleList />}
+        <Empty title={text ? "No workflows match this filter" : "No workflows yet"}>
+          {text ? (
+            <button onClick={() => setText("")}>Clear filter</button>
+          ) : (
+            <>
+              <p>A workflow is a graph of steps that the cluster runs for you.</p>
+              <div className="actions">
+                <a className="button" href={href(["templates"])}>
+                  Browse templates
+                </a>
+                <IfPermitted may="workflows:write">
+                  <a className="button primary" href={href(["editor"], { draft: "new" })}>
+                    Create workflow
+                  </a>
+                </IfPermitted>
+              </div>
+              <ExampleList />
+            </>
+          )}
         </Empty>
       ) : (
         <Table
@@ -114,15 +127,15 @@ function WorkflowsPage() {
               <span role="columnheader">Workflow</span>
               <span role="columnheader">Version</span>
               <span role="columnheader">Steps</span>
-              <span role="columnheader">Ended, 24 h</span>
-              <span role="columnheader">Succeeded</span>
+              <span role="columnheader">Ended (24 h)</span>
+              <span role="columnheader">Success rate</span>
               <span role="columnheader" title="Median duration of completed executions">
                 Median
               </span>
               <span role="columnheader" title="95th percentile of the duration of completed executions">
-                95 %
+                p95
               </span>
-              <span role="columnheader">Changed</span>
+              <span role="columnheader">Updated</span>
               <span role="columnheader">
                 <span className="unseen">Actions</span>
               </span>
@@ -153,7 +166,7 @@ function WorkflowsPage() {
                 <span role="gridcell" className="progress">
                   {ended ? (
                     <>
-                      <meter min={0} max={1} low={0.95} optimum={1} value={share} aria-label="Succeeded" />
+                      <meter min={0} max={1} low={0.95} optimum={1} value={share} aria-label="Success rate" />
                       {share === 1 ? "100" : (share * 100).toFixed(1)} %
                     </>
                   ) : (
@@ -208,7 +221,7 @@ const OriginCell = ({ of }: { of: TemplateOrigin | undefined }) =>
   ) : (
     of?.state === "newer" && (
       <>
-        <span className="tag">newer template</span>{" "}
+        <span className="tag">template update</span>{" "}
       </>
     )
   )
@@ -221,7 +234,7 @@ function VersionCell({ row }: { row: Workflow }) {
       {releasing_version ? (
         <span className="tag standing is-being_released">releasing {releasing_version}</span>
       ) : live_version === null ? (
-        <span className="tag standing is-held">held</span>
+        <span className="tag standing is-staged">staged</span>
       ) : (
         newest_version > version && <span className="tag">{newest_version} is not live</span>
       )}

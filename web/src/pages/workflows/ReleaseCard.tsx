@@ -1,12 +1,19 @@
 /** Shows a canary release: its traffic steps, the metrics of both versions, and what it is waiting for. */
 
 import { Pause, Play, Undo2 } from "lucide-react"
-import { count, duration, formatTime, ms, sentence } from "../../format"
+import { count, duration, formatTime, ms, pluralize, sentence } from "../../format"
 import { renderInlineCode, StatusMark } from "../../components/basics"
 import { LIVE, type LabelMove, percent, type Release, type CanaryMetrics } from "../../releases/labels"
 import { updateQueryParams } from "../../route"
 import { IfPermitted, nameOf } from "../../session"
 import type { OpenLabelAction } from "./LabelActionDialog"
+
+/** The statuses that are shown under a different name than the API uses. */
+const STATUS_ALIASES: Partial<Record<Release["status"], string>> = {
+  held: "paused",
+  turned_back: "rolled_back",
+  gave_way: "superseded",
+}
 
 export function ReleaseCard({
   release,
@@ -29,8 +36,8 @@ export function ReleaseCard({
           Release of version {release.new.version}
           {label !== LIVE && ` to ${label}`}
         </h2>
-        <StatusMark status={status} />
-        <ol className="shares" aria-label="Steps">
+        <StatusMark status={STATUS_ALIASES[status] ?? status} />
+        <ol className="shares" aria-label="Stages">
           {steps.map((one, index) => (
             <li key={index} className="tag" aria-current={index === step && "step"}>
               {percent(one)}
@@ -48,19 +55,19 @@ export function ReleaseCard({
               })
             }
           >
-            What has changed
+            View changes
           </button>
           {!ended && (
             <>
               <IfPermitted may="workflows:write">
                 <button onClick={() => openAction({ verb: "go-on", label })}>
-                  <Play size={14} aria-hidden="true" /> Go on…
+                  <Play size={14} aria-hidden="true" /> {status === "held" ? "Resume…" : "Advance…"}
                 </button>
               </IfPermitted>
               <IfPermitted may="executions:operate">
                 {status === "running" && (
                   <button onClick={() => openAction({ verb: "hold", label })}>
-                    <Pause size={14} aria-hidden="true" /> Hold…
+                    <Pause size={14} aria-hidden="true" /> Pause…
                   </button>
                 )}
                 <button className="danger" onClick={() => openAction({ verb: "rollback", label })}>
@@ -72,14 +79,14 @@ export function ReleaseCard({
         </div>
       </header>
       <p>
-        {renderInlineCode(sentence(ended ? outcome : `Waits for ${release.waits_for || "its next step"}`))}
+        {renderInlineCode(sentence(ended ? outcome : `Waiting for ${release.waits_for || "the next stage"}`))}
         {status === "running" && ms(release.next_at) > Date.now() && (
-          <em> It goes on at {formatTime(release.next_at)} at the earliest.</em>
+          <em> The release advances no earlier than {formatTime(release.next_at)}.</em>
         )}
         {hold && (
           <em>
             {" "}
-            Held by {nameOf(hold.by)}
+            Paused by {nameOf(hold.by)}
             {hold.reason && `: ${hold.reason}`}
           </em>
         )}
@@ -94,16 +101,17 @@ export function ReleaseCard({
         <VersionMetrics title="New" side={release.new} share={ended ? undefined : share} scale={scale} />
       </div>
       <small>
-        Begun {formatTime(release.started_at)} by {nameOf(release.started_by)}
+        Started {formatTime(release.started_at)} by {nameOf(release.started_by)}
         {release.reason && ` (“${release.reason}”)`}
-        {ended && `, ended ${formatTime(ended)}`}. A step takes at least {duration(release.every_s * 1000)},
-        the first also {count(release.min)} judged.
+        {ended && `, ended ${formatTime(ended)}`}. Each stage lasts at least{" "}
+        {duration(release.every_s * 1000)}. The first also needs{" "}
+        {pluralize(release.min, "evaluated execution")}.
         {!!release.slow_after_s &&
-          ` An execution is too slow after ${duration(release.slow_after_s * 1000)} of active time.`}
+          ` An execution counts as slow after ${duration(release.slow_after_s * 1000)} of active time.`}
         {release.by_key && (
           <>
             {" "}
-            Sides are drawn by <code>{release.by_key}</code>.
+            Executions are routed by <code>{release.by_key}</code>.
           </>
         )}
       </small>
@@ -127,7 +135,7 @@ function VersionMetrics({ title, side, share, scale }: VersionMetricsProps) {
     "with a dead letter": side.dead_letters,
     terminated: side.terminated,
     slow: side.slow,
-    "refused for their inputs": side.refused,
+    "rejected for invalid inputs": side.refused,
   }
   const formatCounts = (counts: Record<string, number>) =>
     Object.entries(counts)
@@ -139,31 +147,31 @@ function VersionMetrics({ title, side, share, scale }: VersionMetricsProps) {
     <div role="group" aria-label={`${title} version`}>
       <h3>
         {title}: <b>version {side.version}</b>
-        {share !== undefined && `, ${percent(share)} of starts`}
+        {share !== undefined && `, ${percent(share)} of new executions`}
       </h3>
       <dl className="facts">
         <div className="fact">
-          <dt>Judged</dt>
+          <dt>Evaluated</dt>
           <dd className="strong">{count(judged)}</dd>
           <dd>
             <small>
               {formatCounts({
-                "from before": earlier,
-                "more under way": share === undefined ? 0 : under_way,
+                "from before the release": earlier,
+                "more in progress": share === undefined ? 0 : under_way,
               })}
             </small>
           </dd>
         </div>
         <div className="fact">
-          <dt>Bad</dt>
+          <dt>Failures</dt>
           <dd className={`strong ${bad ? "bad" : ""}`}>{count(bad)}</dd>
           <dd>
             <small>{formatCounts(kinds)}</small>
           </dd>
         </div>
         <div className="fact">
-          <dt>Bad share, 95 % interval</dt>
-          <dd className="strong">{judged ? `${percent(low * 100)} to ${percent(high * 100)}` : "no data"}</dd>
+          <dt>Failure rate (95% confidence)</dt>
+          <dd className="strong">{judged ? `${percent(low * 100)} to ${percent(high * 100)}` : "No data"}</dd>
           {judged > 0 && (
             <dd>
               <svg className="interval" aria-hidden="true">

@@ -15,13 +15,13 @@ export function ReplayDialog({ id, onClose }: { id: string; onClose: () => void 
   const words = ["debug", "replay", "--workflow", id, "--last", "1000", "--with", file.trim() || defaultFile]
   const before = tenant === "default" ? "" : `THAIYYAL_TENANT=${shellQuote(tenant)} `
   return (
-    <Dialog title="Try on recent executions" onClose={onClose} wide>
+    <Dialog title="Replay recent executions" onClose={onClose} wide>
       <p>
-        See what a change would have done to the last 1,000 executions of {id}. It runs on your machine,
-        answers come from the recordings, and nothing is sent.
+        Run this command to see how a change would have affected the last 1,000 executions of {id}. It runs on
+        your machine with recorded responses, and calls no external services.
       </p>
       <div className="field">
-        <label htmlFor="changed">File with the changed workflow</label>
+        <label htmlFor="changed">Changed workflow file</label>
         <input
           id="changed"
           value={file}
@@ -33,7 +33,7 @@ export function ReplayDialog({ id, onClose }: { id: string; onClose: () => void 
         text={`${before}thaiyyal-node ${[...words, "--node", location.origin].map(shellQuote).join(" ")}`}
       />
       <p className="hint">
-        For Python steps add <code>--load MODULE</code>. The exit status is 1 when something differs.
+        For Python steps, add <code>--load MODULE</code>. The exit status is 1 if any execution differs.
       </p>
     </Dialog>
   )

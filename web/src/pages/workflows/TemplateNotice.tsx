@@ -34,28 +34,29 @@ export default function TemplateNotice({
     !!move?.from_version && move.to_version === data.version && move.reason.startsWith(UPDATE_REASON_PREFIX)
   const noteClass = { current: "hint", gone: "hint", newer: "note wait", withdrawn: "note bad" }[state]
   return (
-    <div className={`made-from ${noteClass}`} role="group" aria-label="Its template">
+    <div className={`made-from ${noteClass}`} role="group" aria-label="Source template">
       <p>
-        <LayoutTemplate size={13} aria-hidden="true" /> Made from the template{" "}
+        <LayoutTemplate size={13} aria-hidden="true" /> Created from template{" "}
         {state === "gone" ? fullName(origin) : <a href={templateHref(origin)}>{fullName(origin)}</a>}
-        {origin.version && ` ${origin.version}`}. {state === "gone" && "No catalogue has it any more."}
+        {origin.version && ` ${origin.version}`}.{" "}
+        {state === "gone" && "The template is no longer in any catalog."}
         {state === "newer" && (
           <strong>
             {newest?.version && newest.version !== origin.version
-              ? `There is a version ${newest.version}.`
-              : "It has changed since."}
+              ? `Version ${newest.version} is available.`
+              : "An update is available."}
           </strong>
         )}
         {withdrawn && (
           <>
-            <strong>It is withdrawn:</strong> {withdrawn}
+            <strong>The template was withdrawn:</strong> {withdrawn}
           </>
         )}
       </p>
       {isUpdated && (
         <IfPermitted may="executions:operate">
           <button className="link" onClick={() => openAction({ verb: "rollback", label: LIVE })}>
-            Undo the update…
+            Undo update…
           </button>
         </IfPermitted>
       )}

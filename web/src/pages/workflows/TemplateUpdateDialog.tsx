@@ -128,13 +128,13 @@ export default function TemplateUpdateDialog({
       },
     )
     refetchAll()
-    if (!registered) return "It is up to date"
+    if (!registered) return "The workflow is already up to date"
     const version = `${registered.version}`
     const isLive = registered.version === registered.live_version
     go(["workflows", id], isLive ? { against: `${found!.version}` } : { version, release: version })
     return isLive
-      ? `Updated: version ${version} is live`
-      : `This is version ${version}: it goes live by a release`
+      ? `Workflow updated. Version ${version} is live.`
+      : `Saved as version ${version}. Release it to make it live.`
   }
   return (
     <Dialog
@@ -146,8 +146,8 @@ export default function TemplateUpdateDialog({
         {!found && !dry.problem && <p role="status">Merging…</p>}
         {found && (
           <div className="draft-sides">
-            <SideChanges title="The template has changed" changes={found.template_changes} />
-            <SideChanges title="You have changed" changes={found.own_changes} />
+            <SideChanges title="Template changes" changes={found.template_changes} />
+            <SideChanges title="Your changes" changes={found.own_changes} />
           </div>
         )}
         {shownParameters && (
@@ -170,41 +170,45 @@ export default function TemplateUpdateDialog({
         {found && <MergePreview before={found.before} after={found.workflow} open={open.length} />}
         {!!found?.vanished.length && (
           <p>
-            The template asks no longer for {found.vanished.join(", ")}: an answer counts as your own change.
+            The template no longer has these parameters: {found.vanished.join(", ")}. Their values are treated
+            as your own changes.
           </p>
         )}
         {found?.schedule && (
-          <p>It suggests another schedule ({describeTrigger(found.schedule)}); yours stays as it is.</p>
+          <p>
+            The template suggests a different trigger ({describeTrigger(found.schedule)}). Your trigger is not
+            changed.
+          </p>
         )}
         {template && found && (
           <MissingDependencies
             template={template}
             lacks={found.lacks}
             onFixed={dry.again}
-            toWorkflow={(name) => <a href={templateHref({ ...origin, name })}>Its template</a>}
+            toWorkflow={(name) => <a href={templateHref({ ...origin, name })}>View template</a>}
           />
         )}
         <SampleResults
           verdicts={(found?.samples ?? []).map(({ name, passed, why }) => ({
             name,
             status: passed ? "completed" : "failed",
-            text: passed ? "passes" : `fails; ${why}`,
+            text: passed ? "passed" : `failed: ${why}`,
           }))}
         />
         {(fails || results !== undefined) && (
-          <Collapsible title="Results for steps of your own">
+          <Collapsible title="Mock results for your own steps">
             <JsonField
               label="Results"
               value={results}
               onChange={setResults}
               placeholder='{"notify": {"sent": true}}'
-              hint="What each step with an effect gives in the samples, by its id. Pinned results count too."
+              hint="The result of each step with side effects during sample runs, by step ID. Pinned results are also used."
               rows={2}
               isStructure
             />
           </Collapsible>
         )}
-        {needsForce && <CheckField label="Do it all the same" value={isForced} onChange={setForced} />}
+        {needsForce && <CheckField label="Proceed anyway" value={isForced} onChange={setForced} />}
         {!fieldErrors.size && <ProblemNote problem={dry.problem} />}
         <footer>
           <button className="primary" disabled={!isReady || (needsForce && !isForced)}>
@@ -225,7 +229,11 @@ function SideChanges({ title, changes }: { title: string; changes: Change[] }) {
   return (
     <section className="draft-changed" aria-label={title} tabIndex={0}>
       <h3>{title}</h3>
-      {rows.length ? <Changes of={{ changes: rows, classificationChanges: [] }} /> : <small>nothing</small>}
+      {rows.length ? (
+        <Changes of={{ changes: rows, classificationChanges: [] }} />
+      ) : (
+        <small>No changes</small>
+      )}
     </section>
   )
 }
@@ -249,7 +257,7 @@ const ConflictChoice = ({ conflict, side: chosen, choose }: ConflictChoiceProps)
           onChange={() => choose(conflict.key, side)}
         />
         <span>{side === "mine" ? "Yours" : "Template"}:</span>{" "}
-        {conflict[side] === undefined ? "without it" : <code>{brief(conflict[side], 2000) || '""'}</code>}
+        {conflict[side] === undefined ? "not set" : <code>{brief(conflict[side], 2000) || '""'}</code>}
       </label>
     ))}
   </fieldset>
@@ -264,11 +272,11 @@ function MergePreview({ open, ...sides }: { before: Definition; after: Definitio
   )
   const changed = useMemo(() => diffDefinitions(before, after), [before, after])
   const title = open
-    ? `The update changes, with ${pluralize(open, "choice")} to be made`
-    : "The update changes"
+    ? `Result of the update (${pluralize(open, "unresolved conflict")})`
+    : "Result of the update"
   return (
     <>
-      <div className="canvas draft-picture" role="group" aria-label="Graph of the update">
+      <div className="canvas draft-picture" role="group" aria-label="Updated graph">
         <Canvas
           definition={changed.union}
           look={(step) => diffStepStyle(changed, step)}

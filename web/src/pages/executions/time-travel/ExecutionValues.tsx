@@ -47,7 +47,7 @@ export function ExecutionValues({
     <div className="columns">
       {part("Inputs", "inputs", stateAtEvent.inputs)}
       {stateAtEvent.path.length > 0 &&
-        part(`Item of round ${stateAtEvent.path.join(".")}`, "item", stateAtEvent.item)}
+        part(`Item of iteration ${stateAtEvent.path.join(".")}`, "item", stateAtEvent.item)}
       {hasEntries(stateAtEvent.variables) && part("Variables", "variables", stateAtEvent.variables)}
       {Object.entries(stateAtEvent.state ?? {}).map(([name, value]) =>
         part(name[0].toUpperCase() + name.slice(1), name, value, name === "context"),
@@ -55,7 +55,7 @@ export function ExecutionValues({
       {hasEntries(stateAtEvent.signals) && part("Unread signals", "signals", stateAtEvent.signals, false)}
       {stateAtEvent.finished_at && part("Result", "result", stateAtEvent.final_output, false)}
       {!!stateAtEvent.unknown?.length && (
-        <p className="hint">Not known at this event: {stateAtEvent.unknown.join(", ")}</p>
+        <p className="hint">Not available at this event: {stateAtEvent.unknown.join(", ")}</p>
       )}
     </div>
   )

@@ -56,39 +56,37 @@ interface ForkPreviewProps {
 export function ForkPreview({ own, earlier, again, validationMessage }: ForkPreviewProps) {
   const shown = own ? own.response : earlier
   return (
-    <section className="forecast" aria-label="What the fork would do" aria-busy={!own && !validationMessage}>
-      <h3 role="status">
-        {validationMessage || (own ? "What the fork would do" : "Finding out what the fork would do…")}
-      </h3>
+    <section className="forecast" aria-label="Fork preview" aria-busy={!own && !validationMessage}>
+      <h3 role="status">{validationMessage || (own ? "Fork preview" : "Loading preview…")}</h3>
       <ProblemNote problem={own?.problem} />
       {own?.problem?.isPassing && (
         <button type="button" onClick={again}>
-          Try again
+          Retry
         </button>
       )}
       {shown && (
         <dl className={own ? "" : "outdated"} inert={!own}>
           <Row
-            title="Kept"
+            title="Reused results"
             total={shown.counts.kept}
             steps={shown.kept}
-            note={({ given }) => given && "given"}
+            note={({ given }) => given && "overridden"}
           />
           <Row
-            title="Kept, but stale"
+            title="Reused, but stale"
             total={shown.counts.stale}
             steps={shown.kept.filter(({ stale }) => stale?.length)}
-            note={({ stale }) => `has read the old ${stale!.join(", ")}`}
+            note={({ stale }) => `used the old ${stale!.join(", ")}`}
             isWarning
           />
           <Row
-            title="Runs"
+            title="Steps to run"
             total={shown.counts.runs}
             steps={shown.runs}
-            note={({ certain }) => certain === false && "perhaps"}
+            note={({ certain }) => certain === false && "may run"}
           />
           <Row
-            title="Writes sent again"
+            title="Repeated writes"
             total={shown.counts.writes_again}
             steps={shown.writes_again}
             note={({ event, in_doubt }) => (in_doubt ? "in doubt" : !!event && `sent at event ${event}`)}
@@ -136,7 +134,7 @@ function Row<T extends StepInstance>({ title, total, steps, note, isWarning }: R
         {total > 0 && `: ${count(total)}`}
       </dt>
       <dd>
-        {!total && <span className="hint">nothing</span>}
+        {!total && <span className="hint">None</span>}
         {named.map((one, index) => (
           <span key={index}>
             <code>{keyOf(one.step, one.path)}</code> {note(one) && <small>{note(one)}</small>}{" "}

@@ -65,7 +65,7 @@ function IterationInput({ loop, round, startedCount, isWhole, failed, onChoose }
   if (!startedCount)
     return (
       <p className="rounds hint">
-        No round of <code>{loop}</code> has begun.
+        No iteration of <code>{loop}</code> has started.
       </p>
     )
   const isRound = (text: string) => /^\d{1,7}$/.test(text) && (Number(text) < startedCount || !isWhole)
@@ -73,7 +73,7 @@ function IterationInput({ loop, round, startedCount, isWhole, failed, onChoose }
   const button = (next: number, name: string, Icon: typeof ChevronLeft) => (
     <button
       className="icon quiet"
-      aria-label={`${name} round of ${loop}`}
+      aria-label={`${name} iteration of ${loop}`}
       aria-disabled={next < 0 || next >= startedCount} // Unlike `disabled`, this retains the focus.
       onClick={() => next >= 0 && next < startedCount && onChoose(next)}
     >
@@ -83,7 +83,7 @@ function IterationInput({ loop, round, startedCount, isWhole, failed, onChoose }
   return (
     <div className="rounds">
       <label htmlFor={id}>
-        Round of <code>{loop}</code>
+        Iteration of <code>{loop}</code>
       </label>
       {button(Math.min(here, startedCount) - 1, "Previous", ChevronLeft)}
       <input
@@ -104,7 +104,7 @@ function IterationInput({ loop, round, startedCount, isWhole, failed, onChoose }
       <small id={`${id}-range`}>0 to {count(startedCount - 1)}</small>
       {failed.length > 0 && (
         <button className="link" onClick={() => onChoose(failed.find((one) => one > here) ?? failed[0])}>
-          Next with a failure ({count(failed.length)})
+          Next failure ({count(failed.length)})
         </button>
       )}
     </div>

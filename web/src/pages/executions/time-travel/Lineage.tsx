@@ -29,10 +29,10 @@ export default function Lineage({ lineageQuery, seq }: LineageProps) {
     heading.current?.closest("[role=tabpanel]")?.scrollIntoView({ block: "nearest" }) // Needed on small screens.
   }, [lineageQuery])
   return (
-    <section className="origin" aria-label="Origin">
+    <section className="origin" aria-label="Lineage">
       <h3 ref={heading} tabIndex={-1}>
-        Origin of <code>{lineageQuery.expression}</code> at event {lineageQuery.at}
-        {lineageQuery.path.length > 0 && `, in round ${lineageQuery.path.join(".")}`}
+        Lineage of <code>{lineageQuery.expression}</code> at event {lineageQuery.at}
+        {lineageQuery.path.length > 0 && `, in iteration ${lineageQuery.path.join(".")}`}
       </h3>
       {origin ? <Lines lines={[origin]} page={{ id: lineageQuery.execution, seq }} /> : remark}
     </section>
@@ -60,7 +60,7 @@ function useLineage(lineageQuery: LineageQuery | undefined): { origin?: LineageN
   return {
     remark: (
       <p className="hint" role="status">
-        {outcome?.isPassing ? "Waiting for the cluster…" : "Following it back…"}
+        {outcome?.isPassing ? "Waiting for the cluster…" : "Loading…"}
       </p>
     ),
   }
@@ -110,8 +110,8 @@ function Line({ line, page }: { line: LineageNode; page: Page }) {
         <small>
           {line.read_as && line.read_as !== name && `read as ${line.read_as} · `}
           {!!line.via?.length && `via ${line.via.join(", ")} · `}
-          {!!line.came && line.came !== event && `came at event ${line.came} · `}
-          {line.again && "unfolded at another line · "}
+          {!!line.came && line.came !== event && `received at event ${line.came} · `}
+          {line.again && "expanded elsewhere · "}
           {!isHere && `execution ${shortId(execution)} · `}
           {step && `${keyOf(step, path)} · `}event {event || 1}
         </small>
@@ -123,7 +123,7 @@ function Line({ line, page }: { line: LineageNode; page: Page }) {
           className="link"
           onClick={() => setFurther({ execution, expression: name, at: event, path, step })}
         >
-          Follow {name} further
+          Expand {name}
         </button>
       )}
     </li>

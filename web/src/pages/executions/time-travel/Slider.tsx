@@ -56,7 +56,7 @@ export function Slider({ events, seq, onMove, isLive, timeTravel, onOrigin, chil
     <button
       className="icon quiet"
       aria-label={name}
-      title={`${name}; with Shift, a whole step`}
+      title={`${name} (hold Shift to move by step)`}
       aria-keyshortcuts={direction < 0 ? "ArrowLeft" : "ArrowRight"}
       onClick={({ shiftKey }) => move(direction, shiftKey)}
     >
@@ -64,9 +64,9 @@ export function Slider({ events, seq, onMove, isLive, timeTravel, onOrigin, chil
     </button>
   )
   return (
-    <div className="slider" role="group" aria-label="Moment">
+    <div className="slider" role="group" aria-label="Time travel">
       <div className="rail">
-        {button(-1, "One event back", ChevronLeft)}
+        {button(-1, "Previous event", ChevronLeft)}
         <input
           ref={range}
           type="range"
@@ -77,11 +77,11 @@ export function Slider({ events, seq, onMove, isLive, timeTravel, onOrigin, chil
           aria-valuetext={event && `${here}: ${eventLabel}`}
           onChange={({ target }) => moveTo(Number(target.value))}
         />
-        {button(1, "One event on", ChevronRight)}
+        {button(1, "Next event", ChevronRight)}
       </div>
       <div className="actions">
         <button disabled={seq === undefined} onClick={() => onMove(undefined)}>
-          {isLive ? "Back to live" : "To the end"}
+          {isLive ? "Back to live" : "Go to end"}
         </button>
         {children}
       </div>
@@ -107,18 +107,18 @@ function StatusLine({ timeTravel, seq, onOrigin }: Pick<SliderProps, "timeTravel
       <span role="status" title={text}>
         {!isLoading && problem.isPassing && (
           <button className="link" onClick={timeTravel.again}>
-            Try again
+            Retry
           </button>
         )}{" "}
         {text}
       </span>
     )
   }
-  if (timeTravel.isSlow) return <span role="status">Computing this moment…</span>
+  if (timeTravel.isSlow) return <span role="status">Loading state…</span>
   if (seq === undefined)
     return (
       <span className="keys">
-        <kbd>←</kbd> <kbd>→</kbd> one event, with <kbd>Shift</kbd> one step
+        <kbd>←</kbd> <kbd>→</kbd> move by event, <kbd>Shift</kbd> by step
       </span>
     )
   if (stateAtEvent?.at !== seq) return null
@@ -132,7 +132,7 @@ function StatusLine({ timeTravel, seq, onOrigin }: Pick<SliderProps, "timeTravel
           ) : (
             <button
               className="link"
-              title="Where it comes from"
+              title="Show lineage"
               onClick={() => onOrigin({ execution, expression: change.name, at, path: change.path })}
             >
               {change.name}

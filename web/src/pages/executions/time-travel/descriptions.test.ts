@@ -12,8 +12,8 @@ test("an unrecorded state reports where the recording ends or went wrong", () =>
       false,
     )
   expect(sample(0, null)).toMatch(/^This execution has no recording/)
-  expect(sample(40, null)).toMatch(/^The recording reaches to event 40/)
-  expect(sample(40, 41)).toMatch(/^From event 41 on, what is computed differs/)
+  expect(sample(40, null)).toMatch(/^The recording ends at event 40/)
+  expect(sample(40, 41)).toMatch(/^The replay differs from the history, starting at event 41/)
 })
 
 test("null is a value that a change may come from or lead to", () => {
@@ -22,7 +22,7 @@ test("null is a value that a change may come from or lead to", () => {
     "= 1",
     "null → 1",
     "1 → null",
-    "1 → gone",
+    "1 → removed",
   ])
 })
 

@@ -10,7 +10,7 @@ import type { ValueChange, StateAtEvent } from "./types"
 export const describeValueChange = ({ before, after }: ValueChange, width = 24) =>
   before === undefined
     ? `= ${brief(after, 2 * width)}`
-    : `${brief(before, width)} → ${after === undefined ? "gone" : brief(after, width)}`
+    : `${brief(before, width)} → ${after === undefined ? "removed" : brief(after, width)}`
 
 /** Return the changes that are visible from the iteration `path`, keyed by name. */
 export const changesIn = ({ changed }: StateAtEvent, path: number[]) =>
@@ -19,9 +19,8 @@ export const changesIn = ({ changed }: StateAtEvent, path: number[]) =>
   )
 
 function describeRecordingRange(last: number, exactUntil: number | null | undefined): string {
-  if (exactUntil)
-    return `From event ${count(exactUntil)} on, what is computed differs from the history, so it is not shown`
-  return last ? `The recording reaches to event ${count(last)}` : "This execution has no recording"
+  if (exactUntil) return `The replay differs from the history, starting at event ${count(exactUntil)}`
+  return last ? `The recording ends at event ${count(last)}` : "This execution has no recording"
 }
 
 /** Explain in one line why the state at an event is unavailable. */
@@ -30,10 +29,10 @@ export function describeTimeTravelProblem(
   isRetrying: boolean,
 ): string {
   if (code === "not_recorded")
-    return `${describeRecordingRange(Number(fields.last_event ?? 0), fields.exact_until as number | null)}: steps are as the history tells, with their latest values.`
+    return `${describeRecordingRange(Number(fields.last_event ?? 0), fields.exact_until as number | null)}. Steps show their status from the history, and their latest values.`
   if (status === 429)
     return isRetrying
-      ? "The cluster computes other moments: this one is next."
-      : "The cluster is busy with other moments."
+      ? "The cluster is busy. Retrying…"
+      : "The cluster is busy with other time travel requests."
   return `${message.replace(/^./, (first) => first.toUpperCase()).replace(/\.?$/, ".")} ${advice}`
 }

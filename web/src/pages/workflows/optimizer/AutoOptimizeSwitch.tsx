@@ -22,41 +22,41 @@ export function AutoOptimizeSwitch({
     send("PUT", apiPath("workflows", id, "suggestions", "auto"), { on }).then(onDone)
   const by =
     auto.on && auto.by && `by ${nameOf(auto.by)}${auto.until ? `, until ${formatTime(auto.until)}` : ""}`
-  if (!canWrite) return <p className="hint">Auto is {auto.on ? `on${by && `, ${by}`}` : "off"}.</p>
+  if (!canWrite) return <p className="hint">Auto-optimize is {auto.on ? `on${by && `, ${by}`}` : "off"}.</p>
   const eligible = suggestions.filter(({ state, needs_person }) => state === "open" && !needs_person)
-  const off = trying ? "Auto is off; what is being tried goes on" : "Auto is off"
+  const off = trying ? "Auto-optimize is off. The current test continues." : "Auto-optimize is off"
   return (
     <div className="line">
       <button
         className="quiet switch"
         role="switch"
-        title="Whether the cluster tries by itself what cannot change a result"
+        title="Automatically test suggestions that cannot change a result"
         aria-checked={auto.on}
         onClick={() => (auto.on ? void runWithToast(off, () => put(false)) : setConfirming(true))}
       >
-        <i aria-hidden="true" /> Auto
+        <i aria-hidden="true" /> Auto-optimize
       </button>
       {by && <small>{by}</small>}
       {isConfirming && (
-        <Dialog title={`Optimize ${id} by itself`} onClose={() => setConfirming(false)}>
-          <Form work={() => put(true).then(() => "Auto is on")} onDone={() => setConfirming(false)}>
+        <Dialog title={`Optimize ${id} automatically`} onClose={() => setConfirming(false)}>
+          <Form work={() => put(true).then(() => "Auto-optimize is on")} onDone={() => setConfirming(false)}>
             <p>
-              The cluster tries what cannot change a result: retries, timeouts, hedging, sizes, placement and
-              concurrency. Each is a release with your rights, which turns back unless it keeps its promise.
-              All else waits for a person.
+              The cluster tests suggestions that cannot change a result: retries, timeouts, hedging, resource
+              sizes, placement and concurrency. Each test is a canary release that uses your permissions, and
+              is rolled back unless it delivers the predicted gain. Other suggestions need manual review.
             </p>
             {auto.refused ? (
-              <p className="note wait">It cannot be switched on: {renderInlineCode(auto.refused)}</p>
+              <p className="note wait">Auto-optimize cannot be turned on: {renderInlineCode(auto.refused)}</p>
             ) : (
               <p>
                 {eligible.length
-                  ? `Of the open ones it may try ${nameSuggestions(eligible.map(({ number }) => number))}.`
-                  : "At present there is nothing that it may try."}
+                  ? `Currently eligible: ${nameSuggestions(eligible.map(({ number }) => number))}.`
+                  : "No suggestions are currently eligible."}
               </p>
             )}
             <footer>
               <button className="primary" disabled={!!auto.refused}>
-                Switch it on
+                Turn on
               </button>
             </footer>
           </Form>

@@ -21,24 +21,24 @@ export function DeclineDialog({ one, of: { id }, onDone, onClose }: SuggestionDi
   const decline = async () => {
     await post(apiPath("workflows", id, "suggestions", `${one.number}`, "decline"), { reason })
     onDone()
-    return "Declined"
+    return "Suggestion declined"
   }
   return (
-    <Dialog title={`No to suggestion ${one.number}`} onClose={onClose}>
+    <Dialog title={`Decline suggestion ${one.number}`} onClose={onClose}>
       <Form work={decline} onDone={onClose}>
         <p>
-          <b className="strong">{renderSuggestionText(one.title)}</b> comes back only when its evidence has
-          doubled.
+          <b className="strong">{renderSuggestionText(one.title)}</b> will be suggested again only if the
+          evidence for it doubles.
         </p>
         <TextField
           label="Reason"
           maxLength={1000}
           value={reason}
           onText={setReason}
-          hint="Others see it among the earlier ones."
+          hint="Shown to other users under Past suggestions."
         />
         <footer>
-          <button className="primary">Decline it</button>
+          <button className="primary">Decline</button>
         </footer>
       </Form>
     </Dialog>

@@ -80,28 +80,24 @@ export function ExperimentDialog({
     await post(`${path}/try`, { ...bodyOf(), reason })
     refetchAll()
     onDone()
-    return `Trying ${nameSuggestions(numbers)}`
+    return `Testing ${nameSuggestions(numbers)}`
   }
   return (
-    <Dialog title={`Try ${nameSuggestions(numbers)}`} onClose={onClose}>
+    <Dialog title={`Test ${nameSuggestions(numbers)}`} onClose={onClose}>
       <Form work={start} onDone={onClose}>
         <p>
-          <b className="strong">{renderSuggestionText(one.title)}</b> becomes a version that gets a growing
-          share of the starts. It stays if it keeps its promise beside version {version}; if not, it turns
-          back by itself.
+          <b className="strong">{renderSuggestionText(one.title)}</b> is released as a new version, which gets
+          a growing share of new executions. It is rolled back automatically unless it delivers the predicted
+          gain over version {version}.
         </p>
         <div className={`plan ${isCurrent ? "" : "outdated"}`} role="status" aria-busy={!isCurrent}>
-          {plan ? (
-            <PlanSummary plan={plan} />
-          ) : (
-            !problem && <p className="note">It is being worked out how long that takes…</p>
-          )}
+          {plan ? <PlanSummary plan={plan} /> : !problem && <p className="note">Estimating duration…</p>}
         </div>
         <ProblemNote problem={problem} />
         {problem instanceof Problem && problem.isPassing && (
           <p>
             <button type="button" onClick={again}>
-              Ask again
+              Retry
             </button>
           </p>
         )}
@@ -110,14 +106,14 @@ export function ExperimentDialog({
         </dl>
         <TextField
           label="Reason"
-          placeholder="kept with the move"
+          placeholder="Saved in the label history"
           maxLength={1000}
           value={reason}
           onText={setReason}
         />
         {others.length > 0 && (
           <Collapsible
-            title={`Try others with it${numbers.length > 1 ? `: ${formatList(numbers.slice(1))}` : ""}`}
+            title={`Include other suggestions${numbers.length > 1 ? `: ${formatList(numbers.slice(1))}` : ""}`}
           >
             {others.map((other) => (
               <CheckField
@@ -137,42 +133,42 @@ export function ExperimentDialog({
             ))}
           </Collapsible>
         )}
-        <Collapsible title="Steps of the release">
+        <Collapsible title="Release settings">
           <TextField
-            label="Steps"
+            label="Stages"
             value={steps}
             onText={setSteps}
             placeholder={plan?.steps.join(", ")}
-            hint="Percent of the starts."
+            hint="Percentage of new executions in each stage."
           />
           <div className="abreast">
             <TextField
-              label="Interval"
+              label="Stage duration"
               value={every}
               onText={setEvery}
               placeholder={plan && duration(plan.every_s * 1000)}
-              hint="The least time of a step."
+              hint="Minimum time in each stage."
             />
             <TextField
-              label="Minimum"
+              label="Minimum executions"
               type="number"
               min={1}
               value={min}
               onText={setMin}
-              hint="Judged executions to go on."
+              hint="Evaluated before the release advances."
             />
           </div>
           <TextField
-            label="Key"
+            label="Routing key"
             value={key}
             onText={setKey}
             placeholder="inputs.customer"
-            hint="Starts with the same value stay on one side. Empty: each is drawn alone."
+            hint="Executions with the same key get the same version. If empty, each is assigned independently."
           />
         </Collapsible>
         <footer>
           <button className="primary" disabled={!plan || !isCurrent}>
-            {numbers.length > 1 ? "Try them" : "Try it"}
+            Start test
           </button>
         </footer>
       </Form>
@@ -184,10 +180,10 @@ function PlanSummary({ plan }: { plan: ExperimentPlan }) {
   const { rounds, steps, warnings } = plan
   return (
     <div className={`note ${warnings.length ? "wait" : ""}`}>
-      <strong>{describePlanDuration(plan)}</strong> Its steps are {formatList(steps.map(percent))}, and it
-      gives up after {approximateDuration(plan.gives_up_after_s)}.
+      <strong>{describePlanDuration(plan)}</strong> The stages are {formatList(steps.map(percent))}, and the
+      test times out after {approximateDuration(plan.gives_up_after_s)}.
       {rounds.length > 1 &&
-        ` One after the other, so that it is known which has helped: ${rounds.map(formatList).join(", then ")}.`}
+        ` The suggestions are tested in turn, to measure the effect of each: ${rounds.map(formatList).join(", then ")}.`}
       {warnings.map((text) => (
         <div key={text} className="wait">
           {renderInlineCode(text)}

@@ -11,10 +11,11 @@ const INITIAL_ROWS = 10
 
 /** Maps each outcome to its label and to the status whose color it uses. */
 const OUTCOME_STYLES: Record<string, [string, string] | undefined> = {
-  kept: ["kept", "completed"],
-  broken: ["promise broken", "failed"],
-  worse: ["did worse", "failed"],
-  turned_back: ["turned back", "failed"],
+  kept: ["succeeded", "completed"],
+  broken: ["gain too small", "failed"],
+  worse: ["performed worse", "failed"],
+  turned_back: ["failed canary", "failed"],
+  gave_up: ["timed out", "cancelled"],
   unproven: ["live, unproven", "suspect"],
 }
 
@@ -23,8 +24,8 @@ export function PastSuggestions({ of: { id, outcomes, kinds } }: { of: Optimizer
   const tried = kinds.filter(({ tried }) => tried)
   if (!outcomes.length && !tried.length) return null
   return (
-    <section className="card" aria-label="Earlier suggestions">
-      <h2>What earlier ones have brought</h2>
+    <section className="card" aria-label="Past suggestions">
+      <h2>Past suggestions</h2>
       {outcomes.length ? (
         <ol className="outcomes">
           {(isAll ? outcomes : outcomes.slice(0, INITIAL_ROWS)).map((one) => (
@@ -32,12 +33,12 @@ export function PastSuggestions({ of: { id, outcomes, kinds } }: { of: Optimizer
           ))}
         </ol>
       ) : (
-        <p className="hint">None of this workflow has been tried or declined.</p>
+        <p className="hint">No suggestions for this workflow have been tested or declined.</p>
       )}
       {outcomes.length > INITIAL_ROWS && (
         <p>
           <button className="link" onClick={() => setAll(!isAll)}>
-            {isAll ? "Only the newest" : `All ${outcomes.length}`}
+            {isAll ? "Show less" : `Show all ${outcomes.length}`}
           </button>
         </p>
       )}
@@ -47,7 +48,7 @@ export function PastSuggestions({ of: { id, outcomes, kinds } }: { of: Optimizer
           {tried.map((one) => (
             <span key={one.kind} className="tag">
               {words(one.kind)}: {describeTrackRecord(one)}
-              {one.is_hidden && ", suggested no more"}
+              {one.is_hidden && ", no longer suggested"}
             </span>
           ))}
         </p>
@@ -69,7 +70,7 @@ function OutcomeRow({ id, one }: { id: string; one: SuggestionOutcome }) {
         <span className="figure hint">{one.number}</span>{" "}
         <span className="strong">{renderSuggestionText(one.title)}</span>
         {one.text && <p>{isUserText ? `“${one.text}”` : renderSuggestionText(one.text)}</p>}
-        <p className="hint">Promised: {renderPrediction(one.promised)}</p>
+        <p className="hint">Predicted gain: {renderPrediction(one.promised)}</p>
       </div>
       <small>
         {!!one.version && (

@@ -32,7 +32,7 @@ const CELL_MAX = 300 // In characters.
 export const StateTag = ({ of: { state } }: { of: Suggestion }) =>
   state !== "open" && (
     <span className={`tag standing ${state === "trying" ? "is-being_released" : "is-waiting"}`}>
-      {state === "trying" ? "being tried" : "tried next"}
+      {state === "trying" ? "testing" : "queued"}
     </span>
   )
 
@@ -60,41 +60,41 @@ export function SuggestionCard({
           <IfPermitted may="workflows:write">
             <div className="actions">
               {blockedReason && <small>{blockedReason}</small>}
-              <button onClick={() => onAction("decline")}>No…</button>
+              <button onClick={() => onAction("decline")}>Decline…</button>
               <button className="primary" disabled={!!blockedReason} onClick={() => onAction("try")}>
-                <FlaskConical size={14} aria-hidden="true" /> Try…
+                <FlaskConical size={14} aria-hidden="true" /> Test…
               </button>
             </div>
           </IfPermitted>
         )}
       </header>
       <dl className="said">
-        <DetailRow name="Promises">
-          <span className="strong">{renderPrediction(one.promise.text)}</span> <em>in 90 of 100 cases</em>
+        <DetailRow name="Predicted gain">
+          <span className="strong">{renderPrediction(one.promise.text)}</span> <em>with 90% confidence</em>
         </DetailRow>
-        <DetailList name="Could differ" texts={one.could_differ} look="wait" />
-        <DetailList name="Costs" texts={one.costs.length ? one.costs : ["nothing that is known"]} />
-        <DetailList name="Assumes" texts={one.assumes} />
-        <DetailRow name="Auto">
+        <DetailList name="Risks" texts={one.could_differ} look="wait" />
+        <DetailList name="Costs" texts={one.costs.length ? one.costs : ["None known"]} />
+        <DetailList name="Assumptions" texts={one.assumes} />
+        <DetailRow name="Auto-optimize">
           {one.needs_person ? (
             <>
-              leaves it out:{" "}
+              Not eligible:{" "}
               {one.could_differ.includes(one.needs_person)
-                ? "for what could differ"
+                ? "see the risks above"
                 : renderInlineCode(one.needs_person)}
             </>
           ) : (
-            "may try it: it changes no result"
+            "Eligible, because it cannot change a result"
           )}
         </DetailRow>
-        <DetailRow name="Kind">
+        <DetailRow name="Category">
           {words(one.kind)}: {describeTrackRecord(kinds.find(({ kind }) => kind === one.kind))}
         </DetailRow>
       </dl>
       <Patch path={apiPath("workflows", id, "suggestions", number)} />
       <section aria-label="Evidence">
         <header>
-          <h3>Evidence{one.evidence.version !== version && `, of version ${one.evidence.version}`}</h3>
+          <h3>Evidence{one.evidence.version !== version && ` from version ${one.evidence.version}`}</h3>
           <a
             className="button quiet"
             href={href(["analytics"], { tab: "sql", workflow: id, suggestion: number })}
@@ -104,13 +104,13 @@ export function SuggestionCard({
         </header>
         <p>{renderInlineCode(one.evidence.text)}</p>
         <EvidenceTable of={one.evidence} />
-        <Collapsible title="The query">
+        <Collapsible title="SQL query">
           <div className="command to-copy">
             <span>{one.evidence.sql}</span>
-            <CopyButton text={one.evidence.sql} label="Copy the query" />
+            <CopyButton text={one.evidence.sql} label="Copy query" />
           </div>
         </Collapsible>
-        <Collapsible title="As a patch, for a definition in Git">
+        <Collapsible title="Export as a patch">
           <CommandLine
             text={`thaiyyal-node workflows optimizations show ${shellQuote(id)} ${number} --patch`}
           />
@@ -144,8 +144,12 @@ function Patch({ path }: { path: string }) {
   const { data, error } = useQuery<SuggestionDetails>(path, { live: false })
   const changed = useMemo(() => data && diffDefinitions(data.before, data.after), [data])
   return (
-    <section aria-label="The change">
-      <h3>{data && changed ? `Version ${data.version} with it: ${summarizeDiff(changed)}` : "The change"}</h3>
+    <section aria-label="Proposed change">
+      <h3>
+        {data && changed
+          ? `Proposed change to version ${data.version}: ${summarizeDiff(changed)}`
+          : "Proposed change"}
+      </h3>
       <ProblemNote problem={error} />
       {!error && (
         <div className={`patched ${(changed?.union.nodes?.length ?? 0) > FEW_STEPS ? "tall" : ""}`}>
@@ -169,7 +173,7 @@ const isNumber = (value: Json) => typeof value === "number" || isLongNumber(valu
 function EvidenceTable({ of: { columns, rows } }: { of: Evidence }) {
   const alignments = columns.map((_, index) => (rows.some((row) => isNumber(row[index])) ? "numeric" : ""))
   return (
-    <div className="scroll evidence" role="region" aria-label="Rows of the evidence" tabIndex={0}>
+    <div className="scroll evidence" role="region" aria-label="Evidence data" tabIndex={0}>
       <table className="plain">
         <thead>
           <tr>

@@ -30,7 +30,7 @@ export default function Suggestions({ id, stateQuery: { data, error, reload }, k
     <div className="suggestions" role="tabpanel" aria-label="Suggestions">
       <ProblemNote problem={error} />
       {data?.missing ? (
-        <Empty title="Nothing can be suggested here">{renderInlineCode(sentence(data.missing))}</Empty>
+        <Empty title="Suggestions are unavailable">{renderInlineCode(sentence(data.missing))}</Empty>
       ) : (
         data && <SuggestionsContent key={id} of={data} known={known} reload={reload} />
       )}
@@ -86,22 +86,24 @@ function SuggestionsContent({
     <>
       <header>
         <p className="hint" ref={top} tabIndex={-1}>
-          <span role="status">{isLooking && "The rules are looking…"}</span>
+          <span role="status">{isLooking && "Analyzing…"}</span>
           {!isLooking &&
             of.looked_at &&
-            `Looked ${ago(of.looked_at, now).replace(/^now/, "just now")} at version ${version}${of.executions ? `, and ${pluralize(of.executions, "execution")} of it` : ""}.`}
+            `Analyzed version ${version} ${ago(of.looked_at, now).replace(/^now/, "just now")}${of.executions ? ` (${pluralize(of.executions, "execution")})` : ""}.`}
         </p>
         <div className="actions">
           <button className="quiet" aria-disabled={isLooking} onClick={look}>
-            <RefreshCw size={13} aria-hidden="true" /> Look again
+            <RefreshCw size={13} aria-hidden="true" /> Analyze again
           </button>
           <AutoOptimizeSwitch of={of} onDone={reload} />
         </div>
       </header>
       <ProblemNote problem={problem} />
-      {of.auto.ended && <p className="note wait">Auto has gone off: {renderInlineCode(of.auto.ended)}</p>}
+      {of.auto.ended && (
+        <p className="note wait">Auto-optimize was turned off: {renderInlineCode(of.auto.ended)}</p>
+      )}
       {of.auto.hindered && (
-        <p className="note wait">Auto does nothing for now: {renderInlineCode(of.auto.hindered)}</p>
+        <p className="note wait">Auto-optimize is idle: {renderInlineCode(of.auto.hindered)}</p>
       )}
       {of.problems.map((one) => (
         <p key={one} className="note wait">
@@ -134,9 +136,9 @@ function SuggestionsContent({
               of={of}
               blockedReason={
                 trying
-                  ? "It can be tried when the present ones are through."
+                  ? "Available after the current test ends."
                   : isReleasing
-                    ? "It can be tried when the release has ended."
+                    ? "Available after the current release ends."
                     : undefined
               }
               onAction={(verb) => setDialog({ verb, one: chosen, of })}
@@ -144,16 +146,22 @@ function SuggestionsContent({
           ) : (
             <Empty title={`Suggestion ${selectedNumber} is not open`}>
               {of.outcomes.some(({ number }) => number === selectedNumber)
-                ? "What came of it stands below."
-                : "The executions may not speak for it any more."}
+                ? "Its outcome is listed under Past suggestions."
+                : "Recent executions may no longer support it."}
             </Empty>
           )}
         </div>
       ) : (
         (!isLooking || of.looked_at) && (
           <Empty title={title}>
-            {text}{" "}
-            {of.executions > 0 && <a href={href(["analytics"], { workflow: id })}>Where its time goes</a>}
+            <p>{text}</p>
+            {of.executions > 0 && (
+              <div className="actions">
+                <a className="button" href={href(["analytics"], { workflow: id })}>
+                  View analytics
+                </a>
+              </div>
+            )}
           </Empty>
         )
       )}
@@ -186,18 +194,18 @@ function SuggestionsContent({
 function RunningExperiment({ trying, hasRelease }: { trying: Experiment; hasRelease: boolean }) {
   const { numbers, waiting, to_version: version, started_by: by } = trying
   return (
-    <section className="note being-tried" aria-label="Being tried">
+    <section className="note being-tried" aria-label="Current test">
       <p>
         <strong>
-          Trying {nameSuggestions(numbers)}
-          {version > 0 && ` as version ${version}, on ${percent(trying.share)} of the starts`}.
+          Testing {nameSuggestions(numbers)}
+          {version > 0 && ` as version ${version}, on ${percent(trying.share)} of new executions`}.
         </strong>{" "}
-        {!hasRelease && trying.waits_for && renderSuggestionText(sentence(`Waits for ${trying.waits_for}`))}
-        {waiting.length > 0 && ` Then ${nameSuggestions(waiting)}.`}
+        {!hasRelease && trying.waits_for && renderSuggestionText(sentence(`Waiting for ${trying.waits_for}`))}
+        {waiting.length > 0 && ` Next: ${nameSuggestions(waiting)}.`}
       </p>
       <small>
-        Begun {formatTime(trying.started_at)} by {by ? nameOf(by) : "auto"}. What has not kept its promise by{" "}
-        {formatTime(trying.gives_up_at)} is turned back.
+        Started {formatTime(trying.started_at)} by {by ? nameOf(by) : "auto-optimize"}. The change is rolled
+        back unless its gain is confirmed by {formatTime(trying.gives_up_at)}.
       </small>
     </section>
   )

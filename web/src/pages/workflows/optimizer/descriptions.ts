@@ -31,27 +31,25 @@ export function approximateDuration(seconds: number): string {
 }
 
 export function describePlanDuration({ takes_s, executions_a_day: rate }: ExperimentPlan): string {
-  if (takes_s === null) return "Nobody can say how long it takes: nothing has started this workflow lately."
+  if (takes_s === null) return "The duration is unknown, because this workflow has no recent executions."
   const daily = rate < 1 ? "less than one execution" : pluralize(Math.round(rate), "execution")
-  return `It takes at least ${approximateDuration(takes_s)}, at ${daily} a day.`
+  return `The test takes at least ${approximateDuration(takes_s)}, at ${daily} a day.`
 }
 
 export const describeTrackRecord = (kind: SuggestionKindStats | undefined) =>
-  kind?.tried
-    ? `${count(kind.kept)} of ${pluralize(kind.tried, "promise")} kept`
-    : "none has been tried lately"
+  kind?.tried ? `${count(kind.kept)} of ${pluralize(kind.tried, "test")} succeeded` : "no recent tests"
 
 export function explainNoSuggestions(of: OptimizerState): [title: string, text: string] {
   const { version, executions, executions_min: least } = of
-  if (!of.looked_at) return ["Nothing to suggest yet", `The rules have not looked at version ${version}.`]
-  if (of.problems.length) return ["The look is incomplete", "There may be something to suggest."]
+  if (!of.looked_at) return ["No suggestions yet", `Version ${version} has not been analyzed.`]
+  if (of.problems.length) return ["The analysis is incomplete", "Some suggestions may be missing."]
   if (of.is_stale)
-    return ["Nothing to suggest yet", "The newest executions do not count yet: look again in a minute."]
+    return ["No suggestions yet", "The latest executions are not included yet. Analyze again in a minute."]
   const has = `${executions ? pluralize(executions, "execution") : "no executions"} in the last 14 days`
   if (executions < least)
     return [
-      "Nothing to suggest yet",
-      `Version ${version} has had ${has}. The rules need ${count(least)} at least, and most of them some hundreds.`,
+      "No suggestions yet",
+      `Version ${version} has had ${has}. The analysis needs at least ${count(least)}, and most suggestions need several hundred.`,
     ]
-  return ["Nothing to suggest", `Version ${version} has had ${has}, and they speak for no change.`]
+  return ["No suggestions", `Version ${version} has had ${has}. The analysis found nothing to improve.`]
 }
