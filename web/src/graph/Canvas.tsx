@@ -1,7 +1,7 @@
 /** A read-only graph of a workflow definition. The caller decides how each step looks. */
 
 import { Background, Controls, type Edge, MiniMap, ReactFlow } from "@xyflow/react"
-import { useMemo, useRef } from "react"
+import { type ReactNode, useMemo, useRef } from "react"
 import type { Definition, WorkflowEdge } from "../api"
 import { EDGE_TYPES } from "./FlowEdge"
 import { UNCULLED_STEPS_MAX, FIT_VIEW_OPTIONS, useAutoFit } from "./useAutoFit"
@@ -14,10 +14,13 @@ import {
   portsInOrder,
   positionsOf,
 } from "./layout"
+import { type TriggerBox, triggerElements, TriggerNode } from "./TriggerNode"
 import { useRoutedEdges } from "./useRoutedEdges"
-import { isShallowEqual, NODE_TYPES, stepGeometry, type StepData, type StepNodeType } from "./StepNode"
+import { isShallowEqual, StepNode, stepGeometry, type StepData, type StepNodeType } from "./StepNode"
 
 const MINIMAP_THRESHOLD = 60 // graphs with more steps get a minimap
+const NODE_TYPES = { step: StepNode, trigger: TriggerNode }
+const NO_TRIGGERS: TriggerBox[] = []
 
 interface CanvasProps {
   definition: Definition
@@ -27,14 +30,27 @@ interface CanvasProps {
   edgeLabel?: (edge: WorkflowEdge) => string
   /** Whether the graph is embedded in a scrolling page. If so, it does not capture the mouse wheel or Tab. */
   isInText?: boolean
+  triggers?: TriggerBox[]
+  /** Buttons in the top-left corner. */
+  actions?: ReactNode
   chosen?: string
   onChoose?: (step: string | undefined) => void
 }
 
-export function Canvas({ definition, look, edgeClass, edgeLabel, isInText, chosen, onChoose }: CanvasProps) {
+export function Canvas({
+  definition,
+  look,
+  edgeClass,
+  edgeLabel,
+  isInText,
+  triggers = NO_TRIGGERS,
+  actions,
+  chosen,
+  onChoose,
+}: CanvasProps) {
   const positions = useMemo(() => positionsOf(definition), [definition])
   const steps = useMemo(() => definition.nodes ?? [], [definition])
-  const autoFit = useAutoFit()
+  const autoFit = useAutoFit(triggers.length)
   const base = useMemo(() => {
     const outgoing = groupBySource(definition.edges ?? [])
     return steps.map((node): StepNodeType => {
@@ -71,9 +87,13 @@ export function Canvas({ definition, look, edgeClass, edgeLabel, isInText, chose
       return { id: `${index}`, source, target, sourceHandle: port || null }
     })
   }, [definition, steps])
-  const routedEdges = useRoutedEdges(base, plainEdges, { hasLabels: hasEdgeLabels })
+  const added = useMemo(() => triggerElements(triggers, base, plainEdges), [triggers, base, plainEdges])
+  const allNodes = useMemo(() => [...added.nodes, ...base], [added, base])
+  const allEdges = useMemo(() => [...plainEdges, ...added.edges], [added, plainEdges])
+  const routedEdges = useRoutedEdges(allNodes, allEdges, { hasLabels: hasEdgeLabels })
   const renderedEdges = useRef<Edge[]>([])
   const edges = routedEdges.map((edge, index) => {
+    if (index >= plainEdges.length) return edge // from a trigger
     const className = edgeClass?.(definition.edges![index]) ?? ""
     const before = renderedEdges.current[index]
     const next = { ...edge, className, label: edgeLabel?.(definition.edges![index]) }
@@ -83,7 +103,7 @@ export function Canvas({ definition, look, edgeClass, edgeLabel, isInText, chose
   return (
     <ReactFlow
       {...autoFit}
-      nodes={nodes}
+      nodes={[...added.nodes, ...nodes]}
       edges={edges}
       nodeTypes={NODE_TYPES}
       edgeTypes={EDGE_TYPES}
@@ -98,7 +118,7 @@ export function Canvas({ definition, look, edgeClass, edgeLabel, isInText, chose
       nodesFocusable={isFocusable}
       edgesFocusable={isFocusable}
       onlyRenderVisibleElements={steps.length > UNCULLED_STEPS_MAX}
-      onNodeClick={(_, node) => onChoose?.(node.id)}
+      onNodeClick={(_, node) => node.type === "step" && onChoose?.(node.id)}
       onKeyDown={(event) => {
         const step = event.key === "Enter" && (event.target as HTMLElement).dataset.id
         if (step) onChoose?.(step)
@@ -107,6 +127,7 @@ export function Canvas({ definition, look, edgeClass, edgeLabel, isInText, chose
       proOptions={{ hideAttribution: true }}
     >
       <Background gap={20} size={1} />
+      {actions && <div className="adding">{actions}</div>}
       <Controls showInteractive={false} />
       {steps.length > MINIMAP_THRESHOLD && (
         <MiniMap pannable zoomable nodeClassName={(node) => `is-${node.data.status ?? "pending"}`} />

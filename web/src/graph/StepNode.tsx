@@ -208,12 +208,10 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
 export const isSameStep = (a: NodeProps<StepNodeType>, b: NodeProps<StepNodeType>) =>
   a.data === b.data && a.selected === b.selected
 
-export const NODE_TYPES = {
-  step: memo(
-    ({ id, data, selected }: NodeProps<StepNodeType>) => <StepView id={id} data={data} selected={selected} />,
-    isSameStep,
-  ),
-}
+export const StepNode = memo(
+  ({ id, data, selected }: NodeProps<StepNodeType>) => <StepView id={id} data={data} selected={selected} />,
+  isSameStep,
+)
 
 export const isShallowEqual = (a: object, b: object) =>
   Object.entries(a).every(([name, value]) => (b as Record<string, unknown>)[name] === value) &&

@@ -1,6 +1,6 @@
 /** The page of one workflow: its graph, versions and diffs, labels, release and statistics. */
 
-import { ChartColumn, History, Pencil, Play, Rocket, Trash2 } from "lucide-react"
+import { ChartColumn, History, Pencil, Play, Rocket, Trash2, Zap } from "lucide-react"
 import { lazy, Suspense, useEffect, useMemo, useState } from "react"
 import { apiPath, send, type ExecutionSummary, type Workflow } from "../../api"
 import { ago, duration, ms } from "../../format"
@@ -8,6 +8,7 @@ import { Changes } from "../../components/diff/Changes"
 import { Findings, stepMarkersOf, StepFindings } from "../../components/Findings"
 import { useValidation } from "../../components/useValidation"
 import { Canvas } from "../../graph/Canvas"
+import { useTriggerBoxes } from "../../graph/useTriggerBoxes"
 import { usePolling, useNow, useQuery } from "../../live"
 import { ExecutionBarChart, type Statistics, sum } from "../../components/ExecutionBarChart"
 import { Dialog, Empty, ExecutionId, Fact, ProblemNote, StatusMark, Tabs } from "../../components/basics"
@@ -56,6 +57,7 @@ export function WorkflowPage({ id }: { id: string }) {
   const { data: known, error: labelsError, reload } = useQuery<Labels>(`${path}/labels`)
   const { data: usage } = useQuery<VersionUsage>(`${path}/use`, { gap_ms: 2000 })
   const [dialog, setDialog] = useState<"start" | "delete" | "migrate" | "replay">()
+  const triggers = useTriggerBoxes(id)
   const [labelAction, setLabelAction] = useState<LabelAction>()
   const isReleasing = !!known && !!runningRelease(known)
   usePolling(reload, 3000, isReleasing) // Refreshes the release's wait reason.
@@ -206,6 +208,14 @@ export function WorkflowPage({ id }: { id: string }) {
               <Canvas
                 key={`${workflow.version} ${against}`}
                 definition={shown}
+                triggers={triggers.boxes}
+                actions={
+                  <IfPermitted may="workflows:write">
+                    <button onClick={triggers.add}>
+                      <Zap size={14} aria-hidden="true" /> Add trigger
+                    </button>
+                  </IfPermitted>
+                }
                 chosen={step}
                 onChoose={(next) => updateQueryParams({ step: next })}
                 look={(one) => ({
@@ -290,6 +300,7 @@ export function WorkflowPage({ id }: { id: string }) {
         />
       )}
       {dialog === "replay" && <ReplayDialog id={id} onClose={() => setDialog(undefined)} />}
+      {triggers.dialog}
       {migration && <MigrationDialog id={id} migration={migration} />}
       {dialog === "delete" && (
         <Dialog title={`Delete ${id}?`} onClose={() => setDialog(undefined)}>

@@ -5,6 +5,9 @@ import { ChevronsDown, ChevronsUp, Plus } from "lucide-react"
 import { useEffect, useMemo, useRef, useState } from "react"
 import { HEIGHT, WIDTH } from "../../../graph/layout"
 import type { StepRunDisplay } from "../../../graph/StepNode"
+import { triggerElements } from "../../../graph/TriggerNode"
+import { useTriggerBoxes } from "../../../graph/useTriggerBoxes"
+import { IfPermitted } from "../../../session"
 import { stepMarkersOf } from "../../../components/Findings"
 import type { EditorState } from "../editorContext"
 import { ExampleList } from "../steps/ExampleList"
@@ -12,6 +15,7 @@ import { STEP_MIME_TYPE, StepPalette } from "../steps/StepPalette"
 import { highlightEdgeAt, Flow } from "./Flow"
 import { pointBelow, Popover } from "./Popover"
 import { rendersIdentically, type FlowElements, buildFlowElements } from "./flowElements"
+import { TriggerButtons } from "./TriggerButtons"
 import { useAutoPan } from "./useAutoPan"
 import { useCanvasShortcuts } from "./useCanvasShortcuts"
 import type { CanvasActions } from "./useCanvasActions"
@@ -41,7 +45,13 @@ export function EditorCanvas({ editing, steps, look }: EditorCanvasProps) {
     [displayed, look, issues],
   )
   useEffect(() => void (last.current = elements), [elements])
-  const isByHand = useAutoPan(canvas, elements.nodes, steps.fits)
+  const triggers = useTriggerBoxes(editing.editHistory.base?.id ?? null)
+  const { nodes, edges } = useMemo((): FlowElements => {
+    const stepNodes = elements.nodes.filter(({ type }) => type === "step")
+    const added = triggerElements(triggers.boxes, stepNodes, elements.edges)
+    return { nodes: [...added.nodes, ...elements.nodes], edges: [...added.edges, ...elements.edges] }
+  }, [elements, triggers.boxes])
+  const isByHand = useAutoPan(canvas, nodes, steps.fits)
   const onKeyDown = useCanvasShortcuts(editing, steps)
   const latest = useRef({ editing, steps })
   latest.current = { editing, steps }
@@ -72,10 +82,16 @@ export function EditorCanvas({ editing, steps, look }: EditorCanvasProps) {
         >
           <Plus size={14} aria-hidden="true" /> Add step
         </button>
-        {steps.isGathering && <button onClick={() => steps.setGathering(false)}>Done selecting</button>}
+        {steps.isGathering ? (
+          <button onClick={() => steps.setGathering(false)}>Done selecting</button>
+        ) : (
+          <IfPermitted may="workflows:write">
+            <TriggerButtons editing={editing} triggers={triggers} />
+          </IfPermitted>
+        )}
       </div>
       <div className="flow" onKeyDown={onKeyDown}>
-        <Flow nodes={elements.nodes} edges={elements.edges} latest={latest} isByHand={isByHand} />
+        <Flow nodes={nodes} edges={edges} latest={latest} isByHand={isByHand} />
       </div>
       <button
         className="icon room"
@@ -93,6 +109,7 @@ export function EditorCanvas({ editing, steps, look }: EditorCanvasProps) {
           <ExampleList />
         </div>
       )}
+      {triggers.dialog}
       {offered && (
         <Popover label="Add step" at={offered.at} onClose={steps.withdraw}>
           <StepPalette isPopover types={types} onAdd={(type) => steps.add(type, offered.where)} />

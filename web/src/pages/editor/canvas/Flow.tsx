@@ -170,6 +170,7 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
         if (selectionChanges.length) setGraph((before) => applySelectionChanges(before, selectionChanges))
       },
       onNodeClick: ({ ctrlKey, metaKey, shiftKey }, node) => {
+        if (node.type === "trigger") return
         const { kind, id } = itemFromNodeId(node.id)
         const { steps, notes } = selectionOf(latest.current.editing.graph)
         if (latest.current.steps.isGathering)
@@ -179,7 +180,7 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
         else return
         isByHand.current = true
       },
-      onNodeDoubleClick: () => focusFirstField(),
+      onNodeDoubleClick: (_, { type }) => type !== "trigger" && focusFirstField(),
       onNodeDrag: (event, _, dragged) => void findDropEdge(event, dragged),
       onNodeDragStop: (event, _, dragged) => {
         drop(findDropEdge(event, dragged))

@@ -18,12 +18,13 @@ import {
   type StepData,
   type StepNodeType,
 } from "../../../graph/StepNode"
+import type { TriggerNodeType } from "../../../graph/TriggerNode"
 import { type EditorGraph, type EditorStep, labelOf } from "../editorGraph"
 import { foldedBodies, hiddenSteps } from "./loopFolding"
 import type { NoteNodeType } from "./nodes"
 import { type Note, notesOf } from "./notes"
 
-export type FlowNode = StepNodeType | NoteNodeType
+export type FlowNode = StepNodeType | NoteNodeType | TriggerNodeType
 
 export interface FlowElements {
   nodes: FlowNode[]

@@ -5,6 +5,7 @@ import { ChevronsLeftRight, ChevronsRightLeft } from "lucide-react"
 import { createContext, memo, use } from "react"
 import { pluralize } from "../../../format"
 import { isSameStep, type StepNodeType, StepView } from "../../../graph/StepNode"
+import { TriggerNode } from "../../../graph/TriggerNode"
 import { type Note, NOTE_SIZE_LIMITS } from "./notes"
 
 export type NoteNodeType = Node<{ note: Note }, "note">
@@ -52,4 +53,8 @@ const NoteView = ({ data: { note }, selected }: NodeProps<NoteNodeType>) => (
   </>
 )
 
-export const NODE_TYPES = { step: memo(EditableStepNode, isSameStep), note: memo(NoteView) }
+export const NODE_TYPES = {
+  step: memo(EditableStepNode, isSameStep),
+  note: memo(NoteView),
+  trigger: TriggerNode,
+}

@@ -1,7 +1,7 @@
 /** Pans and zooms the canvas when items are added or selected, or when it is resized, so that no item is lost from view. */
 
 import { getViewportForBounds, useReactFlow, type Viewport } from "@xyflow/react"
-import { type RefObject, useEffect, useEffectEvent, useRef } from "react"
+import { type RefObject, useEffect, useEffectEvent, useLayoutEffect, useRef } from "react"
 import { FIT_VIEW_OPTIONS, LOW_DETAIL_ZOOM } from "../../../graph/useAutoFit"
 import { boundingBox, type Box, labelsWidthOf } from "../../../graph/layout"
 import { isShallowEqual } from "../../../graph/StepNode"
@@ -60,22 +60,24 @@ function isInView(node: FlowNode, { x, y, zoom }: Viewport, size: { width: numbe
 export function useAutoPan(frame: RefObject<HTMLElement | null>, nodes: FlowNode[], fits: number) {
   const { getViewport, setViewport, viewportInitialized } = useReactFlow()
   const previous = useRef({ nodes: [] as FlowNode[], fits: -1, size: { width: 0, height: 0 } })
-  /** The last automatic viewport, and the zoom to return to when there is space again. */
-  const automatic = useRef({ view: {}, preferredZoom: 1 })
+  /** The last automatic zoom, and the zoom to return to when there is space again. */
+  const automatic = useRef({ zoom: 1, preferredZoom: 1 })
   const isByHand = useRef(false)
 
   const update = useEffectEvent(() => {
     const size = { width: frame.current!.clientWidth, height: frame.current!.clientHeight }
     if (!viewportInitialized || !size.width || !size.height) return
     const [before, view, wasByHand] = [previous.current, getViewport(), isByHand.current]
-    const isResized = !isShallowEqual(size, before.size)
+    // Selecting by dragging opens or closes the panel. The canvas must not move under the pointer meanwhile.
+    const isResized =
+      !isShallowEqual(size, before.size) && !frame.current!.querySelector(".react-flow__pane:active")
     previous.current = { nodes, fits, size }
     if (nodes !== before.nodes) isByHand.current = false
     if (!nodes.length) return
 
-    const zoom = isShallowEqual(view, automatic.current.view) ? automatic.current.preferredZoom : view.zoom
+    const zoom = view.zoom === automatic.current.zoom ? automatic.current.preferredZoom : view.zoom
     const apply = (next: Viewport, preferredZoom: number) => {
-      automatic.current = { view: next, preferredZoom }
+      automatic.current = { zoom: next.zoom, preferredZoom }
       void setViewport(next)
     }
     const show = (shown: FlowNode[], preferredZoom: number) =>
@@ -87,7 +89,8 @@ export function useAutoPan(frame: RefObject<HTMLElement | null>, nodes: FlowNode
     const earlier = new Map(before.nodes.map((node) => [node.id, node]))
     const added = nodes.filter(({ id }) => !earlier.has(id))
     const isNewWorkflow = added.some(({ selected }) => !selected) && nodes.every(({ id }) => !earlier.has(id))
-    if (fits !== before.fits || isNewWorkflow) {
+    const hasNewTrigger = added.some(({ type }) => type === "trigger") // triggers load after the steps
+    if (fits !== before.fits || isNewWorkflow || hasNewTrigger) {
       const { maxZoom } = FIT_VIEW_OPTIONS
       const padding = { x: `${MARGIN}px`, top: `${TOP_MARGIN}px`, bottom: `${MARGIN}px` } as const
       const all = boundingBox(nodes.map(boxOf))
@@ -110,7 +113,7 @@ export function useAutoPan(frame: RefObject<HTMLElement | null>, nodes: FlowNode
     else if (isNewSelection && !visible.includes(chosen[0])) show(chosen, zoom)
     else if (isResized && visible.length) show(visible, zoom)
   })
-  useEffect(() => update(), [nodes, fits, viewportInitialized])
+  useLayoutEffect(() => update(), [nodes, fits, viewportInitialized])
   useEffect(() => {
     const observer = new ResizeObserver(() => update())
     observer.observe(frame.current!)

@@ -1,0 +1,63 @@
+/** The canvas buttons that add a trigger, and that capture a request as the draft's sample inputs. */
+
+import { Radio, Zap } from "lucide-react"
+import { lazy, Suspense, useState } from "react"
+import { flushSync } from "react-dom"
+import { Dialog, showToast } from "../../../components/basics"
+import type { TriggerBoxes } from "../../../graph/useTriggerBoxes"
+import type { EditorState } from "../editorContext"
+import { pinSizeError, type SampleValues, withPinned } from "../test-runs/samples"
+
+const ListenDialog = lazy(() => import("../../../triggers/ListenDialog"))
+
+const SAVE_BUTTON = ".editor .top .actions > .primary:last-child"
+
+export function TriggerButtons({ editing, triggers }: { editing: EditorState; triggers: TriggerBoxes }) {
+  const { editHistory, graph, verdict, change } = editing
+  const [dialog, setDialog] = useState<"unsaved" | "listen">()
+  const close = () => setDialog(undefined)
+  const saveProblem = !graph.steps.length
+    ? "Add at least one step before you save."
+    : verdict?.errors.length
+      ? "Fix the validation errors before you save."
+      : ""
+  const openSave = () => {
+    flushSync(close)
+    document.querySelector<HTMLElement>(SAVE_BUTTON)!.click()
+  }
+  const storeSample = (inputs: SampleValues) => {
+    const error = pinSizeError(inputs)
+    if (error) return showToast(error, { bad: true })
+    change("", (before) => ({ ...before, rest: withPinned(before.rest, "inputs", inputs) }))
+    showToast("Sample inputs updated. Open a step to drag their fields into its settings.")
+  }
+  return (
+    <>
+      <button title="Add trigger" onClick={editHistory.base ? triggers.add : () => setDialog("unsaved")}>
+        <Zap size={14} aria-hidden="true" /> <span>Add trigger</span>
+      </button>
+      <button title="Listen for a test call" onClick={() => setDialog("listen")}>
+        <Radio size={14} aria-hidden="true" /> <span>Listen for a test call</span>
+      </button>
+      {dialog === "unsaved" && (
+        <Dialog title="Save the workflow first" onClose={close}>
+          <p>A trigger starts a saved workflow, and this workflow has not been saved yet. {saveProblem}</p>
+          <p>
+            To build steps with the data of a real request, you can listen for a test call without saving.
+          </p>
+          <footer>
+            <button onClick={() => setDialog("listen")}>Listen for a test call</button>
+            <button className="primary" disabled={!!saveProblem} onClick={openSave}>
+              Save workflow…
+            </button>
+          </footer>
+        </Dialog>
+      )}
+      {dialog === "listen" && (
+        <Suspense>
+          <ListenDialog webhook={triggers.webhook} onSample={storeSample} onClose={close} />
+        </Suspense>
+      )}
+    </>
+  )
+}
