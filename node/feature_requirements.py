@@ -5,6 +5,9 @@ This module is outside `node/language/`, because the language may not import the
 
 from __future__ import annotations
 
+import json
+from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -28,8 +31,11 @@ from node.language.messages import ControlPlan, StepPolicy
 from node.language.mocks.provided_results import GIVEN, TEST_RUN_KEY
 from node.language.mocks.sample_steps import SAMPLED_TYPES
 from node.language.policies.placement import FIELD_LABELS
-from node.language.policies.policy import WorkflowPolicy, item_keys_in
+from node.language.policies.policy import WorkflowPolicy, item_keys_in, key_expressions_in
 from node.language.v2.child_workflows import version_label_paths
+from node.language.v2.expressions.functions import FUNCTIONS_ADDED_IN_0_23
+from node.language.v2.expressions.grammar import CompiledExpression, compile_expression
+from node.language.v2.facts import facts_in
 from node.language.v2.steps import approval_forms
 from node.language.v2.steps.analytics import is_analytics_step
 
@@ -138,4 +144,29 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
         for place, policy in policies.items()
         for field in item_keys_in(policy)
     ]
+    needs += [
+        FeatureRequirement(LEVEL_0_23, place, f"an expression calls `{name}`")
+        for place, expression in _expressions_in(definition, places, policies)
+        for name in sorted(FUNCTIONS_ADDED_IN_0_23.intersection(call.name for call in expression.calls))
+    ]
     return tuple(needs)
+
+
+def _expressions_in(
+    definition: Definition, places: dict[str, str], policies: dict[str, StepPolicy | WorkflowPolicy]
+) -> Iterator[tuple[str, CompiledExpression]]:
+    """Yield the expressions of a definition's steps, policy keys, data subjects and facts, with their paths."""
+    if definition.level < 2:
+        return
+    for step in definition.steps:
+        yield from ((f"{places[step.id]}.data", each) for each in getattr(step.data, "expressions", ()))
+        for text in definition.classification.item_subjects.get(step.id, ()):
+            yield f"{places[step.id]}.subject", compile_expression(text)
+    for place, policy in policies.items():
+        for field, text in key_expressions_in(policy).items():
+            yield f"{place}.{field}", compile_expression(text)
+    yield from (("subject", compile_expression(text)) for text in definition.classification.subjects)
+    if b'"facts"' in definition.canonical:
+        with suppress(ValueError):  # The loader accepts some text that is not strict JSON.
+            for fact in facts_in(json.loads(definition.canonical, parse_int=float).get("facts")):
+                yield f"facts.{fact.name}", fact.expression

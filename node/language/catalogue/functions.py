@@ -52,6 +52,7 @@ _NAMES_BY_ARGUMENTS: Final[Mapping[str, str]] = {
     "value, …": "coalesce",
     "value, otherwise": "default",
     "text, encoding?, type?, name?": "bytes",
+    "key, message, algorithm?, encoding?": "hmac",
     "value, zone?": "parseDate",
     "date, pattern?, zone?": "formatDate",
     "date": "toEpoch toEpochMillis",

@@ -1,9 +1,10 @@
-"""Expression functions that take or return bytes."""
+"""Expression functions that convert, encode and hash bytes and strings."""
 
 from __future__ import annotations
 
 import base64
 import hashlib
+import hmac
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 
 from node.language.charsets import codec_for_charset
@@ -12,6 +13,7 @@ from node.language.v2.expressions.scope import TEXT_LENGTH_MAX, ExpressionError,
 from node.language.values import Bytes, Value
 
 _UTF8 = frozenset({"utf-8", "utf8"})
+_HMAC_ALGORITHMS = ("sha1", "sha256", "sha384", "sha512")
 
 
 def raw_bytes_of(value: Value) -> bytes:
@@ -95,3 +97,13 @@ def from_base64(text: Value) -> Value:
 def sha256(value: Value) -> str:
     """Return the SHA-256 hex digest of bytes or a string."""
     return hashlib.sha256(raw_bytes_of(value)).hexdigest()
+
+
+def hmac_of(key: Value, message: Value, algorithm: Value = None, encoding: Value = None) -> str:
+    """Return the HMAC of a message. Errors quote no argument, because a misplaced one could be the key."""
+    if algorithm not in (None, *_HMAC_ALGORITHMS):
+        raise ExpressionError(f"the algorithm must be one of {', '.join(_HMAC_ALGORITHMS)}")
+    if encoding not in (None, "hex", "base64"):
+        raise ExpressionError("the encoding must be hex or base64")
+    digest = hmac.digest(raw_bytes_of(key), raw_bytes_of(message), str(algorithm or "sha256"))
+    return base64.b64encode(digest).decode() if encoding == "base64" else digest.hex()

@@ -838,6 +838,13 @@ FUNCTIONS: dict[str, FunctionSpec] = {
         newer_from=0,
     ),
     "sha256": FunctionSpec(1, 1, bytes_functions.sha256, "the SHA-256 hash of bytes or a string, in hex"),
+    "hmac": FunctionSpec(
+        2,
+        4,
+        bytes_functions.hmac_of,
+        "the HMAC of a message with sha256 (the default), sha1, sha384 or sha512, in hex (the default) or base64",
+        newer_from=0,
+    ),
     "encodeUrl": FunctionSpec(
         1,
         1,
@@ -896,6 +903,9 @@ FUNCTIONS: dict[str, FunctionSpec] = {
         "the day of the week, from 1 (Monday) to 7 (Sunday)",
     ),
 }
+
+FUNCTIONS_ADDED_IN_0_23 = frozenset({"hmac"})
+"""A workflow can call these functions only when the whole cluster supports them (node/feature_requirements.py)."""
 
 DATE_FUNCTIONS = frozenset(
     {

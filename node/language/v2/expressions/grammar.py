@@ -77,6 +77,7 @@ class CompiledExpression(NamedTuple):
     - `non_identifier_fields`: pairs such as (`node`, `my-step`) for `node.my-step`.
     - `compositions`: how its subexpressions combine into strings.
     - `unfilled`: lambda parameters that receive no value, and so resolve in the outer scope.
+    - `exposed_secrets`: the `secrets` that it reads anywhere other than directly as the key of `hmac`.
     """
 
     text: str
@@ -89,6 +90,7 @@ class CompiledExpression(NamedTuple):
     non_identifier_fields: frozenset[tuple[str, str]] = frozenset()
     compositions: Mapping[Closure, Composition] = MappingProxyType({})
     unfilled: frozenset[str] = frozenset()
+    exposed_secrets: frozenset[str] = frozenset()
 
     def evaluate(self, scope: ExpressionScope) -> Value:
         """Evaluate the expression. Raises `ExpressionError` with the position in the text."""
@@ -126,6 +128,7 @@ def compile_expression(text: str) -> CompiledExpression:
         frozenset(parser.non_identifier_fields),
         parser.compositions,
         frozenset(parser.unfilled),
+        frozenset(parser.exposed_secrets.values()),
     )
 
 
@@ -178,6 +181,7 @@ class ExpressionParser:
         self.nodes: set[str] = set()
         self.references: list[StepReference] = []
         self.secrets: set[str] = set()
+        self.exposed_secrets: dict[int, str] = {}  # By the token index of the word `secrets`.
         self.free_names: set[str] = set()
         self.free_at: list[int] = []  # The token indexes of the free names.
         self.bound: list[str] = []  # The parameters of the enclosing lambdas.
@@ -426,11 +430,12 @@ class ExpressionParser:
         """Parse `secrets.<name>`, and record the name so that the runner is given that secret."""
         if not self.peek_word("secrets") or "secrets" in self.bound:
             return None
-        position = self.take().position
+        start, position = self.at, self.take().position
         self.expect(".")
         name = self.take()
         if name.kind != "name":
             raise self.unexpected(name, "expected the name of a secret")
+        self.exposed_secrets[start] = name.value
         self.secrets.add(name.value)
         return closures.secret(name.value, position, self.fields_ahead())
 
@@ -505,6 +510,9 @@ class ExpressionParser:
             start = self.at
             arguments.append(self.argument())
             texts.append(self.text_at(start, self.at))
+            is_key = name.value == "hmac" and len(arguments) == 1
+            if is_key and all(sign.value == "." for sign in self.tokens[start + 1 : self.at : 2]):
+                self.exposed_secrets.pop(start, None)
             if not self.peek(")"):
                 self.expect(",")
         self.take()
