@@ -34,7 +34,7 @@ export default function AccessPage() {
     updateQueryParams({ again: undefined, new: undefined })
   }
   return (
-    <div className={`page ${["tokens", "roles"].includes(tab) ? "fixed" : ""}`}>
+    <div className={`page access ${["tokens", "roles"].includes(tab) ? "fixed" : ""}`}>
       <header className="top">
         <div>
           <h1>Access</h1>

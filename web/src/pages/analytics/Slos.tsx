@@ -140,7 +140,7 @@ function SloCard({ slo, onEdit, onDelete }: { slo: Slo; onEdit: () => void; onDe
           [short, long].map(({ window, executions, missed, rate }) => (
             <tr key={window}>
               <th scope="row">
-                {window} {burning && <span className="bad">burning</span>}
+                {window}&nbsp;{burning && <span className="bad">burning</span>}
               </th>
               <td>{count(executions)}</td>
               <td>{count(missed)}</td>

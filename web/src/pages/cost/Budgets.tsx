@@ -149,6 +149,7 @@ function BudgetCard({
   } = budget
   const money = (text: string) =>
     `${moneyText(text, Math.max(2, decimalPlaces(amount)))} ${budget.currency ?? ""}`.trim()
+  const status = state === "free" ? "within_budget" : state
   const part = spent === null ? null : fractionOf(spent, amount)
   const days =
     period === "day"
@@ -158,7 +159,7 @@ function BudgetCard({
     <article className={`card budget ${state === "used_up" ? "is-failed" : ""}`} aria-label={id}>
       <header>
         <h2>{workflow ? `${tenant}: ${workflow}` : tenant}</h2>
-        <StatusMark status={state} />
+        <StatusMark status={status} />
         <IfPermitted may="cluster:admin">
           <button className="quiet" aria-label={`Delete ${id}`} onClick={onDelete}>
             <Trash2 size={14} aria-hidden="true" />
@@ -190,7 +191,7 @@ function BudgetCard({
             <Fact name="Used up">{describeExhaustion(budget)}</Fact>
             {held > 0 && <Fact name="Paused">{pluralize(held, "execution")}</Fact>}
           </dl>
-          <ProportionBar parts={[[`is-${state}`, Math.min(1, part ?? 0)]]} />
+          <ProportionBar parts={[[`is-${status}`, Math.min(1, part ?? 0)]]} />
         </>
       )}
       {(state === "free" || state === "warned") && (

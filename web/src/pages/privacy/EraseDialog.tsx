@@ -130,8 +130,8 @@ function ErasureImpact({
       )}
       {held > 0 && (
         <p className="note wait">
-          Under legal hold ({holds.join(", ")}): {count(held)} of these. Their data is masked now, and erased
-          when the last hold is released.
+          Under legal hold ({holds.join(", ")}): {count(held)} of these. Their data will be masked, and then
+          erased when the last hold is released.
         </p>
       )}
       {found.shared > 0 && (
