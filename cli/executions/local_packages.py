@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from cli.common import exits
-from cli.integrations import bundled
 from cli.project.layout import Project
 from cli.ui.output import note, strip_control_chars
+from node.features.integrations.sources import bundled
 from node.language.packages.pins import NO_PACKAGES, Packages, custom_step_types_in, declared_pins_in
 
 if TYPE_CHECKING:
@@ -119,8 +119,8 @@ def _reporting_invalid_steps() -> Iterator[None]:
 
 def _cached_environment(integration: bundled.BundledIntegration, scratch: Path) -> Path:
     """Return the integration's folder in the cache, which is filled on first use. Raises `OSError` or `ValueError`."""
-    from cli.templates.bundled_wheels import build_bundled_wheel
     from node.features.integrations.packages.machines import own_machine
+    from node.features.integrations.sources.bundled_wheels import build_bundled_wheel
 
     wheel, machine = build_bundled_wheel(integration.pin, scratch), own_machine()
     assert wheel is not None
@@ -130,10 +130,9 @@ def _cached_environment(integration: bundled.BundledIntegration, scratch: Path) 
     folder = _cache_folder() / f"{integration.name}-{integration.version}-{digest.hexdigest()[:16]}"
     if folder.is_dir():
         return folder
-    from cli.integrations.package_index import PackageIndex
-    from cli.integrations.package_wheels import WheelCollector
-    from node.errors import RequestInvalid
+    from cli.integrations.package_upload import using_index
     from node.features.integrations.packages.unpack import unpack
+    from node.features.integrations.sources.package_wheels import WheelCollector
 
     note(f"installing the {integration.name} integration into {folder.parent}")
     for each in reversed(
@@ -141,11 +140,9 @@ def _cached_environment(integration: bundled.BundledIntegration, scratch: Path) 
     ):  # The single-file executable rejects a cache that others can modify.
         each.mkdir(0o755, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".", dir=folder.parent) as work:
-        try:
-            collector = WheelCollector(str(wheel), PackageIndex(Path(work)), folders=(), lock=None)
+        with using_index(Path(work)) as index:
+            collector = WheelCollector(str(wheel), index, folders=(), lock=None)
             wheels = collector.wheels([machine], stored_pins={}, partial=False)
-        except RequestInvalid as error:
-            raise ValueError(error.message) from None
         unpack(Path(work, "site"), 0, list(wheels))
         try:
             Path(work, "site").rename(folder)

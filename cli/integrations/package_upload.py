@@ -4,16 +4,35 @@ from __future__ import annotations
 
 import asyncio
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from cli.common import exits
 from cli.common.node_calls import call_node
-from cli.integrations import bundled
 from cli.ui.output import abbreviate_list, count_text, note, size_text, strip_control_chars
 from cli.ui.wait_notices import waiting_for
+from node.features.integrations.sources import bundled
 from thaiyyal import Client
 from thaiyyal.api.integrations.packages import Package
+
+if TYPE_CHECKING:
+    from node.features.integrations.sources.package_index import PackageIndex
+
+
+@contextmanager
+def using_index(scratch: Path, url: str | None = None, is_off: bool = False) -> Iterator[PackageIndex]:
+    """Yield a package index that prints its progress. End the command if the block cannot collect its wheels."""
+    from node.errors import RequestInvalid
+    from node.features.integrations.sources.errors import SourceUnusable
+    from node.features.integrations.sources.package_index import PackageIndex
+
+    try:
+        yield PackageIndex(scratch, url, is_off, note, waiting_for)
+    except (RequestInvalid, OSError) as error:
+        status = exits.USAGE if isinstance(error, SourceUnusable) else exits.NOT_OK
+        raise exits.Stop(strip_control_chars(str(error)), status) from None
 
 
 def add_package(
@@ -30,36 +49,35 @@ def add_package(
     """Add a package, given the arguments of `integrations add`. End the command if its wheels are unavailable."""
     import msgspec
 
-    from cli.integrations.package_index import PackageIndex
-    from cli.integrations.package_wheels import VersionNotBundled, WheelCollector
-    from node.errors import RequestInvalid
     from node.features.integrations.packages.machines import MachineKind
+    from node.features.integrations.sources.package_wheels import VersionNotBundled, WheelCollector
 
     members = call_node(addresses, lambda client: client.packages.machines())
     if members["unasked"]:
         note(f"skipping these nodes, because they are down: {abbreviate_list(members['unasked'])}")
     with tempfile.TemporaryDirectory(prefix="thaiyyal-packages-") as scratch:
-        try:
-            collector = WheelCollector(
-                source,
-                PackageIndex(Path(scratch), index_url, no_index),
-                folders=folders,
-                lock=lock,
-                is_bundled=is_bundled,
-            )
-            stored_pins = call_node(addresses, lambda client: _stored_pins(client, collector.name))
-            wheels = collector.wheels(
-                msgspec.convert(members["machines"], list[MachineKind]),
-                stored_pins=stored_pins,
-                partial=partial,
-            )
-        except VersionNotBundled as error:  # A script may add a version again after the program was upgraded.
-            for stored in call_node(addresses, lambda client: client.packages.list()):
-                if stored.name == error.name and stored.version in error.specifier:
-                    return call_node(addresses, lambda client: client.packages.get(stored.pin))  # noqa: B023
-            raise
-        except (RequestInvalid, OSError) as error:
-            raise exits.Stop(strip_control_chars(str(error)), exits.NOT_OK) from None
+        with using_index(Path(scratch), index_url, no_index) as index:
+            try:
+                collector = WheelCollector(
+                    source,
+                    index,
+                    folders=folders,
+                    lock=lock,
+                    is_bundled=is_bundled,
+                )
+                stored_pins = call_node(addresses, lambda client: _stored_pins(client, collector.name))
+                wheels = collector.wheels(
+                    msgspec.convert(members["machines"], list[MachineKind]),
+                    stored_pins=stored_pins,
+                    partial=partial,
+                )
+            except (
+                VersionNotBundled
+            ) as error:  # A script may add a version again after the program was upgraded.
+                for stored in call_node(addresses, lambda client: client.packages.list()):
+                    if stored.name == error.name and stored.version in error.specifier:
+                        return call_node(addresses, lambda client: client.packages.get(stored.pin))  # noqa: B023
+                raise
         size = size_text(sum(path.stat().st_size for path in wheels))
         note(f"uploading {count_text(len(wheels), 'wheel')} ({size})")
         with waiting_for(f"the nodes to check and unpack {collector.name}"):
@@ -72,21 +90,17 @@ async def add_integration(client: Client, name: str) -> Package:
     """Add the bundled integration with this short name, such as `sqlite`. Raises `Stop` or a client error."""
     import msgspec
 
-    from cli.integrations.package_index import PackageIndex
-    from cli.integrations.package_wheels import WheelCollector
-    from node.errors import RequestInvalid
     from node.features.integrations.packages.machines import MachineKind
+    from node.features.integrations.sources.package_wheels import WheelCollector
 
     package = bundled.integrations()[name].package
     machines = msgspec.convert((await client.packages.machines())["machines"], list[MachineKind])
     stored_pins = await _stored_pins(client, package)
 
     def collect(scratch: Path) -> dict[Path, list[str]]:
-        try:
-            collector = WheelCollector(f"{package}>=0", PackageIndex(scratch), folders=(), lock=None)
+        with using_index(scratch) as index:
+            collector = WheelCollector(f"{package}>=0", index, folders=(), lock=None)
             return collector.wheels(machines, stored_pins=stored_pins, partial=False)
-        except (RequestInvalid, OSError) as error:
-            raise exits.Stop(strip_control_chars(str(error)), exits.NOT_OK) from None
 
     with tempfile.TemporaryDirectory(prefix="thaiyyal-packages-") as scratch:
         return await client.packages.add(await asyncio.to_thread(collect, Path(scratch)), name=package)

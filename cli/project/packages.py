@@ -10,7 +10,6 @@ from typing import Final
 
 import msgspec
 
-from cli.integrations import bundled
 from cli.integrations.package_upload import add_integration
 from cli.project import steps_package
 from cli.project.files import ProjectFiles
@@ -22,6 +21,7 @@ from cli.workflows.folder_plan import ResourceItem, WorkflowValidator, describe_
 from node.coordinator.interface.resources import KINDS
 from node.coordinator.payload_validation import CheckReport, check_payload
 from node.coordinator.state.resources.packages import Kind
+from node.features.integrations.sources import bundled
 from node.language.packages.descriptions import PackageDescription, StepTypeDescription
 from node.language.packages.pins import custom_step_types_in, versions_of
 from node.language.versions.difference import Tree

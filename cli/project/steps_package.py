@@ -26,7 +26,7 @@ import thaiyyal
 from cli.common import exits
 from cli.common.files import read_bytes, value_bytes_max
 from cli.project.layout import Project, source_files
-from cli.templates.bundled_wheels import write_wheel
+from node.features.integrations.sources.bundled_wheels import write_steps_wheel
 from node.language.packages.descriptions import PackageDescription
 from thaiyyal.api.integrations.packages import Package
 from thaiyyal.client import ApiError, Client
@@ -166,16 +166,10 @@ def _import_in_subprocess(steps: ProjectSteps) -> dict[str, Any]:
 
 def build_wheel(steps: ProjectSteps, version: str, folder: Path) -> Path:
     """Write the wheel into `folder`. The same steps and version always give the same bytes."""
-    stem = f"{steps.package.replace('-', '_')}-{version}"
-    metadata = {
-        "METADATA": (
-            f"Metadata-Version: 2.1\nName: {steps.package}\nVersion: {version}\n"
-            "Summary: The Python steps of a project, added by `thaiyyal-node apply`\n"
-        ),
-        "WHEEL": "Wheel-Version: 1.0\nGenerator: thaiyyal-node\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
-        "entry_points.txt": "[thaiyyal.steps]\n" + "".join(f"{name} = {name}\n" for name in steps.modules),
-    }
-    return write_wheel(folder, stem, dict(sorted(steps.files.items())), metadata)
+    summary = "The Python steps of a project, added by `thaiyyal-node apply`"
+    return write_steps_wheel(
+        folder, steps.package, version, summary=summary, files=steps.files, modules=steps.modules
+    )
 
 
 async def upload(client: Client, steps: ProjectSteps, version: str) -> Package:

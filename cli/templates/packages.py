@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from contextlib import aclosing
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import Any, cast
 
 import click
 
@@ -23,13 +23,11 @@ from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.integrations.package_upload import add_package
 from cli.templates.browse import fetch_template, full_name, short_name, template_argument
-from cli.templates.bundled_wheels import build_bundled_wheel
 from cli.ui.output import note, one_line, print_json
-from node.features.templates.format.requirements import FIRST_PARTY_PREFIX
+from node.features.integrations.sources.bundled_wheels import build_bundled_wheel
+from node.features.templates.format.requirements import FIRST_PARTY_PREFIX, PACKAGE_REQUIREMENT
 from thaiyyal import Client
 from thaiyyal.api.templates.calls import JsonObject
-
-_PACKAGE: Final = re.compile(r"[a-z0-9][a-z0-9-]*(==[0-9][0-9A-Za-z.!+_-]*)?")
 
 
 @click.command("add-integrations")
@@ -83,7 +81,7 @@ def add_packages_hint(addresses: list[str], template: JsonObject) -> str:
 def add_packages(addresses: list[str], template: JsonObject, packages: Sequence[str]) -> None:
     """Add each `NAME` or `NAME==VERSION` to the cluster. Exits the command if one is unavailable."""
     for package in packages:
-        if not _PACKAGE.fullmatch(package):
+        if not PACKAGE_REQUIREMENT.fullmatch(package):
             text = (
                 f"{full_name(template)} requires {package[:200]!r}, which is neither NAME nor NAME==VERSION"
             )
@@ -110,7 +108,7 @@ def add_packages(addresses: list[str], template: JsonObject, packages: Sequence[
 
 async def _download(catalogue: str, package: str, folder: Path, client: Client) -> Path | None:
     """Download the wheels of a package and its dependencies into `folder`, and return the lock file, if any."""
-    from cli.integrations.package_index import read_lock
+    from node.features.integrations.sources.package_index import read_lock
 
     name = package.partition("==")[0]
     files = [each["file"] for each in await client.templates.package_files(catalogue)]

@@ -420,7 +420,7 @@ def print_execution(execution: Execution, *, steps: bool = False, count: StepCou
             if hint := node_option_hint(execution.error.message):
                 note(hint)
         if execution.error.code == "unknown_step_type" and '"language": 2' not in execution.error.message:
-            from cli.integrations.bundled import for_step_type
+            from node.features.integrations.sources.bundled import for_step_type
 
             integration = for_step_type(execution.error.message.rpartition(" ")[2])
             note(

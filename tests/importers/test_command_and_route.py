@@ -7,9 +7,9 @@ import shlex
 
 import pytest
 
-from cli.common.exits import Stop
-from cli.integrations.package_index import PackageIndex
-from cli.integrations.package_wheels import WheelCollector
+from node.features.integrations.sources.errors import WheelsUnavailable
+from node.features.integrations.sources.package_index import PackageIndex
+from node.features.integrations.sources.package_wheels import WheelCollector
 from tests.support.nodes.embedded_node import embedded_node, run_cli
 from tests.transcripts import transcribed
 from thaiyyal import ApiError, SyncClient
@@ -49,7 +49,7 @@ def test_the_package_that_the_report_names_comes_with_the_program(tmp_path):
     assert words[1:] == ["integrations", "add", "thaiyyal-jq"]
     index = PackageIndex(tmp_path, is_off=True)
     assert WheelCollector(words[-1], index, folders=(), lock=None).name == words[-1]
-    with pytest.raises(Stop, check=transcribed()):
+    with pytest.raises(WheelsUnavailable, check=transcribed()):
         WheelCollector("thaiyyal-other", index, folders=(), lock=None)
 
 

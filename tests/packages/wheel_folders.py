@@ -6,11 +6,15 @@ import base64
 import csv
 import hashlib
 import io
+import os
 import tomllib
 import zipfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from importlib.metadata import Distribution, distribution
 from pathlib import Path
 
+import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
@@ -28,6 +32,18 @@ def wheels_of(name: str, parent: Path) -> Path:
     for library in libraries_of(name):
         _pack(distribution(library), folder)
     return folder
+
+
+@contextmanager
+def offline_index(*folders: Path) -> Iterator[None]:
+    """Make the nodes that start in this block take dependencies only from these folders."""
+    with pytest.MonkeyPatch.context() as patch:
+        for name in [name for name in os.environ if name.startswith(("UV_", "PIP_"))]:
+            patch.delenv(name)
+        patch.setenv("UV_NO_CONFIG", "1")
+        patch.setenv("PIP_NO_INDEX", "1")
+        patch.setenv("PIP_FIND_LINKS", " ".join(map(str, folders)))
+        yield
 
 
 def libraries_of(package: str) -> set[str]:

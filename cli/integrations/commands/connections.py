@@ -13,7 +13,6 @@ from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
-from cli.integrations import bundled
 from cli.integrations.connection_fields import is_secret, json_types_of, read_connection_fields
 from cli.ui.output import (
     abbreviate_list,
@@ -25,6 +24,7 @@ from cli.ui.output import (
     report_result,
     value_text,
 )
+from node.features.integrations.sources import bundled
 from thaiyyal.api.integrations.connections import ConnectionType, StoredConnection
 from thaiyyal.errors import ApiError
 

@@ -18,7 +18,6 @@ from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import WAIT_FOR_DIAGNOSIS, call_node
 from cli.common.options import json_option, node_option
-from cli.integrations import bundled
 from cli.integrations.package_scaffold import new_command
 from cli.integrations.package_upload import add_package
 from cli.ui.output import (
@@ -31,6 +30,7 @@ from cli.ui.output import (
     report_result,
     size_text,
 )
+from node.features.integrations.sources import bundled
 from thaiyyal.api.integrations.packages import Package
 from thaiyyal.errors import ApiError, Unreachable, Untrusted
 

@@ -103,8 +103,8 @@ def _local_validator(modules: tuple[str, ...]) -> Callable[[str], Mapping[str, A
     """Return a function that validates a workflow in this process, and responds in the same format as a node."""
     from cli.executions.local_packages import LocalPackages, unavailable_pin_message
     from cli.executions.local_run import load_user_types
-    from cli.integrations import bundled
     from node.coordinator.payload_validation import check_payload
+    from node.features.integrations.sources import bundled
     from node.language.packages.pins import PACKAGE_STEP_HINT
 
     user_types, packages = load_user_types(modules), LocalPackages(find_project())

@@ -12,12 +12,12 @@ from typing import Final
 from node import clocks
 from node.authorization.step_evaluator import StepPrincipal
 from node.cluster.vault_manager import SECRET_BYTES_MAX
+from node.daemon_threads import run_in_daemon_thread
 from node.features.secrets.store import (
     FetchedSecret,
     SecretDenied,
     StoreOutage,
     decode_secret,
-    run_in_daemon_thread,
     sanitize_message,
     too_large,
 )

@@ -12,6 +12,7 @@ from typing import Final
 
 from node.authorization.step_evaluator import StepPrincipal
 from node.cluster.vault_manager import SECRET_BYTES_MAX
+from node.daemon_threads import run_in_daemon_thread
 from node.features.secrets.store import (
     FetchedSecret,
     SecretDenied,
@@ -20,7 +21,6 @@ from node.features.secrets.store import (
     StoreOutage,
     decode_secret,
     fields_max,
-    run_in_daemon_thread,
 )
 from node.worker.broker.secret_stores import FileStore
 

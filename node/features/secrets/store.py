@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import codecs
-import contextlib
-import threading
-from collections.abc import Callable
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol
 
 import msgspec
 
@@ -16,8 +12,6 @@ from node.cluster.vault_manager import SECRET_BYTES_MAX
 from node.errors import ThaiyyalError, Unavailable
 from node.features.secrets.locations import ALL_FIELDS
 from node.worker.messages import SECRET_NOT_READY
-
-T = TypeVar("T")
 
 fields_max: Final = 256
 """The maximum number of fields in a secret, at any depth. Redaction searches step results for each one."""
@@ -101,28 +95,6 @@ class SecretStoreReader(Protocol):
         SecretUnusable.
         """
         ...
-
-
-async def run_in_daemon_thread(work: Callable[[], T]) -> T:
-    """Run `work` in its own thread, so that a hang blocks neither the loop's executor nor the exit of the process."""
-    loop = asyncio.get_running_loop()
-    done: asyncio.Future[T] = loop.create_future()
-
-    def settle(setter: Callable[[Any], None], outcome: Any) -> None:
-        if not done.done():
-            setter(outcome)
-
-    def run() -> None:
-        completion: tuple[Callable[[Any], None], Any]
-        try:
-            completion = done.set_result, work()
-        except Exception as error:  # raised in the awaiting task
-            completion = done.set_exception, error
-        with contextlib.suppress(RuntimeError):  # the loop is closed
-            loop.call_soon_threadsafe(settle, *completion)
-
-    threading.Thread(target=run, name="secret store", daemon=True).start()
-    return await done
 
 
 def decode_secret(data: bytes, what: str) -> str:

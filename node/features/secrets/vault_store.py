@@ -20,6 +20,7 @@ import requests
 
 from node.authorization.evaluator import INLINE_WORKFLOW
 from node.authorization.step_evaluator import StepPrincipal
+from node.daemon_threads import run_in_daemon_thread
 from node.errors import ThaiyyalError
 from node.features.secrets.locations import VAULT_SYSTEM_MOUNTS
 from node.features.secrets.store import (
@@ -28,7 +29,6 @@ from node.features.secrets.store import (
     SecretMissing,
     SecretUnusable,
     StoreOutage,
-    run_in_daemon_thread,
     sanitize_message,
 )
 from node.worker.broker.secret_stores import VaultStore, fill_placeholders

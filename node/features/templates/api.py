@@ -33,6 +33,7 @@ from node.features.templates import render
 from node.features.templates.background import TemplateService
 from node.features.templates.instantiation.api import (
     get_workflow_template,
+    install_template_code,
     list_made_workflows,
     try_template,
     update_from_template,
@@ -49,6 +50,7 @@ __all__ = [
     "find_secrets",
     "get_drawn_sample",
     "get_workflow_template",
+    "install_template_code",
     "list_made_workflows",
     "try_template",
     "update_from_template",

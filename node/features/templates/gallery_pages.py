@@ -152,8 +152,10 @@ def _template_details(found: GalleryTemplate, available: frozenset[str]) -> dict
 async def _available_to(call: Call) -> frozenset[str]:
     tenant, vault = call.caller.tenant, call.node.vault
     await vault.catch_up(tenant)
+    packages = await call.node.catalog.shelf()
+    packaged_steps = [step for each in packages.values() for step in each.steps]
     return available_prerequisites(
-        pins=await call.node.catalog.shelf(),
+        pins=packages,
         connection_types=types_in(vault.rows_of(tenant)).values(),
-        python=(each["name"] for each in call.node.step_types()),
+        python=[*(each["name"] for each in call.node.step_types()), *packaged_steps],
     )

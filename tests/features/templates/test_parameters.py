@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from cli.templates.bundled_wheels import build_bundled_wheel
 from node.features.editor.test_runs.sample_runs.local import run_sample
 from node.features.integrations.packages.wheel_files import read_wheel
+from node.features.integrations.sources.bundled_wheels import build_bundled_wheel
 from node.features.templates.format.parameters import (
     AnswersInvalid,
     fill_template,

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from cli.integrations import bundled
 from node.coordinator.payload_validation import check_payload
+from node.features.integrations.sources import bundled
 from node.language.packages.pins import BUNDLED_INTEGRATIONS
 from tests.packages.wheel_folders import wheels_of
 from tests.unit.cli.conftest import Command

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+from pathlib import Path
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct
@@ -101,7 +102,7 @@ async def get_package(call: Call) -> PackageResponse:
 
     The name is `NAME==VERSION`, or `NAME` for the newest version.
     """
-    return await _package_details(call, (await _matching_pins(call))[0])
+    return await package_details(call, (await _matching_pins(call))[0])
 
 
 @Route(
@@ -123,7 +124,7 @@ async def add_package(call: Call, body: PackageBody) -> Response[PackageResponse
     service.check_may_add()
     async with service.add_lock:
         pin, is_new = await install_package(call, service, body)
-    return Response(await _package_details(call, pin), status=201 if is_new else 200)
+    return Response(await package_details(call, pin), status=201 if is_new else 200)
 
 
 @Route(
@@ -187,10 +188,15 @@ async def put_wheel(call: Call) -> UploadedWheel:
             raise invalid_value(
                 "file", "the body is empty; send the wheel as the body, such as with `curl -T FILE`"
             )
-        sha256 = await asyncio.to_thread(sha256_of, path)
-        reference = await payloads.keep(
-            FileSource(path), tenant=CLUSTER, keep_s=UPLOAD_RETENTION_S, repair=True
-        )
+        return await store_wheel(call, file, path, size)
+
+
+async def store_wheel(call: Call, file: str, path: Path, size: int) -> UploadedWheel:
+    """Copy the wheel at `path` to the payload store."""
+    sha256 = await asyncio.to_thread(sha256_of, path)
+    reference = await call.node.payloads.keep(
+        FileSource(path), tenant=CLUSTER, keep_s=UPLOAD_RETENTION_S, repair=True
+    )
     return UploadedWheel(file, reference.hash.hex(), sha256, size)
 
 
@@ -211,7 +217,8 @@ async def _matching_pins(call: Call) -> list[str]:
     return pins
 
 
-async def _package_details(call: Call, pin: str) -> PackageResponse:
+async def package_details(call: Call, pin: str) -> PackageResponse:
+    """Return an installed package with its contents, dependents and state on each node."""
     row, installed = await call.node.catalog.row(pin), call.node.catalog.known
     dependents, nodes = (
         await call.call_leader(GetPackageDependents(pin)),

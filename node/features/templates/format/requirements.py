@@ -24,6 +24,8 @@ from node.language.versions.calls import find_sub_workflow_calls
 FIRST_PARTY_PREFIX: Final = "thaiyyal-"
 FIRST_PARTY_SYSTEMS: Final = BUNDLED_INTEGRATIONS
 """Step types named `SYSTEM.…` belong to the package `thaiyyal-SYSTEM`."""
+PACKAGE_REQUIREMENT: Final = re.compile(r"[a-z0-9][a-z0-9-]*(==[0-9][0-9A-Za-z.!+_-]*)?")
+"""Matches `NAME` and `NAME==VERSION`, the only forms in which a template's package is installed."""
 
 
 class RequiredConnection(Struct, frozen=True):

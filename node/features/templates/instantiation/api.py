@@ -10,6 +10,7 @@ from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.features.templates.instantiation.bodies import (
+    TemplateInstallBody,
     TemplateTrialBody,
     TemplateUpdateBody,
     TemplateUseBody,
@@ -62,6 +63,24 @@ async def use_template(call: Call, body: TemplateUseBody) -> AnyReply:
     from node.features.templates.instantiation import operations
 
     return await operations.create_workflow(call, body)
+
+
+@Route(
+    "POST /v1/templates/{catalogue}/{name}/install",
+    "installTemplateCode",
+    Permission.CLUSTER_ADMIN,
+    problems=_PROBLEMS,
+    row="catalogues catalogue",
+    is_node_local=True,
+)
+async def install_template_code(call: Call, body: TemplateInstallBody) -> None:
+    """Install a template's Python steps, or a package from its catalogue, on every node.
+
+    Bundled integrations never come from a catalogue. Use `installIntegration` for them.
+    """
+    from node.features.templates.instantiation import operations
+
+    await operations.install_code(call, body)
 
 
 @Route(

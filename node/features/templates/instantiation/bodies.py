@@ -48,6 +48,17 @@ class TemplateUseBody(Struct, frozen=True, forbid_unknown_fields=True):
     reason: ReasonText = ""
 
 
+class TemplateInstallBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The body of `POST /v1/templates/{catalogue}/{name}/install`.
+
+    - `hash`: the hash of the template that you reviewed.
+    - `package`: a package that the template needs. If omitted, the template's own Python files are installed.
+    """
+
+    hash: _Hash
+    package: Annotated[str, Meta(min_length=1, max_length=200)] | None = None
+
+
 class TemplateUpdateBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The body of `POST /v1/workflows/{id}/template/update`.
 

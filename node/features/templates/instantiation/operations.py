@@ -22,6 +22,7 @@ from node.features.editor.test_runs.sample_runs.cluster_run import start_sample_
 from node.features.templates.background import TemplateService
 from node.features.templates.gallery import GalleryTemplate, template_for
 from node.features.templates.instantiation.bodies import (
+    TemplateInstallBody,
     TemplateTrialBody,
     TemplateUpdateBody,
     TemplateUseBody,
@@ -101,6 +102,18 @@ async def create_workflow(call: Call, fields: TemplateUseBody) -> AnyReply:
         "check_callers": True,
     }
     return await _register(call, response, registration)
+
+
+async def install_code(call: Call, fields: TemplateInstallBody) -> None:
+    """Install a package or the Python steps of a template, for `api.install_template_code`."""
+    from node.features.templates.instantiation import dependencies
+
+    source = await template_for(call, call.parameters["catalogue"], call.parameters["name"])
+    _check_offered(source, fields.hash)
+    if fields.package:
+        await dependencies.install_catalogue_package(call, source, fields.package)
+    else:
+        await dependencies.install_python_steps(call, source)
 
 
 async def update_workflow(call: Call, fields: TemplateUpdateBody) -> AnyReply:

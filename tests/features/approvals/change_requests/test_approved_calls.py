@@ -154,6 +154,7 @@ def test_every_route_that_changes_a_named_resource_declares_its_target() -> None
         "deleteDocument",
         "extendBreakpoint",
         "removeBreakpoint",
+        "installIntegration",
     }
     # Their inner `registerWorkflow` call is the one that waits. See tests/features/templates/test_instantiation.py.
     registering = {"useTemplate", "updateFromTemplate"}

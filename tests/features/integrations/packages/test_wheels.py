@@ -16,9 +16,6 @@ import pytest
 from msgspec.structs import replace
 from packaging.pylock import Pylock
 
-from cli.common.exits import Stop
-from cli.integrations.package_index import PackageIndex, uv_platform
-from cli.integrations.package_wheels import WheelCollector
 from node.coordinator.state.resources.packages import Wheel
 from node.disk import sha256_of
 from node.errors import Conflict, RequestInvalid, StorageFull
@@ -29,6 +26,9 @@ from node.features.integrations.packages.responses import lock_text
 from node.features.integrations.packages.unpack import unpack
 from node.features.integrations.packages.wheel_files import find_package_wheel, read_wheel
 from node.features.integrations.packages.wheel_selection import NoCompatibleBuild, select_wheels
+from node.features.integrations.sources.errors import WheelsUnavailable
+from node.features.integrations.sources.package_index import PackageIndex, uv_platform
+from node.features.integrations.sources.package_wheels import WheelCollector
 from tests.packages.servers.certificates import certificates
 from tests.support.samples.wheels import make_wheel
 from tests.support.servers.package_index import PASSWORD, package_index
@@ -173,7 +173,7 @@ def test_each_python_and_processor_gets_its_own_builds(tmp_path, gather):
         found = gather("acme", url, machines=[OLD, NEW])
         assert found == {own.name: [OLD.name, NEW.name], old.name: [OLD.name], new.name: [NEW.name]}
         kinds = [machine(12, "x86_64"), OLD]
-        with pytest.raises(Stop, match=r"cpython-3\.12\.1"):
+        with pytest.raises(WheelsUnavailable, match=r"cpython-3\.12\.1"):
             gather("acme", url, machines=kinds)
         assert gather("acme", url, machines=kinds, partial=True).keys() == {own.name, old.name}
 
@@ -188,9 +188,9 @@ def test_a_lock_and_the_cluster_keep_their_versions_when_the_index_has_newer_one
         assert gather("acme", url, lock=lock).keys() == files
         assert gather("acme==1.0.0", url, kept={"1.0.0": ["lib==1.0.0"]}).keys() == files
         library(tmp_path, source="changed = True")
-        with pytest.raises(Stop, check=transcribed()):
+        with pytest.raises(WheelsUnavailable, check=transcribed()):
             gather("acme", url, lock=lock)
-    with pytest.raises(Stop, match=r"pylock\.toml"):
+    with pytest.raises(WheelsUnavailable, match=r"pylock\.toml"):
         gather("acme", folders=[tmp_path], lock=lock)
 
 
@@ -213,13 +213,13 @@ def test_the_projects_own_names_come_only_from_an_index_that_was_named(tmp_path,
     make_wheel(tmp_path, "acme", requires=["thaiyyal-postgres"])
     with package_index(tmp_path) as url:
         monkeypatch.setenv("UV_DEFAULT_INDEX", url)
-        with pytest.raises(Stop, match="psycopg"):  # Only the bundled package needs psycopg.
+        with pytest.raises(WheelsUnavailable, match="psycopg"):  # Only the bundled package needs psycopg.
             gather("Thaiyyal_Postgres==2.0.0")
         for source in ("Thaiyyal_Other==1.0.0", "acme"):
-            with pytest.raises(Stop, check=transcribed()):
+            with pytest.raises(WheelsUnavailable, check=transcribed()):
                 gather(source, is_off=False)
         assert gather("thaiyyal-postgres", url)
-        with pytest.raises(Stop, match="401") as refused:
+        with pytest.raises(WheelsUnavailable, match="401") as refused:
             gather("acme", url.replace("ann:", "bob:"))
         assert PASSWORD not in refused.value.message
 
@@ -262,7 +262,7 @@ def test_an_https_index_gets_its_credentials_once_its_ca_is_trusted(tmp_path, ga
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("UV_HTTP_RETRIES", "0")
     with package_index(tmp_path, tmp_path) as url:
-        with pytest.raises(Stop, match="SSL_CERT_FILE") as refused:
+        with pytest.raises(WheelsUnavailable, match="SSL_CERT_FILE") as refused:
             gather("acme", url)
         assert PASSWORD not in refused.value.message
         monkeypatch.setenv("SSL_CERT_FILE", "ca.pem")
@@ -311,7 +311,7 @@ def test_pips_variables_select_an_offline_folder(tmp_path, gather, settings_fold
     "start", ["https://ann:a/", "https://ann:a ", "https://ann:1#", "https://ann:1/", "ann:"]
 )
 def test_a_password_that_makes_the_url_invalid_is_not_shown(gather, start):
-    with pytest.raises(Stop, match="%2F") as refused:
+    with pytest.raises(WheelsUnavailable, match="%2F") as refused:
         gather("acme", f"{start}{PASSWORD}@127.0.0.1/simple", is_off=True)
     assert PASSWORD not in refused.value.message
 

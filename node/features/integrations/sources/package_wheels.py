@@ -1,4 +1,4 @@
-"""Finds the wheels that `integrations add` needs for every platform in the cluster.
+"""Finds the wheels that a package needs for every platform in the cluster.
 
 Local wheels take precedence over those of the same name in an index. If they are sufficient, no index is contacted.
 """
@@ -13,22 +13,21 @@ from packaging.requirements import InvalidRequirement, Requirement
 from packaging.utils import canonicalize_name
 from packaging.version import Version
 
-from cli.common import exits
-from cli.common.files import read_text
-from cli.integrations.package_index import LockedWheel, PackageIndex, WheelResolutionError, read_lock
-from cli.templates.bundled_wheels import build_bundled_wheel
-from cli.ui.output import note, strip_control_chars
 from node.coordinator.state.resources.packages import Wheel
 from node.disk import sha256_of
 from node.features.integrations.packages.machines import MachineKind
 from node.features.integrations.packages.wheel_files import InspectedWheel, find_package_wheel, read_wheel
 from node.features.integrations.packages.wheel_selection import NoCompatibleBuild, select_wheels
+from node.features.integrations.sources.bundled_wheels import build_bundled_wheel
+from node.features.integrations.sources.errors import SourceUnusable, WheelResolutionError, WheelsUnavailable
+from node.features.integrations.sources.package_index import LockedWheel, PackageIndex, read_lock
+from node.language.loading.source import SourceInvalid, decode_text
 
 _FIRST_PARTY_PREFIX: Final = "thaiyyal-"
 """The project's packages are not on any public index, so a public package with this prefix is untrusted."""
 
 
-class VersionNotBundled(exits.Stop):
+class VersionNotBundled(WheelsUnavailable):
     """The user asked for one of the project's packages in a version that this release does not bundle."""
 
     def __init__(self, requirement: Requirement, bundled: str) -> None:
@@ -37,11 +36,11 @@ class VersionNotBundled(exits.Stop):
             f"this release bundles {self.name} {bundled}, which does not match {self.specifier}. Leave out the version"
             f" to add {bundled}. To add an older version, run this command with the release that bundled it"
         )
-        super().__init__(strip_control_chars(text), exits.NOT_OK)
+        super().__init__(text)
 
 
 class WheelCollector:
-    """Collects the wheels of one package. Methods raise `Stop`, `RequestInvalid` or `OSError`."""
+    """Collects the wheels of one package. Methods raise `RequestInvalid`, such as `WheelsUnavailable`, or `OSError`."""
 
     def __init__(
         self,
@@ -79,7 +78,7 @@ class WheelCollector:
         elif own and not is_local:
             raise VersionNotBundled(self._requested, own[0])
         elif own:
-            raise _stop(
+            raise WheelsUnavailable(
                 f"no local wheel matches {source}; the available versions are {', '.join(sorted(set(own)))}"
             )
         else:
@@ -101,8 +100,8 @@ class WheelCollector:
                 if not partial or (number == len(machines) and not found):
                     advice = "Check the name and index. Nodes build nothing, so pass missing wheels with --find-links"
                     more = ", or skip these nodes with --partial" if len(machines) > 1 and not partial else ""
-                    raise _stop(f"{error.message}\n{advice}{more}.") from None
-                note(f"skipped: {error.message}")
+                    raise WheelsUnavailable(error.message, f"\n{advice}{more}.") from None
+                self._index.note(f"skipped: {error.message}")
                 continue
             for path in paths:
                 found.setdefault(path, []).append(machine.name)
@@ -116,30 +115,24 @@ class WheelCollector:
             try:
                 requirement = Requirement(source)
             except InvalidRequirement:
-                raise exits.Stop(
-                    strip_control_chars(
-                        f"{source!r} is not a valid source: use NAME, NAME==VERSION or a path"
-                    ),
-                    exits.USAGE,
+                raise SourceUnusable(
+                    f"{source!r} is not a valid source: use NAME, NAME==VERSION or a path"
                 ) from None
             if requirement.extras or requirement.marker or requirement.url:
-                raise exits.Stop(
-                    "extras, markers and URLs are not supported: use NAME or NAME==VERSION", exits.USAGE
-                )
+                raise SourceUnusable("extras, markers and URLs are not supported: use NAME or NAME==VERSION")
             return requirement
         if "://" in source:
-            raise exits.Stop(
-                "URLs are not supported: download the wheel and pass its path, or use NAME with --index-url",
-                exits.USAGE,
+            raise SourceUnusable(
+                "URLs are not supported: download the wheel and pass its path, or use NAME with --index-url"
             )
         if not path.exists():
-            raise exits.Stop(f"no such file or folder: {source}", exits.USAGE)
+            raise SourceUnusable(f"no such file or folder: {source}")
         if (path / "pyproject.toml").exists():
-            note(f"building {source}")
+            self._index.note(f"building {source}")
             path = self._index.build(path)
         paths = _wheels_in(path) if path.is_dir() else [path]
         if not paths:
-            raise exits.Stop(f"{source} contains no wheels and no pyproject.toml", exits.USAGE)
+            raise SourceUnusable(f"{source} contains no wheels and no pyproject.toml")
         self._folders += [path] if path.is_dir() else []
         own = find_package_wheel(self._add_local(paths), None)
         return Requirement(f"{own.name}=={own.version}")
@@ -172,7 +165,7 @@ class WheelCollector:
             own = [each for each in self._local if each.name == self.name]
             if own and not any(machine.supports(each.file) for each in own):
                 raise WheelResolutionError(error.message) from None
-        note(f"resolving {self._requested} for {machine.name}")
+        self._index.note(f"resolving {self._requested} for {machine.name}")
         locked = self._resolve(machine, [f"{each.name}=={each.version}" for each in self._locked])
         version = next(each.version for each in locked if each.name == self.name)
         self._pin_version(version)
@@ -201,7 +194,7 @@ class WheelCollector:
 
     def _check_origin(self, name: str) -> None:
         if name.startswith(_FIRST_PARTY_PREFIX) and not self._index.url:
-            raise _stop(
+            raise WheelsUnavailable(
                 f"{name} is never downloaded from a public index, where anyone could have published it. Give its "
                 "location with --find-links DIR or --index-url URL. A bundled integration can also be added by name"
             )
@@ -209,12 +202,12 @@ class WheelCollector:
     def _check_lock(self, path: Path) -> None:
         hashes = [each.sha256 for each in self._locked if each.file == path.name]
         if not hashes:
-            raise _stop(
+            raise WheelsUnavailable(
                 f"{path.name} is required, but {self._lock} does not list it: update the lock file, or omit --lock"
             )
         if (found := sha256_of(path)) not in hashes:
             text = f"{path.name} has the SHA-256 hash {found}, but {self._lock} lists {hashes[0]}"
-            raise _stop(f"{text}. Nothing was added. Use the wheel that the lock file lists")
+            raise WheelsUnavailable(f"{text}. Nothing was added. Use the wheel that the lock file lists")
 
 
 def _wheels_in(folder: Path) -> list[Path]:
@@ -228,12 +221,6 @@ def _is_path(source: str) -> bool:
 
 def _read_lock_file(lock: Path) -> list[LockedWheel]:
     try:
-        return read_lock(read_text(str(lock)), lock.parent)
-    except ValueError as error:
-        raise exits.Stop(
-            strip_control_chars(f"{lock} is not a valid pylock.toml: {error}"), exits.USAGE
-        ) from None
-
-
-def _stop(text: str) -> exits.Stop:
-    return exits.Stop(strip_control_chars(text), exits.NOT_OK)
+        return read_lock(decode_text(lock.read_bytes()), lock.parent)
+    except (ValueError, SourceInvalid) as error:
+        raise SourceUnusable(f"{lock} is not a valid pylock.toml: {error}") from None

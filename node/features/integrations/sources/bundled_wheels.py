@@ -12,11 +12,11 @@ import base64
 import hashlib
 import posixpath
 import zipfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from cli.integrations import bundled
+from node.features.integrations.sources import bundled
 
 _FIXED_TIMESTAMP: Final = (2020, 2, 2, 0, 0, 0)  # makes the build reproducible
 _WHEEL: Final = "Wheel-Version: 1.0\nGenerator: thaiyyal-node\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
@@ -34,10 +34,22 @@ def build_bundled_wheel(package: str, folder: Path) -> Path | None:
     project = settings["project"]
     stem = f"{found.package.replace('-', '_')}-{found.version}"
     members = dict(sorted(_sources(home, settings["tool"]["hatch"]["build"]["targets"]["wheel"])))
-    return write_wheel(folder, stem, members, _dist_info_files(project, home))
+    return _write_wheel(folder, stem, members, _dist_info_files(project, home))
 
 
-def write_wheel(folder: Path, stem: str, sources: dict[str, bytes], dist_info: dict[str, str]) -> Path:
+def write_steps_wheel(
+    folder: Path, name: str, version: str, *, summary: str, files: Mapping[str, bytes], modules: Sequence[str]
+) -> Path:
+    """Write a wheel without dependencies, whose `modules` define steps. The same arguments give the same bytes."""
+    metadata = {
+        "METADATA": f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\nSummary: {summary}\n",
+        "WHEEL": _WHEEL,
+        "entry_points.txt": "[thaiyyal.steps]\n" + "".join(f"{each} = {each}\n" for each in modules),
+    }
+    return _write_wheel(folder, f"{name.replace('-', '_')}-{version}", dict(sorted(files.items())), metadata)
+
+
+def _write_wheel(folder: Path, stem: str, sources: dict[str, bytes], dist_info: dict[str, str]) -> Path:
     """Write a reproducible pure-Python wheel, and return its path. `stem` is `NAME-VERSION`."""
     members = sources | {f"{stem}.dist-info/{each}": text.encode() for each, text in dist_info.items()}
     record = f"{stem}.dist-info/RECORD"

@@ -1,4 +1,4 @@
-"""Builds, resolves and downloads wheels with uv and a package index, for `integrations add`.
+"""Builds, resolves and downloads wheels with uv and a package index.
 
 The index URL and password stay on this machine, and never appear in uv's arguments or in messages.
 """
@@ -16,8 +16,8 @@ import subprocess
 import sys
 import tomllib
 import urllib.request
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
@@ -26,14 +26,12 @@ from urllib.parse import unquote, urlsplit
 
 from packaging.utils import parse_wheel_filename
 
-from cli.common import exits
-from cli.integrations.index_settings import read_pip_settings, uv_configured_indexes
-from cli.ui.output import strip_control_chars
-from cli.ui.wait_notices import waiting_for
 from node.disk import sha256_of
 from node.features.integrations.packages.machines import MachineKind
 from node.features.integrations.packages.state import wheel_bytes_max
 from node.features.integrations.packages.wheel_selection import PROVIDED_BY_HOST
+from node.features.integrations.sources.errors import SourceUnusable, WheelResolutionError, WheelsUnavailable
+from node.features.integrations.sources.index_settings import read_pip_settings, uv_configured_indexes
 
 _INDEX_VARIABLES: Final = ("UV_DEFAULT_INDEX", "UV_INDEX_URL", "PIP_INDEX_URL")
 _EXTRA_INDEX_VARIABLES: Final = ("UV_INDEX", "UV_EXTRA_INDEX_URL")
@@ -42,13 +40,6 @@ _ACCESS_HINT: Final = "put credentials in --index-url or ~/.netrc, and name a pr
 _GLIBCS: Final = (17, 28, *range(31, 41))  # The glibc minor versions that uv supports.
 _UV_TIMEOUT_S: Final = 900.0
 _READ_TIMEOUT_S: Final = 60.0
-
-
-class WheelResolutionError(exits.Stop):
-    """No compatible wheels exist for a platform."""
-
-    def __init__(self, message: str) -> None:
-        super().__init__(strip_control_chars(message), exits.NOT_OK)
 
 
 class LockedWheel(NamedTuple):
@@ -89,9 +80,13 @@ class PackageIndex:
     scratch: Path
     url: str | None = field(default=None, repr=False)
     is_off: bool = False
+    note: Callable[[str], object] = lambda text: None
+    """Receives progress messages."""
+    waiting_for: Callable[[str], AbstractContextManager[object]] = nullcontext
+    """Wraps each slow operation, and receives its description."""
 
     def build(self, project: Path) -> Path:
-        """Build a wheel from a folder with a pyproject.toml. Raises `Stop` on failure."""
+        """Build a wheel from a folder with a pyproject.toml. Raises `WheelsUnavailable` on failure."""
         built = self.scratch / "built"
         self._uv(
             f"cannot build {project}", "build", "--wheel", "--out-dir", str(built), str(project.resolve())
@@ -109,7 +104,7 @@ class PackageIndex:
     ) -> list[LockedWheel]:
         """Return the best wheel of each dependency for the machine, using the `preferred` pins where possible.
 
-        Raises `WheelResolutionError` or `Stop`.
+        Raises `WheelResolutionError`, or `WheelsUnavailable` if the index cannot be used.
         """
         inputs = {
             "wanted": [requirement],
@@ -135,7 +130,7 @@ class PackageIndex:
         return list(best.values())
 
     def fetch(self, wheel: LockedWheel) -> Path:
-        """Download a wheel and verify it against the index's hash. Raises `Stop` on failure."""
+        """Download a wheel and verify it against the index's hash. Raises `WheelsUnavailable` on failure."""
         address = urlsplit(wheel.url)
         path = Path(unquote(address.path)) if address.scheme == "file" else self.scratch / wheel.file
         if not path.exists():
@@ -143,13 +138,10 @@ class PackageIndex:
                 path.write_bytes(self._download(wheel))
             except (OSError, ValueError, http.client.HTTPException) as error:
                 text = f"cannot download {wheel.file} from {address.hostname}: {error}"
-                raise exits.Stop(strip_control_chars(f"{text}; {_ACCESS_HINT}"), exits.NOT_OK) from None
+                raise WheelsUnavailable(text, f"; {_ACCESS_HINT}") from None
         if wheel.sha256 and (found := sha256_of(path)) != wheel.sha256:
             text = f"{wheel.file} has the SHA-256 hash {found}, but the package index lists {wheel.sha256}"
-            raise exits.Stop(
-                strip_control_chars(f"{text}. Nothing was added. Contact the operator of the index"),
-                exits.NOT_OK,
-            )
+            raise WheelsUnavailable(f"{text}. Nothing was added. Contact the operator of the index")
         return path
 
     def _download(self, wheel: LockedWheel) -> bytes:
@@ -168,13 +160,13 @@ class PackageIndex:
         proxies = urllib.request.ProxyHandler(self._pip_proxies | urllib.request.getproxies())
         opener = urllib.request.build_opener(proxies, urllib.request.HTTPSHandler(context=context))
         with (
-            waiting_for("the package index to send the wheels"),
+            self.waiting_for("the package index to send the wheels"),
             opener.open(request, timeout=_READ_TIMEOUT_S) as response,
         ):
             content: bytes = response.read(wheel_bytes_max + 1)
         if len(content) > wheel_bytes_max:
-            raise exits.Stop(
-                f"{wheel.file} is larger than {wheel_bytes_max} bytes (limit: wheel_bytes_max)", exits.NOT_OK
+            raise WheelsUnavailable(
+                f"{wheel.file} is larger than {wheel_bytes_max} bytes (limit: wheel_bytes_max)"
             )
         return content
 
@@ -246,10 +238,9 @@ class PackageIndex:
 
     def _uv(self, failure: str, *arguments: str) -> None:
         if not all(map(_is_valid_index_url, self._all_urls())):  # uv's own error would reveal the password.
-            raise exits.Stop(
+            raise SourceUnusable(
                 "the URL of the package index is invalid: write https://USER:PASSWORD@HOST/simple, with %2F, %3F, "
-                "%23 and %20 for /, ?, # and a space in the password",
-                exits.USAGE,
+                "%23 and %20 for /, ?, # and a space in the password"
             )
         left_out = (*_INDEX_VARIABLES, *(_EXTRA_INDEX_VARIABLES if self.url else ()))
         environment = {name: value for name, value in os.environ.items() if name not in left_out}
@@ -272,7 +263,7 @@ class PackageIndex:
         is_off = self.is_off or self._pip.get("no-index", "").lower() in ("1", "true", "yes", "on")
         command += ["--no-index"] * is_off + ["--no-config"] * bool(self.url)
         try:
-            with waiting_for("uv to resolve or build the package"):
+            with self.waiting_for("uv to resolve or build the package"):
                 done = subprocess.run(  # noqa: S603
                     command,
                     cwd=self.scratch,
@@ -283,17 +274,13 @@ class PackageIndex:
                     timeout=_UV_TIMEOUT_S,
                 )
         except subprocess.TimeoutExpired:
-            raise exits.Stop(
-                f"{failure}: uv did not finish within {_UV_TIMEOUT_S:g} s", exits.NOT_OK
-            ) from None
+            raise WheelsUnavailable(f"{failure}: uv did not finish within {_UV_TIMEOUT_S:g} s") from None
         if done.returncode:
             stderr = "\n".join(line for line in done.stderr.splitlines() if not line.startswith("warning:"))
             stderr = re.sub(r"(?<=://)\S*@", "", stderr)[-3000:]
             if "Failed to fetch" in stderr:  # A network error must not cause a platform to be skipped.
-                text = (
-                    f"cannot reach the package index. uv reports:\n{stderr}\nCheck its URL; {_ACCESS_HINT}."
-                )
-                raise exits.Stop(strip_control_chars(text), exits.NOT_OK)
+                text = f"cannot reach the package index. uv reports:\n{stderr}"
+                raise WheelsUnavailable(text, f"\nCheck its URL; {_ACCESS_HINT}.")
             raise WheelResolutionError(f"{failure}. uv reports:\n{stderr}")
 
 
@@ -344,8 +331,7 @@ def _find_uv() -> str:
         return find_uv_bin()
     if found := shutil.which("uv"):
         return found
-    raise exits.Stop(
+    raise SourceUnusable(
         "uv is missing, although it is a dependency of this program. Reinstall the program with its dependencies, or "
-        "name a folder that contains all the wheels",
-        exits.USAGE,
+        "name a folder that contains all the wheels"
     )

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 if TYPE_CHECKING:
     from node.language.packages.descriptions import PackageDescription
 
-ROOT: Final = Path(__file__).parents[2]
+ROOT: Final = Path(__file__).parents[4]
 # The sources are below cli/ in a wheel (see pyproject.toml), and at the top level in a checkout.
 _SOURCE_FOLDERS: Final = (ROOT / "cli" / "templates" / "own_packages", ROOT / "packages")
 
