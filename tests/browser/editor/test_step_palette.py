@@ -48,7 +48,7 @@ def test_steps_are_found_by_purpose_and_describe_what_they_do(editor: Page) -> N
         finder(editor).fill(wanted)
         expect(offered.first).to_have_accessible_name(name)
     finder(editor).fill("cron")
-    expect(editor.get_by_role("link", name="New schedule")).to_be_visible()
+    expect(editor.get_by_role("link", name="Create a trigger")).to_be_visible()
 
     finder(editor).fill("loop")
     expect(offered.first).to_contain_text("once for each element")
@@ -105,7 +105,7 @@ def test_the_args_of_a_task_follow_its_function_and_flag_invalid_values(editor: 
     expect(args).to_contain_text("This is no number")
     me.pick("step *", "send_mail")
     expect(args).to_contain_text("needs template")
-    expect(editor.get_by_text("The function does not take these.")).to_be_visible()
+    expect(editor.get_by_text("This step does not accept these fields.")).to_be_visible()
     me.press("Remove row 1")
     me.write("template *", "{{ 6 * 7 }} off")
     expect(args).to_contain_text("42 off")
@@ -143,7 +143,7 @@ def test_a_node_without_options_begins_with_examples_that_run_by_one_click(
         expect(page.get_by_role("region", name="Last run")).to_contain_text("112.5")
         for place, example, result in (
             ("workflows", "Report from a CSV", "Chennai,165"),
-            ("editor?draft=new", "Ask a person", "ask"),
+            ("editor?draft=new", "Approve a refund", "ask"),
         ):
             page.goto(f"{address}/#/{place}")
             examples.filter(has_text=example).click()

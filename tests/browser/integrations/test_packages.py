@@ -112,7 +112,7 @@ def check_page(page):
 
 
 def outcome(within):
-    return within.get_by_role("status", name="Result of the test")
+    return within.get_by_role("status", name="Test result")
 
 
 def fact(page, name):
@@ -120,14 +120,14 @@ def fact(page, name):
 
 
 def add_package(page, wheels):
-    page.get_by_role("link", name="Packages").click()
-    press(page, "Add…")
+    page.get_by_role("link", name="Integrations").click()
+    press(page, "Upload package")
     page.get_by_label("Wheels").set_input_files(list(wheels.glob("thaiyyal_*")))
-    press(page, "Add it")
+    press(page, "Upload")
     expect(page.get_by_role("alert")).to_contain_text("psycopg")
     page.get_by_label("Wheels").set_input_files(list(wheels.glob("*.whl")))
-    press(page, "Add it")
-    expect(page.get_by_role("region", name="Nodes")).to_contain_text("ready")
+    press(page, "Upload")
+    expect(page.get_by_role("region", name="Nodes")).to_contain_text("Ready")
     query = page.get_by_role("article", name="postgres.query")
     query.get_by_text("Fields").click()
     expect(query.get_by_role("row", name="sql")).to_contain_text("code, required")
@@ -136,19 +136,19 @@ def add_package(page, wheels):
 
 def connect(page, port):
     hand, dialog = Mouse(page), page.get_by_role("dialog")
-    press(page, "New connection…")
-    typed = {"Name": "shop", "host *": "127.0.0.1", "port": f"{port}", "password": "not-the-one"}
-    for label, text in (typed | {"database *": Postgres.database, "user *": Postgres.user}).items():
+    press(page, "Create connection")
+    typed = {"Name": "shop", "Host *": "127.0.0.1", "Port": f"{port}", "Password": "not-the-one"}
+    for label, text in (typed | {"Database *": Postgres.database, "User *": Postgres.user}).items():
         hand.field(label).fill(text)
-    hand.pick("tls", "off")
-    hand.press("Test")
-    expect(outcome(dialog)).to_contain_text("Fails")
-    hand.press(f"Save it, and allow 127.0.0.1:{port}")
-    expect(hand.field("password")).to_have_attribute("aria-invalid", "true")
-    expect(hand.field("password")).to_be_focused()
-    hand.field("password").fill(Postgres.password)
-    hand.press("Test")
-    expect(outcome(dialog)).to_contain_text(re.compile("Works from .* PostgreSQL"))
+    hand.pick("TLS", "off")
+    hand.press("Test connection")
+    expect(outcome(dialog)).to_contain_text("Failed")
+    hand.press(f"Save and allow 127.0.0.1:{port}")
+    expect(hand.field("Password")).to_have_attribute("aria-invalid", "true")
+    expect(hand.field("Password")).to_be_focused()
+    hand.field("Password").fill(Postgres.password)
+    hand.press("Test connection")
+    expect(outcome(dialog)).to_contain_text(re.compile("Connected from .* PostgreSQL"))
     check_page(page)
     hand.press("Save")
     expect(page.get_by_role("region", name="Allowed")).to_contain_text(f"127.0.0.1:{port}")
@@ -162,7 +162,7 @@ def build_workflow(page):
     page.keyboard.press("Enter")
     hand.pick("connection *", "shop")
     hand.press("Test")
-    expect(outcome(page)).to_contain_text("Works")
+    expect(outcome(page)).to_contain_text("Connected")
     hand.field("sql *").fill("select {{ inputs.amount }}")
     expect(hand.field("sql *")).to_have_attribute("aria-invalid", "true")
     hand.field("sql *").fill("select %(amount)s * 2 as twice")
@@ -184,14 +184,14 @@ def build_workflow(page):
 
 def create_trigger(page):
     hand = Mouse(page)
-    page.goto("/#/packages/thaiyyal-postgres")
-    page.get_by_role("link", name="New schedule").click()
+    page.goto("/#/integrations/thaiyyal-postgres")
+    page.get_by_role("link", name="Create trigger").click()
     hand.field("Name").fill("orders")
     hand.pick("Workflow", "order")
-    hand.pick("connection *", "shop")
-    hand.field("table *").fill("orders")
+    hand.pick("Connection *", "shop")
+    hand.field("Table *").fill("orders")
     hand.field("Begin at").fill("earliest")
-    hand.press("Edit the connection shop")
+    hand.press("Edit connection shop")
     hand.press("Save")  # submits the connection's form, not the schedule's
     expect(page.get_by_role("dialog")).to_have_count(0)
     hand.press("Dry run")
@@ -215,7 +215,7 @@ def test_from_a_package_to_the_execution_of_a_message(page, database, tmp_path):
     log.get_by_role("listitem").filter(has_text="completed").get_by_role("link").click()
     step_on(page, "twice").click()
     expect(page.locator(".panel .number").first).to_have_text("42")
-    page.goto("/#/schedules")
+    page.goto("/#/triggers")
     expect(page.get_by_role("row", name="orders")).to_contain_text("1 refused")
     hand.press("orders", "link")
     page.get_by_role("region", name="Refused messages").get_by_role("link").click()
@@ -225,9 +225,9 @@ def test_from_a_package_to_the_execution_of_a_message(page, database, tmp_path):
     hand.press("Fork")
     expect(page.locator(".top .status")).to_have_text("completed")
 
-    page.goto("/#/schedules/orders?edit=1")
+    page.goto("/#/triggers/orders?edit=1")
     page.get_by_label("amount").fill("{{ schedule.event.id }}")
-    hand.field("table *").fill("public.orders")
+    hand.field("Table *").fill("public.orders")
     hand.press("Save")
     page.get_by_label("Its positions").select_option("keep")
     hand.press("Save")
@@ -242,14 +242,14 @@ def test_from_a_package_to_the_execution_of_a_message(page, database, tmp_path):
 
     hand.press("shop", "link")
     expect(page.get_by_role("region", name="Used by").get_by_role("link")).to_have_text(["order", "orders"])
-    page.get_by_role("button", name="Do not allow").click()
+    page.get_by_role("button", name="Remove 127.0.0.1").click()
     expect(page.get_by_text("Last error")).to_be_visible()
     check_page(page)
-    hand.press("Remove this connection")
-    page.get_by_label("Do it all the same").check()
-    hand.press("Remove it")
+    hand.press("Delete connection")
+    page.get_by_label("Delete even though it is in use").check()
+    hand.press("Delete")
     expect(page.get_by_role("heading", name="Connections")).to_be_visible()
-    page.goto("/#/schedules/orders")
+    page.goto("/#/triggers/orders")
     expect(fact(page, "State")).to_have_text("failing")
 
 
@@ -258,7 +258,7 @@ def test_a_trigger_without_positions_has_a_setting_for_identical_messages(page, 
     client.register_workflow({"language": 2, "nodes": nodes, "edges": []}, workflow_id="door")
     client.schedules.put("knocks", {"workflow": "door", "when": {"acme.knocks": {}, "prefetch": 1}})
     for shown, chosen, saved in (("", "true", True), ("true", "false", False), ("false", "", None)):
-        page.goto("/#/schedules/knocks?edit=1")
+        page.goto("/#/triggers/knocks?edit=1")
         field = page.get_by_label("Messages without ids can be equal")
         expect(field).to_have_value(shown)
         field.select_option(chosen)
@@ -280,7 +280,7 @@ def test_a_workflow_keeps_its_package_version_until_it_is_upgraded(page, client,
         return client.get_workflow("greeting").payload["packages"]
 
     page.goto("/#/editor/greeting")
-    expect(panel(page)).to_contain_text("2.0 is newer")
+    expect(panel(page)).to_contain_text("Version 2.0 is available")
     types = page.get_by_role("group", name="Types")
     press(types, "acme")
     expect(types.get_by_role("button", name="acme.greet")).to_contain_text(MARKUP)
@@ -291,19 +291,19 @@ def test_a_workflow_keeps_its_package_version_until_it_is_upgraded(page, client,
 
     page.goto("/#/editor/greeting")
     choose(page, "greet")
-    hand.press("Use 2.0")
+    hand.press("Upgrade to 2.0")
     hand.pick("loudly", "true")
     assert saved() == {"acme": "2.0"}
 
-    page.goto("/#/packages/acme")
+    page.goto("/#/integrations/acme")
     expect(page.get_by_role("article", name="acme.greet")).to_contain_text(MARKUP)
     hand.press("1.0", "link")
     expect(page.get_by_role("link", name="greeting@1")).to_be_visible()
-    hand.press("Remove this version")
-    expect(page.get_by_role("button", name="Remove it")).to_be_disabled()
-    page.get_by_label("Delete old versions of workflows").check()
-    hand.press("Remove it")
-    expect(page.get_by_role("row", name="acme")).to_have_text([re.compile(r"2\.0")])
+    hand.press("Uninstall this version")
+    expect(page.get_by_role("button", name="Uninstall", exact=True)).to_be_disabled()
+    page.get_by_label("Permanently delete the old workflow versions").check()
+    hand.press("Uninstall")
+    expect(page.get_by_role("listitem", name="acme")).to_contain_text("2.0")
     assert client.get_workflow("greeting").payload["packages"] == {"acme": "2.0"}
 
 
@@ -312,31 +312,32 @@ def test_a_key_stays_intact_and_hidden_and_a_viewer_has_read_only_access(page, c
     page.emulate_media(color_scheme="dark")
     hand = Keys(page)
     page.keyboard.type("go")
-    hand.press("New")
+    hand.press("Create connection")
     hand.write("Name", "keyed")
     hand.field("Type").select_option("acme")
     file = {"name": "id_acme", "mimeType": "text/plain", "buffer": KEY.encode()}
     page.locator(".secret [type=file]").set_input_files(file)
     expect(page.get_by_text("id_acme")).to_be_visible()
-    hand.write("tries max", "1.5\n")
-    expect(hand.field("tries max")).to_have_accessible_description(re.compile("whole number"))
+    hand.write("Tries max", "1.5\n")
+    expect(hand.field("Tries max")).to_have_accessible_description(re.compile("whole number"))
     check_page(page)
-    hand.write("tries max", "2\n")
+    hand.write("Tries max", "2\n")
     expect(page.get_by_role("heading", name="keyed", exact=True)).to_be_visible()
-    hand.press("Edit…")
-    expect(hand.field("key *")).to_have_value("")
-    hand.write("tries max", "3\n")
+    hand.press("Edit")
+    expect(hand.field("Key *")).to_have_value("")
+    hand.write("Tries max", "3\n")
     expect(page.get_by_role("dialog")).to_have_count(0)
-    hand.press("Test")
+    hand.press("Test connection")
     expect(outcome(page)).to_contain_text(f"3 lines, 3 tries {MARKUP}")
 
     log_in(page, f"/#/login?token={client.access.create_token('fay', role='viewer').text}")
     expect(page.locator(".who")).to_contain_text("fay")
-    for place in ("connections", "connections/keyed", "packages", "packages/acme"):
+    for place in ("connections", "connections/keyed", "integrations", "integrations/acme"):
         page.goto(f"/#/{place}")
         expect(page.locator("main h1")).to_have_text(place.split("/")[-1], ignore_case=True)
         expect(page.get_by_role("main")).to_contain_text("acme")
-        expect(page.get_by_role("main").get_by_role("button")).to_have_count(0)
+        buttons = page.get_by_role("main").get_by_role("button")
+        expect(buttons).to_have_text(["Installed only"] if place == "integrations" else [])
         assert page.get_by_role("main").evaluate("(main) => main.scrollWidth <= main.clientWidth")
 
 
@@ -350,13 +351,13 @@ def test_an_http_step_gets_the_connection_that_it_names(page):
     with ledger() as service:
         hand.press("New connection")
         expect(hand.field("Name")).to_have_value("billing")
-        hand.field("base url *").fill(service.url("v1"))
-        hand.field("token").fill("xyzzy-token")
+        hand.field("Base URL *").fill(service.url("v1"))
+        hand.field("Token").fill("xyzzy-token")
         hand.press("Save")
         expect(page.get_by_role("dialog")).to_have_count(0)
         hand.press("Test")
         outcome(page).get_by_role("button", name="Allow 127.0.0.1").click()
-        expect(outcome(page)).to_contain_text("Works")
+        expect(outcome(page)).to_contain_text("Connected")
         expect(hand.field("client")).to_have_attribute("aria-invalid", "false")
         page.keyboard.press("Control+Enter")
         expect(last_run(page)).to_have_text("completed")

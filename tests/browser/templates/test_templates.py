@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hmac
 import json
 import os
 import re
@@ -93,16 +94,16 @@ def test_a_template_is_found_tested_used_and_run_by_keyboard(page, client):
     expect(cards.filter(has_text="rows as a spreadsheet")).to_have_count(1)
     check_page(page)
     keys.press("Ready to run")
-    keys.press("See all", "link")
+    keys.press("Show all templates", "link")
     page.keyboard.type("/basket discount")
     expect(page).to_have_url(re.compile(r"q=basket\+discount"))
     page.reload()
     expect(cards).to_have_text(["Price a shopping basket and apply a discount"])
     keys.use(cards.get_by_role("link"))
 
-    keys.press("Try it")
+    keys.press("Run test")
     values = page.get_by_role("region", name="Values")
-    expect(page.get_by_text("As the sample expects")).to_be_visible()
+    expect(page.get_by_text("Test passed")).to_be_visible()
     keys.enter(page.get_by_label("State after step"))
     page.keyboard.press("Home")
     expect(page.locator(".step.is-completed")).to_have_count(0)
@@ -110,18 +111,18 @@ def test_a_template_is_found_tested_used_and_run_by_keyboard(page, client):
     expect(page.locator(".step.is-completed")).to_have_count(1)
     keys.use(step_on(page, "basket"))
     expect(values.get_by_role("heading", level=2)).to_contain_text("basket")
-    expect(values.get_by_role("region", name="It gives")).to_be_visible()
+    expect(values.get_by_role("region", name="Output")).to_be_visible()
     check_page(page)
 
-    keys.press("Use…")
-    keys.write("Id of the workflow", "first")
+    keys.press("Use template")
+    keys.write("Workflow ID", "first")
     keys.write("Discount", "7")
     expect(keys.field("Discount")).to_have_attribute("aria-invalid", "true")
     keys.write("Discount", "0.25")
-    keys.press("Try")
-    expect(page.get_by_role("list", name="Samples")).to_contain_text("Sample big passes")
-    keys.press("Register")
-    keys.press("Open the workflow", "link")
+    keys.press("Test with sample data")
+    expect(page.get_by_role("list", name="Samples")).to_contain_text("Sample big passed")
+    keys.press("Create workflow")
+    keys.press("Open workflow", "link")
     expect(page.get_by_role("group", name="Its template")).to_contain_text("built-in/order")
     keys.press("Start…")
     keys.press("Start")
@@ -129,20 +130,19 @@ def test_a_template_is_found_tested_used_and_run_by_keyboard(page, client):
     assert client.get_workflow("first").payload["_template"]["answers"] == {"discount": 0.25}
 
 
-def test_a_template_is_tested_without_its_packages_and_the_wizard_shows_how_to_add_them(page):
+def test_a_template_is_tested_without_its_packages_and_the_wizard_offers_to_install_them(page):
     page.goto("/#/templates/orders-to-sheet")
     expect(page.locator(".readme pre")).to_contain_text("create table orders")
-    press(page, "Try it")
-    expect(page.get_by_text("As the sample expects")).to_be_visible()
+    press(page, "Run test")
+    expect(page.get_by_text("Test passed")).to_be_visible()
     step_on(page, "read").click()
-    expect(page.get_by_role("region", name="It gives, by the sample")).to_be_visible()
+    expect(page.get_by_role("region", name="Output (sample data)")).to_be_visible()
     page.set_viewport_size(PHONE)
     page.emulate_media(color_scheme="dark")
-    press(page, "Use…")
-    line = "thaiyyal-node templates add-integrations built-in/orders-to-sheet"
-    expect(page.get_by_role("list", name="What lacks")).to_contain_text(line)
+    press(page, "Use template")
+    expect(page.get_by_role("button", name="Install PostgreSQL")).to_be_visible()
     check_page(page)
-    press(page, "Register")
+    press(page, "Create workflow")
     expect(page.get_by_role("alert")).to_contain_text("the cluster has no package thaiyyal-postgres")
 
 
@@ -165,33 +165,52 @@ def test_the_wizard_makes_the_connection_the_secret_the_called_workflow_and_the_
     page.goto("/#/templates?catalogue=shop")
     expect(page.get_by_text("shop, not signed")).to_have_count(2)
     page.get_by_role("link", name=about["title"]).click()
-    press(page, "Use…")
+    press(page, "Use template")
     top = page.get_by_role("dialog").last
     with ledger() as sink:
         press(page, "New connection")
-        top.get_by_label("base url").fill(sink.url("").rstrip("/"))
-        press(top, "Test")
-        expect(top.get_by_label("Result of the test")).to_contain_text(re.compile("Works|Fails"))
+        top.get_by_label("Base URL").fill(sink.url("").rstrip("/"))
+        press(top, "Test connection")
+        expect(top.get_by_label("Test result")).to_contain_text(re.compile("Connected|Failed"))
         press(top, "Save")
         expect(page.get_by_role("dialog")).to_have_count(1)
-        press(page, "Set SHOP_KEY…")
+        press(page, "Create secret SHOP_KEY")
         press(top, "Close")  # closes only the top dialog
-        press(page, "Set SHOP_KEY…")
+        press(page, "Create secret SHOP_KEY")
         top.get_by_label("Value", exact=True).fill("xyzzy-xyzzy")
         press(top, "Save")
         expect(page.get_by_role("dialog")).to_have_count(1)
-        press(page, "Use the template hello…")
+        press(page, "Create workflow hello")
         top.get_by_label("Word").fill("Ahoy")
-        press(top, "Try")
-        expect(top.get_by_role("list", name="Samples")).to_contain_text("differs with your answers")
-        press(top, "Register")
+        press(top, "Test with sample data")
+        expect(top.get_by_role("list", name="Samples")).to_contain_text("different result with your values")
+        press(top, "Create workflow")
         expect(page.get_by_role("dialog")).to_have_count(1)
-        expect(page.get_by_role("list", name="What lacks")).to_have_count(0)
-        top.get_by_label("Set up its schedule").check()
-        press(top, "Register")
-        page.get_by_role("link", name="Its schedule").click()
+        expect(page.get_by_role("list", name="Missing requirements")).to_have_count(0)
+        top.get_by_label("Create the schedule").check()
+        press(top, "Create workflow")
+        page.get_by_role("link", name="Open schedule").click()
         expect(page.get_by_role("heading", name="stock", exact=True)).to_be_visible()
         assert client.run(workflow_id="stock").final_output["value"]["text"] == "Ahoy world!"
+
+
+def test_a_template_with_a_signed_webhook_gets_its_secret_and_ends_with_a_working_url(page, client, tmp_path):
+    template = greeting()
+    template["template.json"]["schedule"] = {"when": {"hook": True, "signed": "github"}}
+    client.catalogues.add("hooks", "hooks", files=catalogue_files(tmp_path, **{"on-push": template}))
+    page.goto("/#/templates/hooks/on-push")
+    press(page, "Use template")
+    create_secret = page.get_by_role("button", name="Create secret hook_on_push")
+    create_secret.click()
+    page.get_by_label("Value", exact=True).fill("xyzzy-xyzzy")
+    press(page, "Save")
+    expect(create_secret).to_have_count(0)
+    press(page, "Create workflow")
+    url = page.get_by_role("group", name="Webhook URL").get_by_text("/v1/hooks/").inner_text()
+    check_page(page)
+    signature = hmac.new(b"xyzzy-xyzzy", b"{}", "sha256").hexdigest()
+    headers = {"X-Hub-Signature-256": f"sha256={signature}", "Content-Type": "application/json"}
+    assert page.request.post(url, data=b"{}", headers=headers).status == 202
 
 
 def test_an_update_prompts_on_conflict_keeps_local_changes_and_can_be_undone(page, client, tmp_path):
@@ -257,10 +276,10 @@ def test_a_withdrawal_and_a_rejected_refresh_are_reported_and_the_editor_keeps_t
     with pytest.raises(ApiError):
         client.catalogues.refresh("old", files=files | {"greeting/workflow.json": b"{}"})
     page.goto("/#/templates?catalogue=old")
-    expect(page.get_by_text("The last refresh of the catalogue old was refused")).to_be_visible()
+    expect(page.get_by_text("The last refresh of the catalogue old failed")).to_be_visible()
     check_page(page)
     page.get_by_role("link", name="Greet somebody").click()
-    expect(page.get_by_role("button", name="Use…")).to_be_disabled()
+    expect(page.get_by_role("button", name="Use template")).to_be_disabled()
 
 
 def test_a_signed_catalogue_comes_page_by_page_and_the_wizard_notices_an_added_package(
@@ -278,9 +297,9 @@ def test_a_signed_catalogue_comes_page_by_page_and_the_wizard_notices_an_added_p
     expect(page.get_by_title(key.fingerprint)).to_have_count(40)
     page.get_by_role("link", name="Hello").last.click()
     expect(step_on(page, "hello")).to_be_in_viewport(ratio=1)
-    press(page, "Use…")
-    lacks = page.get_by_role("list", name="What lacks")
-    expect(lacks).to_contain_text("The cluster lacks acme")
+    press(page, "Use template")
+    lacks = page.get_by_role("list", name="Missing requirements")
+    expect(lacks).to_contain_text("The acme integration is not installed")
     source = "from thaiyyal import step_type\nstep_type('acme.hello', effect='pure')(lambda: 1)\n"
     client.packages.add([make_wheel(tmp_path, "acme", source, version="1.0")])
     expect(lacks).to_have_count(0)

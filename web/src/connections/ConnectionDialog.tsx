@@ -4,6 +4,8 @@ import { useEffect, useRef, useState } from "react"
 import { apiPath, type Json, type Problem, send } from "../api"
 import { refetchAll, useQuery } from "../live"
 import { withField } from "../packages/api"
+import { InstallIntegrationButton } from "../packages/InstallButton"
+import { useIntegrations } from "../packages/integrations"
 import { Settings } from "../packages/Settings"
 import { renderInlineCode, Dialog, ProblemNote } from "../components/basics"
 import { Form } from "../components/Form"
@@ -29,6 +31,8 @@ interface ConnectionDialogProps {
   testResults?: ConnectionTestResult[]
   /** The type of a new connection. If omitted, the user selects it in the dialog. */
   type?: string
+  /** The types to select from. The default is all installed types. */
+  types?: string[]
   name?: string
   /** Called after each save. The dialog may stay open. */
   onSaved?: (connection: Connection) => void
@@ -36,7 +40,9 @@ interface ConnectionDialogProps {
 }
 
 export function ConnectionDialog(props: ConnectionDialogProps) {
-  const { data, error } = useQuery<{ items: ConnectionType[] }>("/v1/connection-types", { live: false })
+  const { data, error, reload } = useQuery<{ items: ConnectionType[] }>("/v1/connection-types", {
+    live: false,
+  })
   const [base, setBase] = useState(props.connection)
   const saved = useRef<Connection>(undefined)
   const [name, setName] = useState(base?.name ?? props.name ?? "")
@@ -82,7 +88,7 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
         setBase(saved.current)
         props.onSaved?.(saved.current)
         refetchAll()
-        if (!button) return "Saved"
+        if (!button) return "Connection saved"
         await updateAllowlist(name, { add: [button.slice(ALLOW.length)] })
       }
       const nodes = await testConnection(name, button === "test" ? body : undefined)
@@ -98,7 +104,7 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
     return ""
   }
   const close = () => props.onClose(saved.current)
-  const title = base ? `Connection ${name}` : `New connection${props.type ? ` to ${type}` : ""}`
+  const title = base ? `Edit connection ${name}` : `Create ${props.type ? `${type} ` : ""}connection`
   return (
     <Dialog title={title} onClose={close} wide>
       <Form work={work} onDone={close}>
@@ -113,7 +119,7 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
                 touch("name")
               }}
               problem={fieldErrors.get("name")}
-              hint="Steps name it so. Letters, digits and . _ -"
+              hint="Steps refer to the connection by this name. Use letters, digits and . _ -"
               required
               pattern="[A-Za-z0-9][A-Za-z0-9._\-]{0,99}"
             />
@@ -127,11 +133,15 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
                   touch("type")
                 }}
                 options={[
-                  ["", "choose…"],
-                  ...(data?.items ?? []).map((one): [string, string] => [one.name, one.name]),
+                  ["", "Select…"],
+                  ...(props.types ?? data?.items.map(({ name }) => name) ?? []).map(
+                    (one): [string, string] => [one, one],
+                  ),
                 ]}
                 hint={
-                  connectionType ? renderInlineCode(connectionType.does) : "More types come with packages."
+                  connectionType
+                    ? renderInlineCode(connectionType.does)
+                    : "Install integrations to get more types."
                 }
                 required
               />
@@ -139,9 +149,7 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
           </div>
         )}
         <ProblemNote problem={error} />
-        {data && type && !connectionType && (
-          <p className="note wait">No package of the cluster has the type {type}.</p>
-        )}
+        {data && type && !connectionType && <MissingType type={type} onInstalled={reload} />}
         {connectionType && (
           <Settings
             key={type}
@@ -157,14 +165,14 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
           remedy={({ allow }) =>
             allow && (
               <IfPermitted may="cluster:admin">
-                <button value={ALLOW + allow}>Save it, and allow {allow}</button>
+                <button value={ALLOW + allow}>Save and allow {allow}</button>
               </IfPermitted>
             )
           }
         />
         <footer ref={footer}>
           <button value="test" disabled={!connectionType}>
-            Test
+            Test connection
           </button>
           <button className="primary" disabled={!connectionType}>
             Save
@@ -172,5 +180,19 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
         </footer>
       </Form>
     </Dialog>
+  )
+}
+
+/** Offers to install the bundled integration that provides a connection type. */
+function MissingType({ type, onInstalled }: { type: string; onInstalled: () => void }) {
+  const { integrations, error } = useIntegrations()
+  const integration = integrations?.find(({ connections }) => connections.includes(type))
+  if (!integrations && !error) return null
+  if (!integration) return <p className="note wait">No installed integration provides the type {type}.</p>
+  return (
+    <div className="note wait with-action">
+      <span>This connection needs the {integration.title} integration, which is not installed.</span>
+      <InstallIntegrationButton integration={integration} onInstalled={onInstalled} />
+    </div>
   )
 }

@@ -51,8 +51,8 @@ export function ConnectionField({
         <label htmlFor={id}>{label}</label>
         {tools}
         {edit && (
-          <button type="button" className="link" aria-label={`Edit the connection ${value}`} onClick={edit}>
-            Edit…
+          <button type="button" className="link" aria-label={`Edit connection ${value}`} onClick={edit}>
+            Edit
           </button>
         )}
       </div>
@@ -65,9 +65,9 @@ export function ConnectionField({
           aria-describedby={`${id}-hint`}
           onChange={({ target }) => onChange(target.value || undefined)}
         >
-          <option value="">{!required ? "none" : isEmpty ? `none to ${type} yet` : "choose…"}</option>
+          <option value="">{!required ? "None" : isEmpty ? `No ${type} connections yet` : "Select…"}</option>
           {value && !rows.some(({ name }) => name === value) && (
-            <option value={value}>{isFullyLoaded && !chosen ? `${value} (not there)` : value}</option>
+            <option value={value}>{isFullyLoaded && !chosen ? `${value} (does not exist)` : value}</option>
           )}
           {rows.map(({ name }) => (
             <option key={name}>{name}</option>

@@ -44,16 +44,16 @@ interface ConnectionTestResultsProps extends ConnectionTestState {
 
 export function ConnectionTestResults({ isBusy, nodes, problem, remedy }: ConnectionTestResultsProps) {
   return (
-    <div className="tested" role="status" aria-label="Result of the test">
-      {isBusy && <em>Each node tries it…</em>}
-      {nodes?.length === 0 && <span className="wait">No node that runs steps is up.</span>}
+    <div className="tested" role="status" aria-label="Test result">
+      {isBusy && <em>Testing from each node…</em>}
+      {nodes?.length === 0 && <span className="wait">No node is available to run the test.</span>}
       <ProblemNote problem={problem} />
       <ul>
         {groupTestResults(nodes ?? []).map((one) => (
           <li key={one.node}>
             <span className={`status is-${one.ok ? "completed" : "failed"}`}>
               <i aria-hidden="true" />
-              {one.ok ? "Works" : "Fails"} from {one.nodes.join(", ")}
+              {one.ok ? "Connected" : "Failed"} from {one.nodes.join(", ")}
             </span>{" "}
             {renderInlineCode(one.text)} {one.ok ? <small>{duration(one.ms)}</small> : remedy(one)}
           </li>
@@ -82,7 +82,7 @@ export function SavedConnectionTestResults({
       field &&
       onCorrect && (
         <button type="button" onClick={onCorrect}>
-          Correct it…
+          Edit connection
         </button>
       )
     )

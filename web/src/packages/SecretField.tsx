@@ -33,9 +33,9 @@ export function SecretField({ label, onChange, isSet, required, hint, problem }:
     latest.current(value)
   }
   const readFile = async (file: File) => {
-    if (file.size > BYTES_MAX) return setRefusal(`${file.name} has more than ${bytes(BYTES_MAX)}.`)
+    if (file.size > BYTES_MAX) return setRefusal(`${file.name} is larger than ${bytes(BYTES_MAX)}.`)
     const text = await file.text().catch(() => "")
-    if (!text) return setRefusal(`${file.name} is empty, or cannot be read.`)
+    if (!text) return setRefusal(`${file.name} is empty or cannot be read.`)
     setSecret(file.name, text.replace(/^(.*)\r?\n$/, "$1"))
   }
   const errorMessage = refusal || problem
@@ -47,12 +47,12 @@ export function SecretField({ label, onChange, isSet, required, hint, problem }:
           {label}
         </label>
         {isSet && !required && (
-          <button {...tool} onClick={() => setSecret("none, once it is saved", null)}>
+          <button {...tool} onClick={() => setSecret("Will be cleared when you save", null)}>
             Clear
           </button>
         )}
         <button {...tool} onClick={() => chooser.current?.click()}>
-          <FileUp size={12} aria-hidden="true" /> From a file
+          <FileUp size={12} aria-hidden="true" /> Load from file
         </button>
       </div>
       <input
@@ -70,7 +70,7 @@ export function SecretField({ label, onChange, isSet, required, hint, problem }:
           <button
             type="button"
             className="icon quiet"
-            aria-label="Take it back"
+            aria-label="Discard this value"
             autoFocus
             onClick={() => setSecret("", undefined)}
           >
@@ -84,7 +84,7 @@ export function SecretField({ label, onChange, isSet, required, hint, problem }:
           autoComplete="new-password" // Stops browsers from autofilling the console's login.
           autoFocus={title === ""}
           required={required && !isSet}
-          placeholder={isSet && !errorMessage ? "stays as it is" : ""}
+          placeholder={isSet && !errorMessage ? "Leave empty to keep the current value" : ""}
           aria-invalid={!!errorMessage}
           aria-describedby={`${id}-hint`}
           onChange={({ target }) => {
@@ -96,7 +96,7 @@ export function SecretField({ label, onChange, isSet, required, hint, problem }:
             const lines = text.trim().split("\n").length
             if (lines === 1) return
             event.preventDefault()
-            setSecret(`${pluralize(lines, "line")}, pasted`, text)
+            setSecret(`Pasted ${pluralize(lines, "line")}`, text)
           }}
         />
       )}

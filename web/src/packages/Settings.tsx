@@ -62,7 +62,7 @@ export function Settings({ schema, values, onChange, problemAt, secrets }: Setti
       {schema.additionalProperties === false &&
         others.map((name) => (
           <p key={name} className="note wait">
-            This version of its package has no field <code>{name}</code>.{" "}
+            The installed version of the integration has no field <code>{name}</code>.{" "}
             <button
               type="button"
               className="link"
@@ -76,7 +76,7 @@ export function Settings({ schema, values, onChange, problemAt, secrets }: Setti
         <CollapsibleFields
           title={
             <>
-              More <small className="folded">{folded.map(labelOf).join(", ")}</small>
+              More options <small className="folded">{folded.map(labelOf).join(", ")}</small>
             </>
           }
           isWrong={folded.some(problemAt)}
@@ -88,7 +88,13 @@ export function Settings({ schema, values, onChange, problemAt, secrets }: Setti
   )
 }
 
-export const labelOf = (name: string) => words(name.replace(/_s$/, " in seconds"))
+const ACRONYMS = /\b(api|ca|http|id|imap|json|sasl|smtp|sql|ssl|tls|ttl|url)(s?)\b/g
+
+/** Turn a field's key into a label, such as "Base URL" for `base_url`. */
+export const labelOf = (name: string) =>
+  words(name.replace(/_s$/, " in seconds"))
+    .replace(ACRONYMS, (_, acronym: string, plural: string) => acronym.toUpperCase() + plural)
+    .replace(/^./, (first) => first.toUpperCase())
 
 interface SettingProps {
   name: string
@@ -132,7 +138,9 @@ export function Setting({
         return typed // The node reports the expected type.
       }
     }
-    const hint = type.includes("string") ? text.hint : renderInlineCode(`${description} In JSON.`)
+    const hint = type.includes("string")
+      ? text.hint
+      : renderInlineCode(`${description} Enter the value as JSON.`)
     return (
       <SecretField
         {...text}

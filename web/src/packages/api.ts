@@ -62,7 +62,7 @@ const KINDS: Record<string, string> = { string: "text", integer: "whole number",
 
 /** Describe a schema's type in words, such as "whole number" or "array of text". */
 export function describeSchemaType(schema: Schema): string {
-  if (schema["x-connection"]) return `connection to ${schema["x-connection"]}`
+  if (schema["x-connection"]) return `${schema["x-connection"]} connection`
   if (schema["x-secret"]) return "secret"
   if (schema["x-code"]) return "code"
   if (schema["x-file"]) return "file"

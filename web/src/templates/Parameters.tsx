@@ -31,7 +31,7 @@ export function Parameters({ parameters, answers, onChange, fieldErrors }: Param
         label={title}
         type={connection}
         value={textOf(value ?? parameter.default)}
-        hint={parameter.description || `A connection to ${connection}.`}
+        hint={parameter.description || `Select or create a connection of type ${connection}.`}
         required
       />
     ) : (

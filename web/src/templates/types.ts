@@ -129,7 +129,7 @@ export const fullName = ({ catalogue, name }: TemplateRef) => `${catalogue}/${na
 /** Return a short description of a schedule's trigger, such as `every 5m`. */
 export function describeTrigger({ when }: Schedule): string {
   const [kind = "", value] = Object.entries(when).find(([key]) => key !== "zone" && key !== "from") ?? []
-  return kind === "hook" ? "a web hook" : typeof value === "string" ? `${kind} ${value}` : kind
+  return kind === "hook" ? "webhook" : typeof value === "string" ? `${kind} ${value}` : kind
 }
 
 /** Return the validation errors in an API error, by parameter name. */

@@ -70,20 +70,20 @@ export function Gallery() {
         )}
         <button
           aria-pressed={query.has("ready")}
-          title="Only what the cluster's packages and your connections allow"
+          title="Show only templates whose integrations and connections you already have"
           onClick={() => updateQueryParams({ ready: query.has("ready") ? undefined : "1" })}
         >
           Ready to run
         </button>
         <span className="hint" role="status">
           {found && pluralize(found.total, "template")}
-          {found?.partial && ` with some of these words; none has all`}
+          {found?.partial && ` matching some of your words`}
         </span>
       </div>
       <div className="facets">
         <FacetChips title="System" name="system" facets={found?.facets.systems ?? []} />
         <FacetChips
-          title="Task"
+          title="Tag"
           name="tag"
           facets={found?.facets.tags.filter(({ name }) => !systems.has(name)) ?? []}
         />
@@ -93,9 +93,10 @@ export function Gallery() {
       ))}
       <ProblemNote problem={error} />
       {found?.total === 0 ? (
-        <Empty title="No template fits">
-          <a href={href(["templates"])}>See all</a>, or add a catalogue by{" "}
-          <code>thaiyyal-node templates catalogues create</code>.
+        <Empty title="No matching templates">
+          <a className="button" href={href(["templates"])}>
+            Show all templates
+          </a>
         </Empty>
       ) : (
         shown && (
@@ -122,7 +123,7 @@ function Search({ text }: { text: string }) {
       data-filter=""
       maxLength={200}
       aria-label="Search templates"
-      placeholder="What is to be done? new rows spreadsheet"
+      placeholder="Search templates, such as “rows to spreadsheet”"
       value={typed ?? text}
       onChange={({ target }) => setTyped(target.value)}
     />
@@ -160,7 +161,7 @@ function FacetChips({ title, name, facets }: { title: string; name: string; face
         ))}
         {facets.length > CHIPS_MAX && (
           <button className="hint" aria-expanded={isAll} onClick={() => setAll(!isAll)}>
-            {isAll ? "fewer" : "more…"}
+            {isAll ? "Show fewer" : "Show all"}
           </button>
         )}
       </div>
@@ -173,10 +174,10 @@ const CatalogueWarning = ({ of: { name, problem, expired, taken_at } }: { of: Ca
     <p className="note wait">
       <strong>
         {problem
-          ? `The last refresh of the catalogue ${name} was refused:`
+          ? `The last refresh of the catalogue ${name} failed:`
           : `The index of the catalogue ${name} has expired.`}
       </strong>{" "}
-      {problem && renderInlineCode(problem.replace(/\.?$/, "."))} Its templates are those of{" "}
+      {problem && renderInlineCode(problem.replace(/\.?$/, "."))} Its templates were last updated on{" "}
       {formatTime(taken_at)}.
     </p>
   )

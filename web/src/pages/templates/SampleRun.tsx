@@ -98,7 +98,7 @@ export function SampleRun({ template }: { template: Template }) {
         <Canvas definition={workflow} look={look} edgeClass={edgeClass} chosen={node?.id} onChoose={choose} />
       </div>
       {names.length > 0 && (
-        <div className="stepper" role="group" aria-label="Trial">
+        <div className="stepper" role="group" aria-label="Test run">
           <select
             aria-label="Sample"
             value={sample}
@@ -113,24 +113,24 @@ export function SampleRun({ template }: { template: Template }) {
           </select>
           {mayTry && (
             <button aria-busy={state.isBusy} onClick={() => void start(sample)}>
-              <FlaskConical size={14} aria-hidden="true" /> Try it
+              <FlaskConical size={14} aria-hidden="true" /> Run test
             </button>
           )}
           <span role="status">
             {state.isBusy ? (
-              <em>It runs…</em>
+              <em>Running…</em>
             ) : outcome ? (
               <span className={`status is-${outcome.passed ? "completed" : "failed"}`}>
                 <i aria-hidden="true" />
-                {outcome.passed ? "As the sample expects" : "Not as the sample expects"}
+                {outcome.passed ? "Test passed" : "Test failed"}
               </span>
             ) : (
-              mayTry && <em>Steps with an effect take their results from the sample: nothing is sent.</em>
+              mayTry && <em>The test uses sample data and sends no requests.</em>
             )}
           </span>
           {outcome && (
             <div className="rail">
-              <button className="icon quiet" aria-label="One step back" onClick={() => moveTo(place - 1)}>
+              <button className="icon quiet" aria-label="Previous step" onClick={() => moveTo(place - 1)}>
                 <ChevronLeft size={16} />
               </button>
               <input
@@ -142,7 +142,7 @@ export function SampleRun({ template }: { template: Template }) {
                 aria-valuetext={positionLabel}
                 onChange={({ target }) => moveTo(Number(target.value))}
               />
-              <button className="icon quiet" aria-label="One step on" onClick={() => moveTo(place + 1)}>
+              <button className="icon quiet" aria-label="Next step" onClick={() => moveTo(place + 1)}>
                 <ChevronRight size={16} />
               </button>
             </div>
@@ -160,7 +160,7 @@ export function SampleRun({ template }: { template: Template }) {
               <div className="sides">
                 {run && <StepOutput run={run} />}
                 <Value
-                  title="Its settings"
+                  title="Settings"
                   value={{ ...node.data, ...(node.policy && { policy: node.policy }) }}
                 />
               </div>
@@ -175,7 +175,7 @@ export function SampleRun({ template }: { template: Template }) {
               <Value title="Inputs" value={samples[sample]?.inputs ?? {}} />
             </>
           ) : (
-            <em>It has no samples to be tried on. Choose a step for its settings.</em>
+            <em>This template has no sample data. Select a step to see its settings.</em>
           )}
         </div>
       </div>
@@ -191,13 +191,9 @@ const Value = ({ title, value }: { title: string; value: Json }) => (
 )
 
 function StepOutput({ run: { error, cut, value, sampled, attempts } }: { run: StepRun }) {
-  const how = `${sampled ? ", by the sample" : ""}${attempts > 1 ? `, in attempt ${attempts}` : ""}`
-  if (error) return <Value title={`It fails${how}`} value={{ code: error.code, message: error.message }} />
-  return cut ? (
-    <em>Its value is too big to be shown here.</em>
-  ) : (
-    <Value title={`It gives${how}`} value={value} />
-  )
+  const how = `${sampled ? " (sample data)" : ""}${attempts > 1 ? ` on attempt ${attempts}` : ""}`
+  if (error) return <Value title={`Error${how}`} value={{ code: error.code, message: error.message }} />
+  return cut ? <em>The output is too large to show here.</em> : <Value title={`Output${how}`} value={value} />
 }
 
 function RunSummary({
@@ -208,10 +204,10 @@ function RunSummary({
   return (
     <>
       <h2>
-        The end{" "}
+        Finished{" "}
         <small>
           after {pluralize(steps_total, "step")}
-          {steps.length < steps_total && `, of which the first ${steps.length} are shown`}; trial{" "}
+          {steps.length < steps_total && `, of which the first ${steps.length} are shown`}; test run{" "}
           <ExecutionId id={id} href={href(["executions", id])} />
         </small>
       </h2>
@@ -224,7 +220,7 @@ function RunSummary({
         ))}
       </ul>
       {error ? (
-        <Value title="It fails" value={{ code: error.code, message: error.message, step: error.node }} />
+        <Value title="Error" value={{ code: error.code, message: error.message, step: error.node }} />
       ) : (
         <Value title="Result" value={final_output} />
       )}

@@ -36,7 +36,7 @@ export const TemplateCard = ({ card }: { card: TemplateSummary }) => (
   </li>
 )
 
-const REQUIREMENT_LABELS = { package: "package", connection: "connection", python: "Python step" }
+const REQUIREMENT_LABELS = { package: "integration", connection: "connection", python: "Python step" }
 
 export function Readiness({ of: { ready, missing, withdrawn } }: { of: TemplateSummary }) {
   if (withdrawn) return null

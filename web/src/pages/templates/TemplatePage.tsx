@@ -4,6 +4,7 @@ import { WandSparkles } from "lucide-react"
 import { type ReactNode, useMemo, useState } from "react"
 import { useQuery } from "../../live"
 import { Empty, Fact, ProblemNote } from "../../components/basics"
+import { appearanceOf } from "../../packages/integrations"
 import { href } from "../../route"
 import { usePermission } from "../../session"
 import {
@@ -25,8 +26,10 @@ export function TemplatePage(reference: TemplateRef) {
   const [isUsing, setUsing] = useState(false)
   if (!template || !stableTemplate)
     return error?.status === 404 ? (
-      <Empty title={`There is no template ${reference.name}`}>
-        <a href={href(["templates"])}>All templates</a>
+      <Empty title={`Template ${reference.name} not found`}>
+        <a className="button" href={href(["templates"])}>
+          Show all templates
+        </a>
       </Empty>
     ) : (
       <ProblemNote problem={error} />
@@ -45,23 +48,23 @@ export function TemplatePage(reference: TemplateRef) {
         <div className="actions">
           <Readiness of={template} />
           {!mayWrite ? (
-            <em>to be used by an author</em>
+            <em>You need the author role to use templates.</em>
           ) : (
             <button className="primary" disabled={!!withdrawn} onClick={() => setUsing(true)}>
-              <WandSparkles size={14} aria-hidden="true" /> Use…
+              <WandSparkles size={14} aria-hidden="true" /> Use template
             </button>
           )}
         </div>
       </header>
       {withdrawn && (
         <p className="note bad">
-          <strong>It is withdrawn:</strong> {withdrawn}
+          <strong>This template was withdrawn:</strong> {withdrawn}
         </p>
       )}
       <div className="split">
         <SampleRun key={stableTemplate.hash} template={stableTemplate} />
-        <aside className="panel beside" aria-label="About it" tabIndex={0}>
-          <h2>What it does</h2>
+        <aside className="panel beside" aria-label="About this template" tabIndex={0}>
+          <h2>About</h2>
           <Readme text={template.readme || template.description} title={title} />
           <Facts template={template} />
         </aside>
@@ -73,12 +76,12 @@ export function TemplatePage(reference: TemplateRef) {
 
 function Facts({ template }: { template: Template }) {
   const { catalogue, needs, missing, schedule, signer, licence, tags } = template
-  const tagsOf = (kind: string, names: string[]) =>
+  const tagsOf = (kind: string, names: string[], labelOf = (name: string) => name) =>
     [...new Set(names)].map((name) => (
       <span key={name} className="tag">
-        {name}
+        {labelOf(name)}
         {missing.some((one) => one.kind === kind && one.name === name) && (
-          <span className="wait">· lacks</span>
+          <span className="wait">· missing</span>
         )}
       </span>
     ))
@@ -93,13 +96,13 @@ function Facts({ template }: { template: Template }) {
     ...needs.clients.map(() => "http"),
   ]
   const facts: [string, ReactNode[]][] = [
-    ["Connections to", tagsOf("connection", types)],
-    ["Packages", tagsOf("package", needs.packages)],
+    ["Connections", tagsOf("connection", types)],
+    ["Integrations", tagsOf("package", needs.packages, (name) => appearanceOf(name).title)],
     ["Python steps", tagsOf("python", needs.python)],
     ["Secrets", tagsOf("secret", needs.secrets)],
-    ["Workflows that it calls", linksOf(needs.workflows, (name) => templateHref({ catalogue, name }))],
-    ["Started by", schedule ? [<code key="when">{describeTrigger(schedule)}</code>] : []],
-    ["Tasks", linksOf(tags, (tag) => href(["templates"], { tag }))],
+    ["Sub-workflows", linksOf(needs.workflows, (name) => templateHref({ catalogue, name }))],
+    ["Trigger", schedule ? [<code key="when">{describeTrigger(schedule)}</code>] : []],
+    ["Tags", linksOf(tags, (tag) => href(["templates"], { tag }))],
     ["Licence", licence ? [licence] : []],
   ]
   return (

@@ -1,4 +1,4 @@
-/** The dialog that registers a workflow from a template: parameters, dependencies, test runs and a schedule. */
+/** The dialog that creates a workflow from a template: parameters, dependencies, test runs and a trigger. */
 
 import { useEffect, useRef, useState } from "react"
 import { apiPath, post, type Problem, send } from "../../api"
@@ -6,7 +6,6 @@ import { refetchAll, useQuery } from "../../live"
 import { Dialog, ProblemNote } from "../../components/basics"
 import { Form } from "../../components/Form"
 import { CheckField, TextField } from "../../components/fields/SimpleFields"
-import { href } from "../../route"
 import { MissingDependencies } from "../../templates/MissingDependencies"
 import { Parameters } from "../../templates/Parameters"
 import {
@@ -16,6 +15,7 @@ import {
   type InstantiatedTemplate,
   type TemplateRef,
   type SampleOutcome,
+  type Schedule,
   type Template,
   templateApiPath,
   describeTrigger,
@@ -23,18 +23,13 @@ import {
 import { useDryRun } from "../../templates/useDryRun"
 import { type SampleResult, SampleResults } from "../../templates/SampleResults"
 import { runSample } from "./runSample"
+import { triggerKindOf, useMissingSigningSecrets } from "./templateTrigger"
+import { type Creation, WorkflowCreated } from "./WorkflowCreated"
 
 const WORKFLOW_ID_PATTERN = /^[A-Za-z0-9._~:-]+$/
 
 interface UseTemplateResponse extends InstantiatedTemplate {
   existing_version: number | null
-}
-
-interface Registration {
-  id: string
-  isScheduled: boolean
-  /** The error from creating the schedule. */
-  problem?: Problem
 }
 
 interface WizardProps {
@@ -59,16 +54,19 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
     isWhole: boolean
   }>()
   const [replaced, setReplaced] = useState<string>()
-  const [isScheduled, setScheduled] = useState(false)
+  // A webhook does nothing until it is called, whereas other triggers start executions immediately.
+  const [hasTrigger, setHasTrigger] = useState(!!template.schedule?.when.hook)
   const [isForced, setForced] = useState(false)
   const [isStopped, setStopped] = useState(false)
   const [called, setCalled] = useState<string>()
-  const [done, setDone] = useState<Registration>()
+  const [done, setDone] = useState<Creation>()
   const footer = useRef<HTMLElement>(null)
   const path = `${templateApiPath(template)}/use`
   const body = { id: WORKFLOW_ID_PATTERN.test(id) ? id : undefined, answers, hash }
   const dryRun = useDryRun<UseTemplateResponse>(path, body)
   const missing = dryRun.found?.lacks ?? []
+  const schedule = dryRun.found?.schedule ?? template.schedule
+  const missingSecrets = useMissingSigningSecrets(hasTrigger ? schedule : null, id)
   const existing = dryRun.found?.id === id ? dryRun.found.existing_version : null
   const isReplaced = replaced === `${id} ${existing}`
   const verdicts = testRun?.of === answers ? testRun.verdicts : []
@@ -94,7 +92,7 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
         show(false)
       } catch (error) {
         if ((error as Problem).status !== 403) throw error
-        found.push({ name, status: "waiting", text: `is not tried: ${(error as Problem).message}` })
+        found.push({ name, status: "waiting", text: `was not tested: ${(error as Problem).message}` })
         break
       }
     }
@@ -103,10 +101,11 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
   }
   const work = async (button: string) => {
     if (button === "try") return tryAll().then(() => "")
+    if (missingSecrets.length) throw new Error("Create the webhook's signing secret first.")
     const found = testRun?.of === answers && testRun.isWhole ? testRun.verdicts : await tryAll()
     setStopped(true)
     if (!isForced && found.some(({ status }) => status === "failed"))
-      throw new Error("It is not registered: it fails on a sample.")
+      throw new Error("The workflow was not created, because it fails a test with sample data.")
     const if_version = isReplaced ? existing : 0
     const made = await post<UseTemplateResponse>(path, {
       ...body,
@@ -116,35 +115,28 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
       dryRun.again()
       throw problem
     })
-    const problem =
-      isScheduled && made.schedule
-        ? await send("PUT", `${apiPath("schedules", made.id)}?if_revision=0`, made.schedule).then(
-            () => undefined,
-            (failure: Problem) => failure,
-          )
-        : undefined
+    const trigger = hasTrigger && made.schedule ? await createTrigger(made.id, made.schedule) : undefined
     refetchAll()
-    if (inherited && !problem) return `${made.id} is registered`
-    setDone({ id: made.id, isScheduled, problem })
+    if (inherited && !trigger?.problem && !trigger?.address) return `Created the workflow ${made.id}`
+    setDone({ id: made.id, trigger })
     return ""
   }
-  const schedule = dryRun.found?.schedule ?? template.schedule
   return (
-    <Dialog title={`Use ${template.name}`} onClose={onClose} wide>
+    <Dialog title={`Use template ${template.name}`} onClose={onClose} wide>
       {done ? (
-        <Registered {...done} />
+        <WorkflowCreated {...done} />
       ) : (
         <Form work={work} onDone={onClose}>
           <button hidden /* Enter in a field triggers the first button */ />
           <TextField
-            label="Id of the workflow"
+            label="Workflow ID"
             value={id}
             onText={(text) => setId(text.trim())}
             readOnly={!!inherited}
-            hint={inherited ? "The other workflow calls it so." : "Letters, digits and . _ - : ~"}
+            hint={inherited ? "The parent workflow refers to this ID." : "Use letters, digits and . _ - : ~"}
             problem={
               existing && !isReplaced
-                ? `There is a workflow ${id}: give another id, or replace it.`
+                ? `The workflow ${id} already exists. Enter another ID, or replace it.`
                 : undefined
             }
             required
@@ -160,11 +152,11 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
           )}
           <MissingDependencies
             template={template}
-            lacks={missing.filter((dependency) => !isAtField(dependency))}
+            lacks={[...missing.filter((dependency) => !isAtField(dependency)), ...missingSecrets]}
             onFixed={dryRun.again}
             toWorkflow={(name) => (
-              <button type="button" className="link" onClick={() => setCalled(name)}>
-                Use the template {name}…
+              <button type="button" onClick={() => setCalled(name)}>
+                Create workflow <span className="unseen">{name}</span>
               </button>
             )}
           />
@@ -177,21 +169,24 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
           {parameters.length > 0 && (
             <p>
               <small>
-                An empty field keeps what the template has. Answers are stored in the workflow, readable: keep
-                passwords in connections and secrets.
+                Empty fields use the template's defaults. Values are stored in the workflow as plain text, so
+                put passwords in connections or secrets.
               </small>
             </p>
           )}
           {schedule && (
             <CheckField
-              label="Set up its schedule"
-              value={isScheduled}
-              onChange={setScheduled}
+              label={`Create the ${triggerKindOf(schedule)}`}
+              value={hasTrigger}
+              onChange={setHasTrigger}
               hint={
-                <>
-                  <code>{describeTrigger(schedule)}</code>, from now on. Without it the workflow runs when it
-                  is started.
-                </>
+                schedule.when.hook ? (
+                  "You get a URL that starts the workflow."
+                ) : (
+                  <>
+                    Starts the workflow automatically from now on: <code>{describeTrigger(schedule)}</code>
+                  </>
+                )
               }
             />
           )}
@@ -199,19 +194,19 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
           <SampleResults verdicts={verdicts} />
           {isBlocked && (isStopped || isForced) && (
             <CheckField
-              label="Do it all the same"
+              label="Create the workflow anyway"
               value={isForced}
               onChange={setForced}
-              hint="Its executions may fail until that is mended."
+              hint="Executions may fail until you fix these problems."
             />
           )}
           <footer ref={footer}>
             {Object.keys(template.samples).length > 0 && (
               <button value="try" formNoValidate>
-                Try
+                Test with sample data
               </button>
             )}
-            <button className="primary">Register</button>
+            <button className="primary">Create workflow</button>
           </footer>
         </Form>
       )}
@@ -229,6 +224,15 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
   )
 }
 
+/** Create the template's trigger under the workflow's ID, unless a trigger with that name exists. */
+function createTrigger(id: string, schedule: Schedule): Promise<Creation["trigger"]> {
+  const kind = triggerKindOf(schedule)
+  return send<{ address?: string }>("PUT", `${apiPath("schedules", id)}?if_revision=0`, schedule).then(
+    ({ address }) => ({ kind, address }),
+    (problem: Problem) => ({ kind, problem }),
+  )
+}
+
 /**
  * Summarize a sample's test run. Custom parameters may change the result or leave the sample, which is not a
  * failure.
@@ -238,11 +242,11 @@ function toSampleResult(
   { passed, status, error, differences }: SampleOutcome,
   isAnswered: boolean,
 ): SampleResult {
-  if (passed) return { name, status: "completed", text: "passes" }
+  if (passed) return { name, status: "completed", text: "passed" }
   const why = `${differences[0].place}: ${differences[0].message}`
   return isAnswered && (status === "completed" || error?.code === "sample_missing")
-    ? { name, status: "waiting", text: `differs with your answers; ${why}` }
-    : { name, status: "failed", text: `fails; ${why}` }
+    ? { name, status: "waiting", text: `has a different result with your values (${why})` }
+    : { name, status: "failed", text: `failed (${why})` }
 }
 
 function SubWorkflowWizard({
@@ -261,25 +265,3 @@ function SubWorkflowWizard({
     <ProblemNote problem={error} />
   )
 }
-
-const focusOnMount = (link: HTMLElement | null) => link?.focus()
-
-const Registered = ({ id, isScheduled, problem }: Registration) => (
-  <>
-    <p role="status">
-      <span className="status is-completed">
-        <i aria-hidden="true" />
-        {id} is registered.
-      </span>{" "}
-      {isScheduled &&
-        (problem ? "Its schedule is not set up:" : <a href={href(["triggers", id])}>Its schedule</a>)}
-      {isScheduled && !problem && " starts it."}
-    </p>
-    <ProblemNote problem={problem} />
-    <footer>
-      <a ref={focusOnMount} className="button primary" href={href(["workflows", id])}>
-        Open the workflow
-      </a>
-    </footer>
-  </>
-)

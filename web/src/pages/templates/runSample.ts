@@ -23,7 +23,7 @@ export async function runSample(
   })
   for (let waits = 0; !ENDED.has(outcome.status); waits++) {
     if (waits === WAITS_MAX)
-      throw new Error(`The trial ${outcome.id} has not ended: it is ${outcome.status}.`)
+      throw new Error(`The test run ${outcome.id} did not finish in time. Its status is ${outcome.status}.`)
     outcome = await get<SampleOutcome>(`${apiPath("trials", outcome.id, "verdict")}?wait_s=30`)
   }
   return outcome

@@ -16,7 +16,7 @@ const ICON_STEP_TYPES: Record<keyof typeof EXAMPLES, string> = {
 export default function ExampleCards() {
   return (
     <nav className="example-cards" aria-label="Examples">
-      <p>Or open an example: it runs at once, and touches nothing outside.</p>
+      <p>Or try an example. It runs immediately and calls no external service.</p>
       <ul>
         {Object.entries(EXAMPLES).map(([example, { name, description }]) => {
           const Icon = iconOf(ICON_STEP_TYPES[example as keyof typeof EXAMPLES])

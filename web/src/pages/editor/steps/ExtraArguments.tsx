@@ -37,8 +37,8 @@ export function ExtraArguments({ node, onChange }: ExtraArgumentsProps) {
         field={isTask ? "args" : ""}
         hint={
           functionSchema["x-open"]
-            ? "The function may read fields of any name."
-            : "The function does not take these."
+            ? "This step accepts additional fields with any name."
+            : "This step does not accept these fields."
         }
         only="object"
         hasTemplates={level === 2}

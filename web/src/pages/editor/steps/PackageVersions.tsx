@@ -2,6 +2,7 @@
 
 import { textOf } from "../../../json"
 import { usePackages, withField } from "../../../packages/api"
+import { appearanceOf } from "../../../packages/integrations"
 import { SelectField } from "../../../components/fields/SimpleFields"
 import { href } from "../../../route"
 import { useEditor } from "../editorContext"
@@ -28,11 +29,15 @@ export function StepPackageVersion({ name, version }: { name: string; version: s
   const { pinnedVersion, all: [newest] = [], take } = usePackageVersions()(name)
   return (
     <p className="hint">
-      <b>Package:</b> <a href={href(["integrations", name], { version })}>{name}</a>{" "}
+      <b>Integration:</b> <a href={href(["integrations", name], { version })}>{appearanceOf(name).title}</a>{" "}
       {pinnedVersion || version}{" "}
       {pinnedVersion && newest && pinnedVersion !== newest && (
-        <button className="link" title="For all of its steps in this workflow" onClick={() => take(newest)}>
-          Use {newest}
+        <button
+          className="link"
+          title="Applies to all steps of this integration in this workflow"
+          onClick={() => take(newest)}
+        >
+          Upgrade to {newest}
         </button>
       )}
     </p>
@@ -51,28 +56,28 @@ function VersionFields({ names }: { names: string[] }) {
   const versionsOf = usePackageVersions()
   return (
     <>
-      <h3>Packages</h3>
+      <h3>Integration versions</h3>
       {names.map((name) => {
         const { pinnedVersion, all, take } = versionsOf(name)
         return (
           <SelectField
             key={name}
-            label={name}
+            label={appearanceOf(name).title}
             value={pinnedVersion}
             onText={take}
             options={[
-              ["", "the newest, when it is saved"],
+              ["", "Latest version at the time of saving"],
               ...(all ?? []).map((one): [string, string] => [one, one]),
             ]}
             problem={
               pinnedVersion && all && !all.includes(pinnedVersion)
-                ? "The cluster does not have this version."
+                ? "This version is not installed."
                 : undefined
             }
             hint={
               pinnedVersion &&
               all &&
-              pinnedVersion !== all[0] && <span className="wait">{all[0]} is newer.</span>
+              pinnedVersion !== all[0] && <span className="wait">Version {all[0]} is available.</span>
             }
           />
         )

@@ -5,7 +5,10 @@ import { type KeyboardEvent, memo, useEffect, useId, useMemo, useRef, useState }
 import { words } from "../../../format"
 import { iconOf } from "../../../graph/StepNode"
 import { renderInlineCode } from "../../../components/basics"
+import { appearanceOf, useIntegrations } from "../../../packages/integrations"
 import type { StepType } from "./catalogue"
+import { IntegrationOffers } from "./IntegrationOffers"
+import { findMissingIntegrations, withIntegrationKeywords } from "./integrationSearch"
 import { search } from "./search"
 import { hintsFor } from "./searchHints"
 import "./steps.css"
@@ -24,19 +27,19 @@ export const StepPalette = memo(Palette)
 
 function Palette({ types, onAdd, isPopover }: PaletteProps) {
   const id = useId()
+  const input = useRef<HTMLInputElement>(null)
   const list = useRef<HTMLDivElement>(null)
   const [text, setText] = useState("")
   const [moved, setMoved] = useState<number>()
   const [isEnterPending, setEnterPending] = useState(false) // Enter was pressed before the types loaded
   const isSearch = !!text.trim()
-  const found = useMemo(() => search(types, text), [types, text])
-  const hints = useMemo(
-    () =>
-      hintsFor(
-        text,
-        found.some((one) => one.package),
-      ),
-    [text, found],
+  const searchable = useMemo(() => withIntegrationKeywords(types), [types])
+  const found = useMemo(() => search(searchable, text), [searchable, text])
+  const hints = useMemo(() => hintsFor(text), [text])
+  const { integrations } = useIntegrations(isSearch)
+  const offers = useMemo(
+    () => findMissingIntegrations(integrations ?? [], types, text),
+    [integrations, types, text],
   )
   const activeIndex = moved ?? (isSearch ? 0 : -1)
   const active: StepType | undefined = found[activeIndex]
@@ -80,18 +83,26 @@ function Palette({ types, onAdd, isPopover }: PaletteProps) {
       aria-label={isPopover ? undefined : "Types of steps"}
     >
       <input
+        ref={input}
         type="search"
         data-filter={isPopover ? undefined : ""}
         autoComplete="off"
         autoCapitalize="none"
         spellCheck={false}
-        placeholder="Add a step: if, loop …"
+        placeholder="Search steps"
         aria-label="Find a type of step"
         aria-controls={`${id}-list`}
         aria-activedescendant={active && `${id}${active.name}`}
         value={text}
         onChange={(event) => type(event.target.value)}
         onKeyDown={onKey}
+      />
+      <IntegrationOffers
+        integrations={offers}
+        // An installation takes a while, so leave the focus alone if the user has moved on.
+        onInstalled={() =>
+          input.current?.parentElement?.contains(document.activeElement) && input.current.focus()
+        }
       />
       <div
         ref={list}
@@ -108,10 +119,10 @@ function Palette({ types, onAdd, isPopover }: PaletteProps) {
               {renderInlineCode(how)} {link && <a href={link.target}>{link.title}</a>}
             </p>
           ))}
-          {isSearch && types.length > 0 && !found.length && !hints.length && (
+          {isSearch && types.length > 0 && !found.length && !hints.length && !offers.length && (
             <p className="other-way">
-              No step is for that.{" "}
-              {renderInlineCode("`http` asks any service, and `expression` computes most values.")}
+              No matching steps.{" "}
+              {renderInlineCode("Use `http` to call an API, or `expression` to compute a value.")}
             </p>
           )}
         </div>
@@ -132,10 +143,10 @@ function Palette({ types, onAdd, isPopover }: PaletteProps) {
                       }}
                     >
                       <ChevronRight size={14} aria-hidden="true" />
-                      <span>{group}</span>
+                      <span>{appearanceOf(group).title}</span>
                     </button>
                   ) : (
-                    group
+                    appearanceOf(group).title
                   )}
                 </h2>
                 {isOpen(group) && found.filter((one) => one.group === group).map(renderItem)}
@@ -153,8 +164,8 @@ interface PaletteItemProps {
   onAdd: (type: string) => void
 }
 
-function PaletteItem({ id, type: { name, does }, isActive, onAdd }: PaletteItemProps) {
-  const Icon = iconOf(name)
+function PaletteItem({ id, type: { name, does, package: from }, isActive, onAdd }: PaletteItemProps) {
+  const Icon = from ? appearanceOf(from).Icon : iconOf(name)
   return (
     <button
       type="button"

@@ -29,14 +29,14 @@ export function StepTypeHelp({ node, onChange }: StepTypeHelpProps) {
       ([name]) => name === "label" || name.startsWith("_"),
     )
     onChange({ ...node, data: { ...Object.fromEntries(preserved), ...type.example } })
-    showToast(`${node.id} has the fields of the example. Ctrl Z brings yours back.`)
+    showToast(`Applied the example to ${node.id}. Press Ctrl Z to undo.`)
   }
   return (
     <section className="about-type" aria-label={`About ${own.name}`}>
       <p>{renderInlineCode(type.does)}</p>
       {hasSideEffects && (
         <p className="hint">
-          <b>Outside:</b> {renderInlineCode(type.outside)}
+          <b>Side effects:</b> {renderInlineCode(type.outside)}
         </p>
       )}
       {type.package && <StepPackageVersion name={type.package} version={type.version!} />}
@@ -47,12 +47,12 @@ export function StepTypeHelp({ node, onChange }: StepTypeHelpProps) {
           <dd>
             {ports.length
               ? renderInlineCode(ports.map((port) => `\`${port}\``).join(", "))
-              : "One, for its result"}
-            {level === 2 && renderInlineCode("; `error` when it fails")}
+              : "One output port"}
+            {level === 2 && renderInlineCode("; `error` if the step fails")}
           </dd>
           {!hasSideEffects && (
             <>
-              <dt>Outside</dt>
+              <dt>Side effects</dt>
               <dd>{type.outside}</dd>
             </>
           )}
@@ -67,8 +67,8 @@ function Example({ type: { example, outcome, returns, result } }: { type: StepTy
   if (!outcome)
     return (
       <>
-        <dt>Gives</dt>
-        <dd>{renderInlineCode(returns || "What the function returns.")}</dd>
+        <dt>Output</dt>
+        <dd>{renderInlineCode(returns || "The return value of the function.")}</dd>
         {Object.entries(result?.properties ?? {}).map(([name, field]) => (
           <dd key={name}>
             <code>{name}</code> <em>{describeSchemaType(field)}</em>{" "}
@@ -81,13 +81,13 @@ function Example({ type: { example, outcome, returns, result } }: { type: StepTy
   const fields = Object.entries(example)
   return (
     <>
-      {given.length > 0 && <dt>Gets</dt>}
+      {given.length > 0 && <dt>Input</dt>}
       {given.map((value, index) => (
         <dd key={index}>
           <code>{inlineJson(value)}</code>
         </dd>
       ))}
-      {fields.length > 0 && <dt>Fields</dt>}
+      {fields.length > 0 && <dt>Settings</dt>}
       {fields.map(([name, value]) => (
         <dd key={name}>
           {name.replaceAll("_", " ")}: <code>{typeof value === "string" ? value : inlineJson(value)}</code>
@@ -95,13 +95,13 @@ function Example({ type: { example, outcome, returns, result } }: { type: StepTy
       ))}
       {when && (
         <>
-          <dt>Then</dt>
+          <dt>Scenario</dt>
           <dd>{renderInlineCode(when)}</dd>
         </>
       )}
       {gives !== null && (
         <>
-          <dt>Gives</dt>
+          <dt>Output</dt>
           <dd>
             <code>{has_more ? inlineJson(gives).replace(/}$/, ", …}") : inlineJson(gives)}</code>
           </dd>

@@ -42,8 +42,8 @@ test("a typo is one slip in a word of some length", () => {
 
 test("searching for a feature that is not a step gives a hint", () => {
   expect(hintsFor("cron")[0].link?.target).toBe("#/triggers?new=1")
-  expect(hintsFor("webhok")[0].how).toContain("web hook")
-  expect(hintsFor("send a mail")[0].how).toContain("`http`")
+  expect(hintsFor("webhok")[0].how).toContain("webhook")
+  expect(hintsFor("send an sms")[0].how).toContain("`http`")
   for (const text of ["", "s", "sort", "filter", "set", "http", "for each"])
     expect(hintsFor(text)).toEqual([])
 })

@@ -10,7 +10,7 @@ export interface Searchable {
 const QUERY_MAX = 100
 const STOP_WORDS = new Set("a an the to of for in on from with and my i how do step some it is".split(" "))
 /** A match below this score, which is weaker than a word prefix, is only a guess. */
-const CONFIDENT_SCORE = 50
+export const CONFIDENT_SCORE = 50
 /** The bonus for naming a package. In "redis command", the first word matters more. */
 const PACKAGE_BONUS = 20
 

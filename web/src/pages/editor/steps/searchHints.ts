@@ -17,41 +17,29 @@ const hint = (words: string, how: string, link?: SearchHint["link"]): SearchHint
   link,
 })
 
-const NEW_SCHEDULE = { title: "New schedule", target: href(["triggers"], { new: "1" }) }
-
-const PACKAGES = { title: "Packages", target: href(["integrations"]) }
+const NEW_TRIGGER = { title: "Create a trigger", target: href(["triggers"], { new: "1" }) }
 
 const HINTS = [
   hint(
     "webhook, web hook, hook, trigger, endpoint, incoming",
-    "A web hook is no step: save the workflow, and let a schedule start it by a web hook, or by the trigger of a package.",
-    NEW_SCHEDULE,
+    "To start this workflow from a webhook, save it and add a trigger.",
+    NEW_TRIGGER,
   ),
   hint(
     "cron, schedule, trigger, nightly, daily, weekly, hourly, interval, recurring, periodic",
-    "To start at set times needs no step: save the workflow, and give it a schedule.",
-    NEW_SCHEDULE,
+    "To run this workflow on a schedule, save it and add a trigger.",
+    NEW_TRIGGER,
   ),
   hint(
-    "email, e mail, mail, smtp, gmail, slack, sms, telegram, notify, notification",
-    "Mail and messages are sent by the steps of a package, or by an `http` step to your service.",
-    PACKAGES,
+    "sms, telegram, discord, whatsapp",
+    "To use a service that has no integration, call its API from an `http` step.",
   ),
   hint(
-    "python, script, code, package, javascript",
-    "Your own code is a Python function with `@step_type`, in a package or in a module that the nodes start with `--load`. It is then listed here.",
-  ),
-  hint(
-    "database, sql, postgres, mysql, sqlite, redis, s3, ftp, ssh, kafka, rabbitmq, mqtt",
-    "A database, a queue or a store of files is reached by the steps of a package, which an admin adds.",
-    PACKAGES,
+    "python, code, package, plugin, integration",
+    "To run your own Python code, upload it as an integration. Its steps then appear here.",
+    { title: "Browse integrations", target: href(["integrations"]) },
   ),
 ]
 
-/** Return up to two hints whose keywords match. `hasPackage` omits the advice to add a package, as one has matched. */
-export const hintsFor = (text: string, hasPackage = false) =>
-  text.trim().length < 3
-    ? []
-    : search(HINTS, text, 31)
-        .filter(({ link }) => !hasPackage || link !== PACKAGES)
-        .slice(0, 2)
+/** Return up to two hints whose keywords match. */
+export const hintsFor = (text: string) => (text.trim().length < 3 ? [] : search(HINTS, text, 31).slice(0, 2))

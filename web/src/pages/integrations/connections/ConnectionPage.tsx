@@ -31,8 +31,10 @@ export function ConnectionPage({ name }: { name: string }) {
   const now = useNow(5000)
   if (error?.status === 404 && !dialog)
     return (
-      <Empty title={`There is no connection ${name}`}>
-        <a href={href(["connections"])}>All connections</a>
+      <Empty title={`Connection ${name} not found`}>
+        <a className="button" href={href(["connections"])}>
+          Show all connections
+        </a>
       </Empty>
     )
   if (!connection) return <ProblemNote problem={error} />
@@ -51,21 +53,17 @@ export function ConnectionPage({ name }: { name: string }) {
         <div className="actions">
           {edit && (
             <>
-              <button
-                className="quiet"
-                aria-label="Remove this connection"
-                onClick={() => setDialog("remove")}
-              >
+              <button className="quiet" aria-label="Delete connection" onClick={() => setDialog("remove")}>
                 <Trash2 size={14} aria-hidden="true" />
               </button>
               <button onClick={edit}>
-                <Pencil size={13} aria-hidden="true" /> Edit…
+                <Pencil size={13} aria-hidden="true" /> Edit
               </button>
             </>
           )}
           {edit && (
             <button className="primary" onClick={() => void test.run()}>
-              Test
+              Test connection
             </button>
           )}
         </div>
@@ -73,8 +71,8 @@ export function ConnectionPage({ name }: { name: string }) {
       <ProblemNote problem={error} />
       <dl className="facts">
         <Fact name="Type">{type}</Fact>
-        <Fact name="Changed">
-          {source === "file" ? renderInlineCode("in the file of `--http-clients`") : formatTime(changed_at)}
+        <Fact name={source === "file" ? "Source" : "Last updated"}>
+          {source === "file" ? renderInlineCode("The node's `--http-clients` file") : formatTime(changed_at)}
         </Fact>
       </dl>
       {last && (
@@ -84,16 +82,14 @@ export function ConnectionPage({ name }: { name: string }) {
       )}
       <SavedConnectionTestResults of={test} onCorrect={edit} />
       <div className="cards">
-        <section className="card" aria-label="Fields">
-          <h2>Fields</h2>
+        <section className="card" aria-label="Settings">
+          <h2>Settings</h2>
           <table className="plain">
             <tbody>
               {[...Object.keys(fields), ...secrets].map((field) => (
                 <tr key={field}>
                   <th scope="row">{labelOf(field)}</th>
-                  <td>
-                    {secrets.includes(field) ? <em>set, and never shown</em> : brief(fields[field], 200)}
-                  </td>
+                  <td>{secrets.includes(field) ? <em>Set (hidden)</em> : brief(fields[field], 200)}</td>
                 </tr>
               ))}
             </tbody>
@@ -122,17 +118,18 @@ const isUsed = ({ used_by: { workflows, schedules, others } }: Connection) =>
   workflows.length + schedules.length + others > 0
 
 function UsedBy({ connection }: { connection: Connection }) {
-  if (!isUsed(connection)) return <p className="hint">No workflow and no schedule names it.</p>
+  if (!isUsed(connection)) return <p className="hint">No workflow or trigger uses this connection.</p>
+  const { workflows, schedules, others } = connection.used_by
   return (
     <div className="field">
-      {(["workflow", "schedule"] as const).map((kind) =>
-        connection.used_by[`${kind}s`].map((name) => (
+      {Object.entries({ workflow: workflows, trigger: schedules }).map(([kind, names]) =>
+        names.map((name) => (
           <div key={name} className="line">
             <a href={href([`${kind}s`, name])}>{name}</a> <small>{kind}</small>
           </div>
         )),
       )}
-      <More left={connection.used_by.others} of="use" />
+      <More left={others} of="item" />
     </div>
   )
 }
@@ -141,12 +138,12 @@ function Allowlist({ connection: { name, allowed } }: { connection: Connection }
   const [address, setAddress] = useState<string>()
   const close = () => setAddress(undefined)
   return (
-    <section className="card" aria-label="Allowed">
-      <h2>Allowed</h2>
+    <section className="card" aria-label="Allowed hosts and folders">
+      <h2>Allowed hosts and folders</h2>
       <p className="hint">
         {allowed.length
-          ? "It may reach these, beside what all steps may."
-          : "It reaches what all steps may. A private address or a folder is allowed by an admin of the cluster."}
+          ? "This connection can reach these, in addition to the hosts that all steps can reach."
+          : "This connection can reach the same hosts as all steps. A cluster admin can also allow a private host or a folder."}
       </p>
       {allowed.map((one) => (
         <div key={one} className="stored">
@@ -154,11 +151,9 @@ function Allowlist({ connection: { name, allowed } }: { connection: Connection }
           <IfPermitted may="cluster:admin">
             <button
               className="icon quiet"
-              aria-label={`Do not allow ${one}`}
+              aria-label={`Remove ${one}`}
               onClick={() =>
-                void runWithToast(`${one} is not allowed any more`, () =>
-                  updateAllowlist(name, { remove: [one] }),
-                )
+                void runWithToast(`Removed ${one}`, () => updateAllowlist(name, { remove: [one] }))
               }
             >
               <X size={13} />
@@ -168,24 +163,24 @@ function Allowlist({ connection: { name, allowed } }: { connection: Connection }
       ))}
       <IfPermitted may="cluster:admin">
         <footer>
-          <button onClick={() => setAddress("")}>Allow…</button>
+          <button onClick={() => setAddress("")}>Add host or folder</button>
         </footer>
       </IfPermitted>
       {address !== undefined && (
-        <Dialog title={`Allow for ${name}`} onClose={close}>
+        <Dialog title={`Allow a host or folder for ${name}`} onClose={close}>
           <Form
             work={() => updateAllowlist(name, { add: [address.trim()] }).then(() => "Allowed")}
             onDone={close}
           >
             <TextField
-              label="Address or folder"
+              label="Host or folder"
               value={address}
               onText={setAddress}
-              hint="such as db.internal:5432, or /data/shop"
+              hint="For example, db.internal:5432 or /data/shop."
               required
             />
             <footer>
-              <button className="primary">Allow it</button>
+              <button className="primary">Allow</button>
             </footer>
           </Form>
         </Dialog>
@@ -204,18 +199,26 @@ function RemoveDialog({ connection, onClose }: { connection: Connection; onClose
         throw problem
       },
     )
-    return "Removed"
+    return "Connection deleted"
   }
   return (
-    <Dialog title={`Remove ${connection.name}`} onClose={onClose}>
+    <Dialog title={`Delete connection ${connection.name}`} onClose={onClose}>
       <Form work={remove} onDone={() => go(["connections"])}>
-        <p>Its secrets go with it.{isUsed(connection) && " These fail without it:"}</p>
+        <p>
+          The connection and its stored credentials will be deleted.
+          {isUsed(connection) && " These workflows and triggers will fail without it:"}
+        </p>
         {isUsed(connection) && <UsedBy connection={connection} />}
         {(isUsed(connection) || wasRefused) && (
-          <CheckField label="Do it all the same" value={isForced} onChange={setForced} required />
+          <CheckField
+            label="Delete even though it is in use"
+            value={isForced}
+            onChange={setForced}
+            required
+          />
         )}
         <footer>
-          <button className="danger">Remove it</button>
+          <button className="danger">Delete</button>
         </footer>
       </Form>
     </Dialog>

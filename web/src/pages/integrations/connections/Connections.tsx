@@ -47,7 +47,7 @@ function Connections() {
         <h1>Connections</h1>
         <IfPermitted may="workflows:write">
           <button className="primary" onClick={() => setCreating(true)}>
-            <Plus size={14} aria-hidden="true" /> New
+            <Plus size={14} aria-hidden="true" /> Create connection
           </button>
         </IfPermitted>
       </header>
@@ -55,21 +55,30 @@ function Connections() {
         <input
           type="search"
           data-filter=""
-          placeholder="Name, type or address"
-          aria-label="Find by name, type or address"
+          placeholder="Search by name, type or host"
+          aria-label="Search connections"
           value={text}
           onChange={({ target }) => updateQueryParams({ text: target.value })}
         />
       </div>
       <ProblemNote problem={error} />
       {!rows.length && !isLoading && !hasMore && !error ? (
-        <Empty title={text ? "No connection fits" : "No connections yet"}>
+        <Empty title={text ? "No matching connections" : "No connections yet"}>
           {text ? (
-            <a href={href(["connections"])}>Show all connections</a>
+            <a className="button" href={href(["connections"])}>
+              Show all connections
+            </a>
           ) : (
             <>
-              A connection has the address and the login of a service, for all steps that name it. Databases,
-              queues and mail come with <a href={href(["integrations"])}>packages</a>.
+              <p>A connection stores the host and credentials of a service, so that steps can share them.</p>
+              <div className="connection-actions">
+                <IfPermitted may="workflows:write">
+                  <button onClick={() => setCreating(true)}>Create your first connection</button>
+                </IfPermitted>
+                <a className="button" href={href(["integrations"])}>
+                  Browse integrations
+                </a>
+              </div>
             </>
           )}
         </Empty>
@@ -81,7 +90,7 @@ function Connections() {
           id={idOf}
           onOpen={({ name }) => go(["connections", name])}
           onView={text ? viewAll : onView}
-          head={["Connection", "Type", "Address", "Used by", "Last error"].map((title) => (
+          head={["Connection", "Type", "Location", "Used by", "Last error"].map((title) => (
             <span key={title} role="columnheader">
               {title}
             </span>

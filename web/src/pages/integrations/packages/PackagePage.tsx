@@ -1,4 +1,4 @@
-/** The details of a package version: its status on each node, its dependents and its contents. */
+/** The details of an installed version of an integration: its status on each node, its dependents and its contents. */
 
 import { Trash2 } from "lucide-react"
 import { useState } from "react"
@@ -6,7 +6,8 @@ import { apiPath, send } from "../../../api"
 import { ConnectionDialog } from "../../../connections/ConnectionDialog"
 import { bytes, formatTime, pluralize } from "../../../format"
 import { useQuery } from "../../../live"
-import type { PackageNodeStatus, PackageDetails } from "../../../packages/api"
+import type { PackageDetails } from "../../../packages/api"
+import { appearanceOf } from "../../../packages/integrations"
 import {
   renderInlineCode,
   CopyButton,
@@ -23,17 +24,12 @@ import { go, href, useRoute } from "../../../route"
 import { IfPermitted, nameOf, usePermission, useSession } from "../../../session"
 import { PackageReference } from "./PackageReference"
 
-const STATUS_CLASSES = { lacking: "failed", unpacking: "running", ready: "completed", down: "cancelled" }
-
-export function InstallStatusBadge({ nodes }: { nodes: PackageNodeStatus[] }) {
-  const countInState = (state: string) => nodes.filter((one) => one.state === state).length
-  const [, look = "cancelled"] = Object.entries(STATUS_CLASSES).find(([state]) => countInState(state)) ?? []
-  return (
-    <span className={`status is-${look}`}>
-      <i aria-hidden="true" />
-      on {countInState("ready")} of {nodes.length}
-    </span>
-  )
+/** The label and status style of each state. The order is the priority for an integration's overall status. */
+export const NODE_STATES = {
+  lacking: { label: "Not installed", look: "failed" },
+  unpacking: { label: "Installing", look: "running" },
+  ready: { label: "Ready", look: "completed" },
+  down: { label: "Node down", look: "cancelled" },
 }
 
 export function PackagePage({ name }: { name: string }) {
@@ -49,8 +45,10 @@ export function PackagePage({ name }: { name: string }) {
   const [connecting, setConnecting] = useState<string>()
   if (error?.status === 404)
     return (
-      <Empty title={`There is no package ${name} ${requestedVersion ?? ""}`}>
-        <a href={href(["integrations"])}>All packages</a>
+      <Empty title={`${appearanceOf(name).title} ${requestedVersion ?? ""} is not installed`}>
+        <a className="button" href={href(["integrations"])}>
+          Show all integrations
+        </a>
       </Empty>
     )
   if (!data) return <ProblemNote problem={error} />
@@ -60,12 +58,12 @@ export function PackagePage({ name }: { name: string }) {
       <header className="top">
         <div>
           <a className="crumb" href={href(["integrations"])}>
-            Packages
+            Integrations
           </a>
-          <h1>{data.name}</h1>
+          <h1>{appearanceOf(data.name).title}</h1>
         </div>
         <IfPermitted may="cluster:admin">
-          <button className="quiet" aria-label="Remove this version" onClick={() => setRemoving(true)}>
+          <button className="quiet" aria-label="Uninstall this version" onClick={() => setRemoving(true)}>
             <Trash2 size={14} aria-hidden="true" />
           </button>
         </IfPermitted>
@@ -73,6 +71,7 @@ export function PackagePage({ name }: { name: string }) {
       {data.summary && <p>{data.summary}</p>}
       <ProblemNote problem={error} />
       <dl className="facts">
+        <Fact name="Package">{data.name}</Fact>
         <Fact name="Version">
           {data.versions.map((one) =>
             one === version ? (
@@ -86,7 +85,7 @@ export function PackagePage({ name }: { name: string }) {
             ),
           )}
         </Fact>
-        <Fact name="Added">
+        <Fact name="Installed">
           {formatTime(data.added_at)} {data.added_by && `by ${nameOf(data.added_by)}`}
         </Fact>
         <Fact name="Size">{bytes(data.bytes)}</Fact>
@@ -97,9 +96,9 @@ export function PackagePage({ name }: { name: string }) {
           <ul className="tested">
             {data.nodes.map(({ node, state, reason }) => (
               <li key={node}>
-                <span className={`status is-${STATUS_CLASSES[state]}`}>
+                <span className={`status is-${NODE_STATES[state].look}`}>
                   <i aria-hidden="true" />
-                  {state}
+                  {NODE_STATES[state].label}
                 </span>{" "}
                 {node}
                 {state === "lacking" && <>: {renderInlineCode(reason)}</>}
@@ -107,21 +106,21 @@ export function PackagePage({ name }: { name: string }) {
             ))}
           </ul>
         </section>
-        <section className="card" aria-label="Needed by">
-          <h2>Needed by</h2>
+        <section className="card" aria-label="Used by">
+          <h2>Used by</h2>
           {data.needed_total ? (
             <Dependents of={data} />
           ) : (
-            <p className="hint">{seesAll ? "Nothing needs" : "None of your workflows needs"} this version.</p>
+            <p className="hint">{seesAll ? "Nothing uses" : "None of your workflows uses"} this version.</p>
           )}
         </section>
       </div>
       <PackageReference
-        title="Types of connections"
+        title="Connection types"
         all={described.connections}
         action={(type) => (
           <IfPermitted may="workflows:write">
-            <button onClick={() => setConnecting(type)}>New connection…</button>
+            <button onClick={() => setConnecting(type)}>Create connection</button>
           </IfPermitted>
         )}
       />
@@ -132,7 +131,7 @@ export function PackagePage({ name }: { name: string }) {
         action={(trigger) => (
           <IfPermitted may="workflows:write">
             <a className="button" href={href(["triggers"], { new: "1", trigger })}>
-              New schedule
+              Create trigger
             </a>
           </IfPermitted>
         )}
@@ -163,24 +162,24 @@ function RemoveDialog({ of, onClose }: { of: PackageDetails; onClose: () => void
   const [dropsVersions, setDropsVersions] = useState(false)
   const path = apiPath("packages", of.pin) + (dropsVersions ? "?drop_versions=1" : "")
   return (
-    <Dialog title={`Remove ${of.name} ${of.version}`} onClose={onClose}>
-      <Form work={() => send("DELETE", path).then(() => "Removed")} onDone={() => go(["integrations"])}>
+    <Dialog title={`Uninstall ${appearanceOf(of.name).title} ${of.version}`} onClose={onClose}>
+      <Form work={() => send("DELETE", path).then(() => "Uninstalled")} onDone={() => go(["integrations"])}>
         <p>
           {of.needed_total
-            ? "It stays while these need it. Remove them, or give them another version:"
-            : "Its wheels leave the cluster, for all tenants. Other versions stay."}
+            ? "You cannot uninstall this version while it is in use. Delete these items, or switch them to another version:"
+            : "This version will be uninstalled from every node, for all tenants. Other versions are not affected."}
         </p>
         <Dependents of={of} />
         {of.needed_by.some(({ kind }) => kind === "workflow") && (
           <CheckField
-            label="Delete old versions of workflows with it, for good"
+            label="Permanently delete the old workflow versions that use it"
             value={dropsVersions}
             onChange={setDropsVersions}
           />
         )}
         <footer>
           <button className="danger" disabled={of.needed_total > 0 && !dropsVersions}>
-            Remove it
+            Uninstall
           </button>
         </footer>
       </Form>
@@ -188,7 +187,13 @@ function RemoveDialog({ of, onClose }: { of: PackageDetails; onClose: () => void
   )
 }
 
-const LINKABLE_KINDS = ["workflow", "execution", "schedule", "connection"]
+/** The page for each kind of dependent. */
+const ROUTES: Record<string, string | undefined> = {
+  workflow: "workflows",
+  execution: "executions",
+  schedule: "triggers",
+  connection: "connections",
+}
 
 function Dependents({ of: { needed_by, needed_total } }: { of: PackageDetails }) {
   const { who } = useSession()
@@ -197,18 +202,15 @@ function Dependents({ of: { needed_by, needed_total } }: { of: PackageDetails })
       {needed_by.map(({ tenant, kind, name }) => {
         const [id, version] = name.split("@")
         const isOwn = tenant === who.tenant
+        const [route, label] = [ROUTES[kind], kind === "schedule" ? "trigger" : kind]
         return (
           <div key={`${tenant} ${kind} ${name}`} className="line">
-            {isOwn && LINKABLE_KINDS.includes(kind) ? (
-              <a href={href([`${kind}s`, id], { version })}>{name}</a>
-            ) : (
-              name
-            )}{" "}
-            <small>{isOwn ? kind : `${kind} of the tenant ${tenant}`}</small>
+            {isOwn && route ? <a href={href([route, id], { version })}>{name}</a> : name}{" "}
+            <small>{isOwn ? label : `${label} in tenant ${tenant}`}</small>
           </div>
         )
       })}
-      <More left={needed_total - needed_by.length} of="use" />
+      <More left={needed_total - needed_by.length} of="item" />
     </div>
   )
 }

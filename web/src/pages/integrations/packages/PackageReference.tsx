@@ -5,7 +5,7 @@ import { textOf } from "../../../json"
 import { type ComponentDescription, type Schema, describeSchemaType } from "../../../packages/api"
 import { renderInlineCode, Collapsible } from "../../../components/basics"
 
-const EFFECTS = { pure: "only computes", read: "reads", write: "writes" }
+const EFFECTS = { pure: "no side effects", read: "reads data", write: "writes data" }
 
 interface PackageReferenceProps {
   title: string
@@ -25,14 +25,17 @@ export function PackageReference({ title, all, action }: PackageReferenceProps) 
             <h3>{name}</h3>
             {effect && <span className="tag">{EFFECTS[effect]}</span>}
             {effect === "write" && repeatable && (
-              <span className="tag" title="When its answer is lost it is run again, and does nothing twice">
-                repeatable
+              <span
+                className="tag"
+                title="If the response is lost, the step is retried without duplicating the write"
+              >
+                idempotent
               </span>
             )}
             {action?.(name)}
           </header>
           <p>
-            {renderInlineCode(does)} {returns && <em>Gives: {renderInlineCode(returns)}</em>}
+            {renderInlineCode(does)} {returns && <em>Returns: {renderInlineCode(returns)}</em>}
           </p>
           <Fields title="Fields" schema={schema} isInput />
           {result && <Fields title="Result" schema={result} />}

@@ -1,4 +1,4 @@
-/** The Packages page. Its code is loaded on first use. */
+/** The Integrations page. Its code is loaded on first use. */
 
 import { Package as PackageIcon } from "lucide-react"
 import { lazy, Suspense } from "react"
@@ -10,16 +10,16 @@ export const page: Page = {
   route: "integrations",
   formerRoute: "packages",
   title: "Integrations",
-  keywords: "packages plugins install apps",
+  keywords: "packages plugins install apps connectors slack postgres",
   key: "b",
   icon: PackageIcon,
   may: "workflows:read",
 }
 
-const Packages = lazy(() => import("./Packages"))
+const Integrations = lazy(() => import("./Integrations"))
 
 export default ({ id }: { id?: string }) => (
   <Suspense>
-    <Packages id={id} />
+    <Integrations id={id} />
   </Suspense>
 )

@@ -1,19 +1,25 @@
-/** The dialog that adds a package by uploading its wheel and those of its dependencies. */
+/** The dialog that installs an integration by uploading its wheel and those of its dependencies. */
 
 import { X } from "lucide-react"
 import { useId, useState } from "react"
-import { apiFetch, apiPath, post, Problem } from "../../../api"
-import { bytes } from "../../../format"
-import type { Package } from "../../../packages/api"
-import { renderInlineCode, Dialog, Collapsible } from "../../../components/basics"
-import { fileDropHandlers } from "../../../components/fields/fileDrop"
-import { Form } from "../../../components/Form"
-import { CheckField, TextField } from "../../../components/fields/SimpleFields"
-import { go } from "../../../route"
+import { apiFetch, apiPath, post, Problem } from "../api"
+import { bytes } from "../format"
+import type { Package } from "./api"
+import { Dialog, Collapsible } from "../components/basics"
+import { fileDropHandlers } from "../components/fields/fileDrop"
+import { Form } from "../components/Form"
+import { CheckField, TextField } from "../components/fields/SimpleFields"
+import "./packages.css"
 
 const WHEEL_BYTES_MAX = 64 * 2 ** 20
 
-export function AddPackageDialog({ onClose }: { onClose: () => void }) {
+interface UploadPackageDialogProps {
+  /** Called after the installation, unless the user has closed the dialog. */
+  onUploaded: (installed: Package) => void
+  onClose: () => void
+}
+
+export function UploadPackageDialog({ onUploaded, onClose }: UploadPackageDialogProps) {
   const id = useId()
   const [files, setFiles] = useState<File[]>([])
   const [ignored, setIgnored] = useState<string[]>([])
@@ -31,30 +37,32 @@ export function AddPackageDialog({ onClose }: { onClose: () => void }) {
       throw new Problem(
         413,
         "too_large",
-        `${big.name} has more than the ${bytes(WHEEL_BYTES_MAX)} that a wheel may have.`,
+        `${big.name} is larger than the limit of ${bytes(WHEEL_BYTES_MAX)} for a wheel.`,
       )
     try {
       const wheels = []
       for (const [place, file] of files.entries()) {
-        setProgress(`Wheel ${place + 1} of ${files.length} is on its way to the node…`)
+        setProgress(`Uploading wheel ${place + 1} of ${files.length}…`)
         const headers = { "Content-Type": "application/octet-stream" }
         wheels.push(
           await (await apiFetch(apiPath("wheels", file.name), { method: "PUT", headers, body: file })).json(),
         )
       }
-      setProgress("The node tries the package…")
+      setProgress("Checking the package…")
       const added = await post<Package>("/v1/packages", { wheels, name: name.trim() || undefined, partial })
-      // unless the user has closed the dialog
-      if (document.getElementById(id)) go(["integrations", added.name], { version: added.version })
-      return `The cluster has ${added.name} ${added.version}`
+      if (document.getElementById(id)) onUploaded(added)
+      return `Installed ${added.name} ${added.version}`
     } finally {
       setProgress("")
     }
   }
   return (
-    <Dialog title="Add a package" onClose={onClose}>
+    <Dialog title="Upload package" onClose={onClose}>
       <Form work={add} onDone={onClose}>
-        <p>Its code runs on every node, and gets the secrets of its connections: add only what you trust.</p>
+        <p>
+          Upload only packages that you trust. The code runs on every node and can read the connections that
+          it uses.
+        </p>
         <div className="field takes-files wheels" {...fileDropHandlers((_, all) => addFiles(all))}>
           <label htmlFor={id}>Wheels</label>
           <input
@@ -69,12 +77,10 @@ export function AddPackageDialog({ onClose }: { onClose: () => void }) {
             }}
           />
           <small id={`${id}-hint`}>
-            {renderInlineCode(
-              "Its own, and those of all libraries that it needs. `thaiyyal-node integrations add NAME` finds them in an index.",
-            )}
+            Select the integration's .whl file and the .whl files of all its dependencies.
           </small>
           <small className="wait" role="status">
-            {ignored.length > 0 && `No wheel, and left out: ${ignored.join(", ")}`}
+            {ignored.length > 0 && `Skipped files that are not wheels: ${ignored.join(", ")}`}
           </small>
           {files.map((file) => (
             <div key={file.name} className="stored">
@@ -84,7 +90,7 @@ export function AddPackageDialog({ onClose }: { onClose: () => void }) {
               <button
                 type="button"
                 className="icon quiet"
-                aria-label={`Take ${file.name} away`}
+                aria-label={`Remove ${file.name}`}
                 onClick={() => setFiles(files.filter((one) => one !== file))}
               >
                 <X size={13} />
@@ -92,24 +98,24 @@ export function AddPackageDialog({ onClose }: { onClose: () => void }) {
             </div>
           ))}
         </div>
-        <Collapsible title="More">
+        <Collapsible title="Advanced">
           <TextField
-            label="Name"
+            label="Package name"
             value={name}
             onText={setName}
-            hint="Of the package, if several wheels have steps."
+            hint="Required only if several wheels define steps."
           />
           <CheckField
-            label="Partial: also if some nodes have no build"
+            label="Install even if some nodes have no compatible wheel"
             value={partial}
             onChange={setPartial}
-            hint="Its steps then go to the others."
+            hint="Only the other nodes will run its steps."
           />
         </Collapsible>
         <footer>
           <small role="status">{progress}</small>
           <button className="primary" disabled={!files.length}>
-            Add it
+            Upload
           </button>
         </footer>
       </Form>
