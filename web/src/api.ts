@@ -242,11 +242,11 @@ export class ApprovalRequired extends Problem {
     /** Whether the caller must resend the call after approval, because its request or response contains a secret. */
     readonly sendAgain = false,
   ) {
-    const again = " Then send the same again, within a day: the cluster does not carry it out by itself."
+    const again = " After approval, submit it again within a day. It is not applied automatically."
     super(
       202,
       "waits",
-      `This is not done yet: it waits for the agreement of ${joinApprovers(approvers)}.${sendAgain ? again : ""}`,
+      `This change needs approval from ${joinApprovers(approvers)}.${sendAgain ? again : ""}`,
     )
   }
 }
@@ -432,7 +432,7 @@ export function endLogin() {
 /** Call a login endpoint, which needs no token. The method is POST if there is a body. */
 export async function fetchUnauthenticated<T>(path: string, body?: unknown): Promise<T> {
   const response = await fetch(path, body === undefined ? {} : jsonPostInit(body)).catch(() => {
-    throw new Problem(0, "unreachable", "The node does not answer.", "Try it again in a moment.")
+    throw new Problem(0, "unreachable", "The node is not responding.", "Try again in a moment.")
   })
   if (response.ok) return response.json()
   throw await problemOf(response)
@@ -456,7 +456,7 @@ export async function apiFetch(path: string, { reason, ...init }: RequestOptions
   await stayLoggedIn()
   const { token } = session
   if (rejectedToken !== undefined && rejectedToken === token)
-    throw new Problem(401, "unauthenticated", "You are not logged in any more.")
+    throw new Problem(401, "unauthenticated", "Your session has ended.")
   const headers = new Headers(init.headers)
   if (token) headers.set("Authorization", `Bearer ${token}`)
   if (session.tenant && !headers.has(TENANT_HEADER)) headers.set(TENANT_HEADER, session.tenant)
@@ -471,10 +471,10 @@ export async function apiFetch(path: string, { reason, ...init }: RequestOptions
     throw new Problem(
       0,
       "unreachable",
-      "The node does not answer.",
+      "The node is not responding.",
       isRead
-        ? "It may be restarting; this page tries again."
-        : "It may be restarting, and may have done it: look, or try again in a moment.",
+        ? "It may be restarting. This page retries automatically."
+        : "It may be restarting. The request may have succeeded, so check before you try again.",
     )
   }
   if (response.status === 202) {
@@ -517,7 +517,7 @@ export async function get<T>(path: string, signal?: AbortSignal): Promise<T> {
 /** Returns the user whom a token would log in, without logging in. Throws a Problem. */
 export async function ownerOfToken<T>(token: string): Promise<T> {
   const response = await fetch("/v1/whoami", { headers: { Authorization: `Bearer ${token}` } }).catch(() => {
-    throw new Problem(0, "unreachable", "The node does not respond.", "Try again in a moment.")
+    throw new Problem(0, "unreachable", "The node is not responding.", "Try again in a moment.")
   })
   if (response.ok) return response.json()
   throw await problemOf(response)

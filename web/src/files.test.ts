@@ -43,8 +43,12 @@ test("files are found at any depth, and summarized by name and size", () => {
 })
 
 test("a file that is too big is refused with both sizes, also where they are nearly the same", () => {
-  expect(() => checkSize(70 * 2 ** 20)).toThrow("it has 70.0 MiB, and a value may have 64.0 MiB.")
-  expect(() => checkSize(64 * 2 ** 20)).toThrow("it has 67,108,864 B, and a value may have 67,107,840 B.")
+  expect(() => checkSize(70 * 2 ** 20)).toThrow(
+    "its size is 70.0 MiB, and the limit for a value is 64.0 MiB.",
+  )
+  expect(() => checkSize(64 * 2 ** 20)).toThrow(
+    "its size is 67,108,864 B, and the limit for a value is 67,107,840 B.",
+  )
   checkSize(64 * 2 ** 20 - 1024)
 })
 
@@ -56,5 +60,5 @@ test("long files are abbreviated, and restored when the text is parsed", () => {
   expect(text.length).toBeLessThan(300)
   expect(files.restore(JSON.parse(text))).toEqual(value)
   expect(files.findError(text)).toBe("")
-  expect(new FileAbbreviator().findError(text)).toContain("only the beginning")
+  expect(new FileAbbreviator().findError(text)).toContain("a shortened file")
 })

@@ -88,14 +88,14 @@ export function save({ name, content }: Pick<FileInfo, "name" | "content">) {
 export function checkSize(size: number, limit = VALUE_MAX, holder = "a value") {
   if (size <= limit) return
   const shown = bytes(size) === bytes(limit) ? (exact: number) => `${count(exact)} B` : bytes
-  throw new Error(`it has ${shown(size)}, and ${holder} may have ${shown(limit)}.`)
+  throw new Error(`its size is ${shown(size)}, and the limit for ${holder} is ${shown(limit)}.`)
 }
 
 const base64Of = (content: Blob) =>
   new Promise<string>((resolve, reject) => {
     const reader = new FileReader()
     reader.onload = () => resolve(`${reader.result}`.replace(/^[^,]*,?/, ""))
-    reader.onerror = () => reject(new Error("it cannot be read: it may have been moved or changed."))
+    reader.onerror = () => reject(new Error("it cannot be read. It may have been moved or changed."))
     reader.readAsDataURL(content)
   })
 

@@ -6,6 +6,7 @@
  */
 
 import { fetchUnauthenticated, saveLogin, type Login, Problem } from "./api"
+import { HOME, href } from "./route"
 import { markActive } from "./sessions"
 
 const PENDING_LOGIN_KEY = "thaiyyal.begun"
@@ -25,7 +26,13 @@ interface PendingLogin {
  */
 export async function goToIssuer({ isAside, isFresh }: Pick<PendingLogin, "isAside" | "isFresh">) {
   const tab = isAside ? window.open("") : window
-  if (!tab) throw new Problem(0, "page", "The browser has opened no tab for that.", "Let this page open one.")
+  if (!tab)
+    throw new Problem(
+      0,
+      "page",
+      "The browser blocked the login tab.",
+      "Allow pop-ups for this site, and try again.",
+    )
   try {
     const path = `/v1/login/browser${isFresh ? "?fresh=1" : ""}`
     const { address, verifier } = await fetchUnauthenticated<{ address: string; verifier: string }>(path, {})
@@ -69,8 +76,8 @@ async function finishLogin(): Promise<string> {
   if (!added) return ""
   const pending = JSON.parse(sessionStorage.getItem(PENDING_LOGIN_KEY) ?? "null") as PendingLogin | null
   sessionStorage.removeItem(PENDING_LOGIN_KEY)
-  history.replaceState(null, "", `/${pending?.page || "#/executions"}`)
-  if (!pending) return "This login was not begun in this tab. Log in again."
+  history.replaceState(null, "", `/${pending?.page || href([HOME])}`)
+  if (!pending) return "This login was not started in this tab. Log in again."
   const { code, state } = added
   if (!code) return describeRefusal(added)
   try {

@@ -10,7 +10,7 @@ import "./style/pages.css"
 import "./style/narrow.css"
 import { PAGES } from "./pages"
 import { Empty } from "./components/basics"
-import { go, href, useRoute } from "./route"
+import { go, HOME, href, useRoute } from "./route"
 import { SessionGate } from "./session"
 import { Shell } from "./shell"
 
@@ -22,10 +22,10 @@ class ErrorBoundary extends Component<{ children: ReactNode }, { error?: Error }
   render() {
     if (!this.state.error) return this.props.children
     return (
-      <Empty title="This page has met an error of its own">
+      <Empty title="Something went wrong on this page">
         {this.state.error.message}
         <br />
-        <button onClick={() => location.reload()}>Load it again</button>
+        <button onClick={() => location.reload()}>Reload</button>
       </Empty>
     )
   }
@@ -34,7 +34,7 @@ class ErrorBoundary extends Component<{ children: ReactNode }, { error?: Error }
 function Page() {
   const { parts, query } = useRoute()
   const page = PAGES.find(({ name }) => name === parts[0])
-  const renamed = parts.length ? PAGES.find(({ formerRoute }) => formerRoute === parts[0]) : undefined
+  const renamed = PAGES.find(({ formerRoute }) => formerRoute === parts[0])
   useEffect(() => {
     if (renamed) go([renamed.name, ...parts.slice(1)], query, { replace: true })
   }, [renamed, parts, query])
@@ -44,8 +44,10 @@ function Page() {
       {page ? (
         <page.Content id={parts[1]} />
       ) : (
-        <Empty title="There is nothing here">
-          <a href={href(["executions"])}>Executions</a>
+        <Empty title="Page not found">
+          <a className="button" href={href([HOME])}>
+            Go to Home
+          </a>
         </Empty>
       )}
     </ErrorBoundary>

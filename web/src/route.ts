@@ -2,6 +2,8 @@
 
 import { useSyncExternalStore } from "react"
 
+export const HOME = "home"
+
 interface Route {
   parts: string[]
   query: URLSearchParams
@@ -26,11 +28,9 @@ function decodeSegment(part: string): string {
 function read(): Route {
   if (location.hash !== cachedHash) {
     cachedHash = location.hash
-    const [path, query] = (cachedHash || "#/executions").slice(1).split("?")
-    route = {
-      parts: path.split("/").filter(Boolean).map(decodeSegment),
-      query: new URLSearchParams(query),
-    }
+    const [path, query] = cachedHash.slice(1).split("?")
+    const parts = path.split("/").filter(Boolean).map(decodeSegment)
+    route = { parts: parts.length ? parts : [HOME], query: new URLSearchParams(query) }
   }
   return route
 }

@@ -15,6 +15,7 @@ import { countUnsentDrafts } from "./drafts/localDraftStore"
 import icon from "./icon.svg"
 import { refetchAll, useQuery } from "./live"
 import { redirectLoginResult, goToIssuer, describeProblem } from "./login"
+import { HOME, href } from "./route"
 import { logIn, logOut, watchActivity } from "./sessions"
 
 export type Permission =
@@ -72,7 +73,7 @@ const RETRY_MS = 2000
 /** Returns the token of a `#/login?token=…` link, as `thaiyyal-node console` prints it, and removes it from the URL. */
 function takeTokenOfLink(): string | undefined {
   const token = /^#\/login\?token=([\w.-]+)$/.exec(location.hash)?.[1]
-  if (token) location.replace("#/executions")
+  if (token) location.replace(href([HOME]))
   return token
 }
 
@@ -299,15 +300,15 @@ function Login({ onLogin, wrong, failed, isAbove, isFresh }: LoginProps) {
             onChange={(event) => setToken(event.target.value)}
           />
           <small id="token-hint" className={wrong ? "bad" : ""}>
-            {wrong || "It starts a session, which only this tab stores."}
+            {wrong || "Your session is stored only in this browser tab."}
           </small>
         </div>
         <button className={issuer ? "" : "primary"} disabled={!token.trim()}>
           Log in
         </button>
         <small>
-          On the machine of the node, <code>thaiyyal-node console</code> prints a link that logs you in.
-          Elsewhere, an admin makes you a token: <code>thaiyyal-node access tokens create NAME</code>.
+          To get a login link, run <code>thaiyyal-node console</code> on the node's machine. Or ask an admin
+          to create a token with <code>thaiyyal-node access tokens create NAME</code>.
         </small>
       </form>
     </main>

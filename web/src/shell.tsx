@@ -1,17 +1,17 @@
 /** The layout around every page: navigation, cluster status, theme switch and keyboard shortcuts. */
 
-import { LogOut, Moon, Search, Sun } from "lucide-react"
+import { LogOut, Moon, Sun } from "lucide-react"
 import { type ReactNode, useEffect, useState, useSyncExternalStore } from "react"
 import { session, checkTenantAccess } from "./api"
 import { redirectLoginResult } from "./login"
 import { Dialog, Toasts, showToast } from "./components/basics"
 import { Form } from "./components/Form"
-import { Palette } from "./components/Palette"
+import { ClusterStatus } from "./components/ClusterStatus"
+import { Navigation } from "./components/Navigation"
+import { Palette } from "./components/palette/Palette"
 import { isTyping } from "./components/keyboard"
-import { useQuery } from "./live"
 import { PAGES } from "./pages"
-import { go, href, useRoute } from "./route"
-import icon from "./icon.svg"
+import { go } from "./route"
 import { IfPermitted, nameOf, useSession } from "./session"
 
 export interface ClusterSummary {
@@ -128,7 +128,7 @@ function useFileDropGuard() {
 }
 
 export function Shell({ children }: { children: ReactNode }) {
-  const [here = "executions"] = useRoute().parts
+  const [isMenuOpen, setMenuOpen] = useState(false)
   const [theme, toggleTheme] = useTheme()
   const [isPaletteOpen, setPalette] = useState(false)
   const [openPalette] = useState(() => () => setPalette(true))
@@ -150,46 +150,27 @@ export function Shell({ children }: { children: ReactNode }) {
           document.getElementById("main")?.focus()
         }}
       >
-        To the page
+        Skip to content
       </a>
-      <nav aria-label="Pages">
-        <a className="brand" href={href(["executions"])}>
-          <img src={icon} alt="" width="22" height="22" />
-          <span>Thaiyyal</span>
-        </a>
-        <button className="search" onClick={openPalette}>
-          <Search size={14} aria-hidden="true" />
-          <span>Go to…</span>
-          <kbd>Ctrl K</kbd>
-        </button>
-        <div className="pages">
-          {PAGES.map(
-            ({ name, title, icon: Icon, may, Count }) =>
-              Icon && (
-                <IfPermitted key={name} may={may}>
-                  <a href={href([name])} aria-current={name === here ? "page" : undefined}>
-                    <Icon size={16} aria-hidden="true" />
-                    <span>{title}</span>
-                    {Count && <Count />}
-                  </a>
-                </IfPermitted>
-              ),
-          )}
-        </div>
-        <div className="foot">
+      <Navigation
+        isOpen={isMenuOpen}
+        onToggle={setMenuOpen}
+        onSearch={openPalette}
+        status={
           <IfPermitted may="cluster:read">
-            <ClusterPill />
+            <ClusterStatus />
           </IfPermitted>
-          <UserMenu />
-        </div>
+        }
+      >
+        <UserMenu />
         <button
           className="icon quiet theme"
           onClick={toggleTheme}
-          aria-label={`Use ${theme === "dark" ? "light" : "dark"} colours`}
+          aria-label={`Use ${theme === "dark" ? "light" : "dark"} theme`}
         >
           {theme === "dark" ? <Sun size={15} /> : <Moon size={15} />}
         </button>
-      </nav>
+      </Navigation>
       {PAGES.map(
         ({ name, may, Alarm }) => Alarm && <IfPermitted key={name} may={may} children={<Alarm />} />,
       )}
@@ -233,10 +214,10 @@ function TenantDialog({ tenant, onClose }: { tenant: string; onClose: () => void
   const switchTenant = async () => {
     await checkTenantAccess(name)
     session.tenant = name === "default" ? null : name
-    return `Tenant ${name}`
+    return `Switched to tenant ${name}`
   }
   return (
-    <Dialog title="Look at another tenant" onClose={onClose}>
+    <Dialog title="Switch tenant" onClose={onClose}>
       <Form work={switchTenant} onDone={() => location.reload()}>
         <div className="field">
           <label htmlFor="tenant">Tenant</label>
@@ -244,39 +225,17 @@ function TenantDialog({ tenant, onClose }: { tenant: string; onClose: () => void
             id="tenant"
             required
             pattern="[A-Za-z0-9][A-Za-z0-9._\-]*"
-            title="Letters, digits and . _ -"
+            title="Use letters, digits, periods, underscores and hyphens."
             value={name}
             onChange={(event) => setName(event.target.value)}
           />
         </div>
         <footer>
           <button className="primary" disabled={!name}>
-            Show it
+            Switch
           </button>
         </footer>
       </Form>
     </Dialog>
-  )
-}
-
-function ClusterPill() {
-  const { data, error } = useQuery<ClusterSummary>("/v1/cluster", { gap_ms: 2000 })
-  const missing = data ? data.members - data.members_up : 0
-  const [kind, text] = error
-    ? ["failed", "no answer"]
-    : !data
-      ? ["pending", "…"]
-      : !data.leader_id
-        ? ["failed", "no leader"]
-        : missing
-          ? ["waiting", `${missing} of ${data.members} nodes down`]
-          : ["completed", data.members === 1 ? "1 node" : `${data.members} nodes, all up`]
-  return (
-    <a className="pill" href={href(["cluster"])} title={error?.message ?? data?.next}>
-      <span className={`status is-${kind}`}>
-        <i aria-hidden="true" />
-        <span>{text}</span>
-      </span>
-    </a>
   )
 }

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -23,7 +22,9 @@ NOTES = """
 import { StickyNote } from "lucide-react"
 import type { Page } from ".."
 
-export const page: Page = { place: 45, title: "Notes", key: "n", icon: StickyNote, may: "cluster:read" }
+export const page: Page = {
+  place: 32, section: "Insights", title: "Notes", key: "n", icon: StickyNote, may: "cluster:read",
+}
 
 export default ({ id }: { id?: string }) => <h1>Nothing is noted {id}</h1>
 """
@@ -55,15 +56,8 @@ def test_a_page_is_one_folder(page: playwright.Page, tmp_path: Path) -> None:
     )
     page.reload()
 
-    places = page.get_by_role("navigation", name="Pages").locator(".pages a")
-    expect(places).to_have_text(
-        [
-            *("Executions", "Workflows", "Templates", "Schedules", "Analytics", "Cost", "Queues"),
-            "Dead letters",
-            re.compile("^Decisions"),  # followed by the pending count
-            *("Notes", "Connections", "Packages", "Cluster", "People", "Access", "Audit", "API"),
-        ]
-    )
+    places = page.get_by_role("group", name="Insights").get_by_role("link")
+    expect(places).to_have_text(["Analytics", "Cost", "Notes"])
     places.get_by_text("Notes").click()
     expect(page.get_by_role("heading", name="Nothing is noted")).to_be_visible()
     page.keyboard.press("g")
@@ -76,4 +70,4 @@ def test_a_page_is_one_folder(page: playwright.Page, tmp_path: Path) -> None:
     expect(page.get_by_role("heading", name="Nothing is noted today")).to_be_visible()
     page.keyboard.press("Control+k")
     page.get_by_role("combobox", name="Go to").fill("notes")
-    expect(page.get_by_role("option")).to_have_text(["Notesg n"])
+    expect(page.get_by_role("option").filter(has_not_text="Manual")).to_have_text(["Notesg n"])

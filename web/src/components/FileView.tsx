@@ -26,7 +26,7 @@ function download(fileInfo: FileInfo) {
   try {
     save(fileInfo)
   } catch {
-    showToast(`${fileInfo.name} was not saved: its base64 is broken.`, { bad: true })
+    showToast(`Could not download ${fileInfo.name}: its content is not valid base64.`, { bad: true })
   }
 }
 

@@ -36,8 +36,8 @@ export function JsonView({ value, open = 2, name = "value", trace }: JsonViewPro
         {trace && (
           <button
             className="icon quiet"
-            aria-label={`Origin of ${trace.name}`}
-            title={`Origin of ${trace.name}`}
+            aria-label={`Lineage of ${trace.name}`}
+            title={`Lineage of ${trace.name}`}
             onClick={() => trace.onTrace(trace.name)}
           >
             <Route size={13} />
@@ -111,7 +111,7 @@ function LineageTrigger({
       className={className}
       role="button"
       tabIndex={0}
-      title={`Origin of ${trace.name}`}
+      title={`Lineage of ${trace.name}`}
       onClick={({ currentTarget }) => {
         const selection = getSelection()
         if (!selection?.toString() || !currentTarget.contains(selection.focusNode)) trace.onTrace(trace.name)
@@ -131,7 +131,7 @@ function LineageTrigger({
 function ChangeMarker({ trace, isClosed = false }: { trace?: Trace; isClosed?: boolean }) {
   if (!trace) return null
   const change = trace.changes.get(trace.name)
-  if (!change) return isClosed && hasChangesIn(trace.changes, trace.name) && <mark>changed inside</mark>
+  if (!change) return isClosed && hasChangesIn(trace.changes, trace.name) && <mark>contains changes</mark>
   return (
     <mark>{change.before === undefined ? "new" : <Masked text={`was ${brief(change.before, 40)}`} />}</mark>
   )
@@ -179,13 +179,13 @@ function StoredPayload({ name, size, trace }: { name: string; size: number; trac
       setFound(next)
       if (isSaved && "file" in next) save(next.file)
     } catch (error) {
-      showToast(`It was not loaded: ${(error as Error).message}`, { bad: true })
+      showToast(`Could not load the value: ${(error as Error).message}`, { bad: true })
     }
     setLoading(false)
   }
   const loading = (
     <button className="link" disabled={isLoading} onClick={() => void load()}>
-      {isLoading ? "loading" : metadata ? "show" : "load"} {!metadata && bytes(size)}
+      {isLoading ? "Loading…" : metadata ? "Preview" : "Load"} {!metadata && bytes(size)}
     </button>
   )
   if (!metadata) return loading
@@ -224,12 +224,7 @@ function Branch({ value, open, trace }: ValueProps & { value: Json[] | { [key: s
     )
   return (
     <>
-      <button
-        className="link"
-        aria-expanded="true"
-        aria-label="Close this part"
-        onClick={() => setOpen(false)}
-      >
+      <button className="link" aria-expanded="true" aria-label="Collapse" onClick={() => setOpen(false)}>
         {left}
       </button>
       <ChangeMarker trace={trace} />

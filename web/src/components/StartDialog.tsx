@@ -73,14 +73,14 @@ export function InputFields({ definition, values, onChange, problems, isDefiniti
           placeholder="{}"
           isStructure
           isDefinition={isDefinition}
-          hint={`an object; steps see its fields as ${definition.language === 2 ? "inputs" : "context"}.<name>`}
+          hint={`A JSON object. Steps read its fields as ${definition.language === 2 ? "inputs" : "context"}.<name>`}
         />
       )}
     </LanguageVersionContext>
   )
 }
 
-const NO_OBJECT = 'Inputs are an object with a name for each: {"amount": 5}'
+const NO_OBJECT = 'Inputs must be a JSON object, such as {"amount": 5}.'
 
 interface StartDialogProps {
   /** The version that is shown, with its definition. */
@@ -96,7 +96,8 @@ function parseTags(text: string): Record<string, string> {
   return Object.fromEntries(
     pairs.filter(Boolean).map((pair) => {
       const [, name, value] = /^([^:]+):(.+)$/.exec(pair) ?? []
-      if (!value) throw new Error(`The tag ${pair} has no value: write ${pair.replace(":", "")}:value.`)
+      if (!value)
+        throw new Error(`The tag ${pair} has no value. Use the form ${pair.replace(":", "")}:value.`)
       return [name.trim(), value.trim()]
     }),
   )
@@ -153,7 +154,7 @@ export function StartDialog({ workflow, pin: shownBy = "", onClose }: StartDialo
             />
           </div>
           <div className="field">
-            <label htmlFor="priority">Priority, 9 first</label>
+            <label htmlFor="priority">Priority (9 is highest)</label>
             <input
               id="priority"
               type="number"

@@ -19,7 +19,7 @@ export function Count({ of, rows, hasMore, first, children }: CountProps) {
   if (!rows) return null
   return (
     <footer className="count">
-      {hasMore ? `The ${first} ${pluralize(rows, of)}; scroll for more` : pluralize(rows, of)}
+      {hasMore ? `Showing the ${first} ${pluralize(rows, of)}. Scroll to load more.` : pluralize(rows, of)}
       {children}
     </footer>
   )

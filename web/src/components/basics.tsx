@@ -42,7 +42,7 @@ function FreshLogin({ problem }: { problem: Problem }) {
   const [resolved, setResolved] = useState<Problem>()
   const [refusal, setRefusal] = useState("")
   useEffect(() => onFreshLogin(() => setResolved(problem)), [problem])
-  if (resolved === problem) return "You are logged in afresh: try it again."
+  if (resolved === problem) return "You have logged in again. Retry the action."
   const leave = (isAside: boolean) => {
     setRefusal("")
     goToIssuer({ isAside, isFresh: true }).catch((failure: Problem) => setRefusal(describeProblem(failure)))
@@ -50,13 +50,13 @@ function FreshLogin({ problem }: { problem: Problem }) {
   return (
     <span className="fresh">
       <span>
-        <strong>This needs a fresh login.</strong>{" "}
+        <strong>This action requires a recent login.</strong>{" "}
         {renderInlineCode(problem.message.replace(/^./, (first) => first.toUpperCase()))}.
         {who.method !== "jwt" && <> {renderInlineCode(problem.advice)}</>}
       </span>
       {who.method === "jwt" && (
         <button type="button" onClick={({ currentTarget }) => leave(!!currentTarget.closest("form, dialog"))}>
-          Log in afresh
+          Log in again
         </button>
       )}
       {refusal && <small className="bad">{refusal}</small>}
@@ -111,7 +111,7 @@ export async function copy(text: string, beside: HTMLElement) {
   const isDone = document.execCommand("copy")
   field.remove()
   beside.focus()
-  if (!isDone) throw new Error("The browser does not let this page copy: mark the text, and press Ctrl C.")
+  if (!isDone) throw new Error("The browser blocked copying. Select the text and press Ctrl+C.")
 }
 
 export function CopyButton({ text, label }: { text: string | (() => string); label: string }) {
@@ -132,10 +132,10 @@ export function CopyButton({ text, label }: { text: string | (() => string); lab
   )
 }
 
-export const CommandLine = ({ text }: { text: string }) => (
+export const CommandLine = ({ text, label = "Copy command" }: { text: string; label?: string }) => (
   <div className="command to-copy">
     <span>{text}</span>
-    <CopyButton text={text} label="Copy the line" />
+    <CopyButton text={text} label={label} />
   </div>
 )
 
@@ -153,7 +153,7 @@ export function ExecutionId({ id, href }: { id: string; href?: string }) {
           {short}
         </span>
       )}
-      <CopyButton text={id} label={`Copy the id ${id}`} />
+      <CopyButton text={id} label={`Copy ID ${id}`} />
     </span>
   )
 }
@@ -211,7 +211,7 @@ export function Dialog({ title, onClose, children, wide }: DialogProps) {
       </header>
       {isConfirming && (
         <p className="note" role="status">
-          Escape once more closes this, and what you have typed is gone.
+          Press Escape again to close this dialog and discard your changes.
         </p>
       )}
       {children}

@@ -26,7 +26,7 @@ test("text that is not Unicode is read as Windows-1252, with a warning", () => {
 
 test("a picture is no text", () => {
   const png = new Uint8Array([0x89, 0x50, 0x4e, 0x47, 0x0d, 0x0a, 0x1a, 0x0a, 0, 0, 0, 0x0d, 0x49, 0x48])
-  expect(() => decodeText(png)).toThrow("no text")
+  expect(() => decodeText(png)).toThrow("not a text file")
 })
 
 test("an empty file is an empty text", () => {

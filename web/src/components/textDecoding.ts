@@ -6,7 +6,8 @@ export interface FileText {
   note: string
 }
 
-const ENCODING_WARNING = "It is not UTF-8, so it was read as Windows-1252: have a look at its accents."
+const ENCODING_WARNING =
+  "The file is not UTF-8, so it was read as Windows-1252. Check its accented characters."
 const SAMPLE_BYTES = 4096
 
 /** Count the zero bytes at even and odd offsets. Latin text in UTF-16 has one in each character. */
@@ -44,6 +45,6 @@ export function tryDecodeText(bytes: Uint8Array): FileText | undefined {
 /** Decode text like `tryDecodeText`, but throw for binary data. */
 export function decodeText(bytes: Uint8Array): FileText {
   const found = tryDecodeText(bytes)
-  if (!found) throw new Error("it is no text. An input of type bytes takes any file.")
+  if (!found) throw new Error("it is not a text file. Use an input of type bytes for binary files.")
   return found
 }

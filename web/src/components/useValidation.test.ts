@@ -9,6 +9,6 @@ test("a problem is reported at its step and field", () => {
   expect(at("nodes[1].data.cases[1].when")).toMatchObject({ field: "cases", path: "data.cases[1].when" })
   expect(at("nodes[1].policy.queue")).toMatchObject({ step: "b", field: "", path: "policy.queue" })
   expect(at("nodes[0].id")).toMatchObject({ step: "a", field: "" })
-  expect(at("edges[0].target")).toMatchObject({ step: "b", message: "its edge: no" })
+  expect(at("edges[0].target")).toMatchObject({ step: "b", message: "outgoing edge: no" })
   expect(at("inputs.x")).toMatchObject({ step: "", field: "inputs.x" })
 })

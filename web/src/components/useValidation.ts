@@ -49,10 +49,10 @@ function locateIssue({ path, message }: ProblemLocation, definition: Definition)
   const edge = /^edges\[(\d+)\]/.exec(path)
   if (!edge) return { step: "", field: path, path, message }
   const step = definition.edges?.[Number(edge[1])]?.source ?? ""
-  return { step, field: "", path: "", message: `its edge: ${message}` }
+  return { step, field: "", path: "", message: `outgoing edge: ${message}` }
 }
 
-const UNFINISHED = "is no JSON yet"
+const UNFINISHED = "is not valid JSON"
 
 /** Return the paths of the incomplete JSON inside a value. */
 function unfinishedAt(value: unknown, path: string): string[] {
@@ -71,15 +71,15 @@ export function unfinishedIn(definition: Definition): ValidationIssue[] {
   }
   return [
     ...(definition.nodes ?? []).flatMap(({ id, data, policy }) => [
-      ...unfinishedAt(data, "data").map((path) => of(id, path, "its data")),
-      ...unfinishedAt(policy, "policy").map((path) => of(id, path, "a value of its policy")),
+      ...unfinishedAt(data, "data").map((path) => of(id, path, "a setting")),
+      ...unfinishedAt(policy, "policy").map((path) => of(id, path, "a policy setting")),
     ]),
     ...inputsOf(definition).flatMap(([name, declaration]) =>
       unfinishedAt(declaration.default, `inputs.${name}.default`).map((path) =>
         of("", path, `The default of ${name}`),
       ),
     ),
-    ...unfinishedAt(definition.policy, "policy").map((path) => of("", path, "A value of the policy")),
+    ...unfinishedAt(definition.policy, "policy").map((path) => of("", path, "A policy setting")),
   ]
 }
 
@@ -123,7 +123,7 @@ async function validate(text: string, cluster: boolean): Promise<IssueLists & { 
     return { errors: at(response.problems), obstacles: at(response.obstacles), warnings }
   } catch (error) {
     const { message, places = [], isPassing } = error as Problem
-    const unchecked = at([{ path: "", message: `Not checked yet: ${message}` }])
+    const unchecked = at([{ path: "", message: `Not validated yet: ${message}` }])
     if (isPassing) return { errors: [], obstacles: [], warnings: unchecked, isPassing }
     return { errors: at(places.length ? places : [{ path: "", message }]), obstacles: [], warnings: [] }
   }

@@ -15,9 +15,10 @@ test("steps with duplicate IDs become two steps", () => {
 })
 
 test("a file with invalid list items is reported", () => {
-  expect(() => normalizeDefinition({ nodes: [null] })).toThrow("`nodes` are no list")
-  expect(() => normalizeDefinition({ nodes: [], edges: {} })).toThrow("`edges` are no list")
-  for (const other of [[], "nodes", null]) expect(() => normalizeDefinition(other)).toThrow("no object")
+  expect(() => normalizeDefinition({ nodes: [null] })).toThrow("`nodes` must be a list")
+  expect(() => normalizeDefinition({ nodes: [], edges: {} })).toThrow("`edges` must be a list")
+  for (const other of [[], "nodes", null])
+    expect(() => normalizeDefinition(other)).toThrow("must be an object")
 })
 
 test("a definition opens without edges, without steps, and in any letter case in language version 1", () => {
@@ -26,7 +27,7 @@ test("a definition opens without edges, without steps, and in any letter case in
   expect(normalizeDefinition({ nodes: [{ id: "a" }], edges: null }).definition).toEqual(whole)
   expect(normalizeDefinition({ Nodes: [{ ID: "a" }], EDGES: [] }).definition).toEqual(whole)
   expect(normalizeDefinition({}).definition).toEqual({ nodes: [], edges: [] })
-  expect(normalizeDefinition({}).warnings[0].message).toContain("is it a workflow?")
+  expect(normalizeDefinition({}).warnings[0].message).toContain("Check that it is a workflow")
 })
 
 test("ids and ports that are no texts become texts, or the file is refused with their place", () => {
@@ -39,8 +40,8 @@ test("ids and ports that are no texts become texts, or the file is refused with 
     edges: [{ source: "1", target: "b", sourceHandle: "true", condition: null }],
   })
   expect(warnings).toHaveLength(3)
-  expect(() => normalizeDefinition({ nodes: [{ id: { a: 1 } }] })).toThrow("`nodes[0].id` is no text")
+  expect(() => normalizeDefinition({ nodes: [{ id: { a: 1 } }] })).toThrow("`nodes[0].id` must be a string")
   expect(() => normalizeDefinition({ nodes: [], edges: [{ condition: {} }] })).toThrow(
-    "`edges[0].condition` is no text",
+    "`edges[0].condition` must be a string",
   )
 })

@@ -67,26 +67,27 @@ function coerceToStrings<T>(found: T, keys: string[], where: string, warnings: V
   return keys.reduce((one, key) => {
     const value = (one as Record<string, Json | undefined>)[key]
     if (value === undefined || value === null || typeof value === "string") return one
-    if (typeof value === "object" && !isLongNumber(value)) throw new Error(`\`${where}.${key}\` is no text`)
-    const message = `\`${where}.${key}\` has to be a text, and is "${textOf(value)}" here`
+    if (typeof value === "object" && !isLongNumber(value))
+      throw new Error(`\`${where}.${key}\` must be a string`)
+    const message = `\`${where}.${key}\` must be a string, so it was converted to "${textOf(value)}"`
     warnings.push({ step: "", field: "", path: "", message })
     return { ...one, [key]: textOf(value) }
   }, found)
 }
 
 const EDGE_KEYS = ["source", "target", "sourceHandle", "condition"]
-const NO_STEPS = "It has no `nodes`, so nothing runs: is it a workflow?"
+const NO_STEPS = "The file has no `nodes`, so there are no steps to run. Check that it is a workflow."
 
 /** Convert a workflow that the node accepts to the form that the canvas needs. Throws for other values. */
 export function normalizeDefinition(found: unknown): ParsedWorkflow {
   if (typeof found !== "object" || found === null || Array.isArray(found))
-    throw new Error("it is no object, as workflows are")
+    throw new Error("a workflow must be an object")
   const isVersion1 = (found as Definition).language !== 2
   const tidy = <T>(one: T, keys: string[]) => (isVersion1 ? normalizeKeyCase(one, keys) : one)
   const definition = tidy(found as Definition, ["nodes", "edges", "language"])
   const { nodes, edges } = definition
-  if (!isList(nodes ?? [])) throw new Error("its `nodes` are no list of steps")
-  if (!isList(edges ?? [])) throw new Error("its `edges` are no list of edges")
+  if (!isList(nodes ?? [])) throw new Error("`nodes` must be a list of steps")
+  if (!isList(edges ?? [])) throw new Error("`edges` must be a list of edges")
   const warnings: ValidationIssue[] = nodes ? [] : [{ step: "", field: "", path: "", message: NO_STEPS }]
   return {
     definition: {
@@ -114,8 +115,10 @@ export function withUniqueIds(definition: Definition): ParsedWorkflow {
       id = base
       for (let number = 2; known.has(id); number++) id = `${base}_${number}`
       known.add(id)
-      const why = node.id ? `another step is called ${node.id}, and edges lead to that one` : "it had no id"
-      warnings.push({ step: id, field: "", path: "", message: `is a new id: ${why}` })
+      const why = node.id
+        ? `another step has the ID ${node.id}, and the edges connect to that step`
+        : "the step had no ID"
+      warnings.push({ step: id, field: "", path: "", message: `is a new ID: ${why}` })
     }
     seen.add(id)
     return id === node.id ? node : { ...node, id }

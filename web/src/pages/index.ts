@@ -12,9 +12,11 @@ import type { LucideIcon } from "lucide-react"
 import type { FC } from "react"
 import type { Permission } from "../session"
 
+export const SECTIONS = ["Build", "Operate", "Insights", "Admin"] as const
+
 export interface Page {
   place: number // sort order, lowest first
-  section?: "Build" | "Operate" | "Insights" | "Admin" // the page's group in the navigation
+  section?: (typeof SECTIONS)[number] // the group in the menu; without one, the page is an icon below the menu
   title: string
   keywords?: string // other names under which the command palette finds the page
   formerRoute?: string // URLs that start with this segment redirect to the page

@@ -14,16 +14,16 @@ export const ClassificationChanges = ({
     <div
       className={`note ${classificationChanges[0].letsGo ? "bad" : "wait"}`}
       role="group"
-      aria-label="Changes of classes and subjects"
+      aria-label="Data classification changes"
     >
-      <strong>This changes what is masked, found and erased.</strong>
+      <strong>This changes which personal data is masked, searchable and erasable.</strong>
       <ul>
         {classificationChanges.slice(0, CHANGES_MAX).map(({ what, before, after, letsGo }) => (
           <li key={what} className={letsGo ? "" : "wait"}>
             {before === after
-              ? `${what} is none, and the step has changed`
-              : `${what}: ${before || "not given"} → ${after || "not given"}`}
-            {letsGo && <b>: everybody reads the value, and it is never erased</b>}
+              ? `${what} is none, but the step has changed`
+              : `${what}: ${before || "not set"} → ${after || "not set"}`}
+            {letsGo && <b>. The value will not be masked or erased.</b>}
           </li>
         ))}
       </ul>
@@ -65,9 +65,9 @@ const LINE_STYLES: Record<DiffLine["kind"], [sign: string, look: string, label: 
 /** Shows a line-by-line diff, with long unchanged sections collapsed. */
 export function TextChanges({ before, after }: { before: string; after: string }) {
   return (
-    <pre className="command lines" tabIndex={0} role="region" aria-label="Lines that would change">
+    <pre className="command lines" tabIndex={0} role="region" aria-label="Changed lines">
       {lineDifference(before, after).map((line, index) => {
-        if ("left" in line) return <i key={index}>{`… ${line.left} lines as before\n`}</i>
+        if ("left" in line) return <i key={index}>{`… ${line.left} unchanged lines\n`}</i>
         const [sign, className, screenReaderText] = LINE_STYLES[line.kind]
         return (
           <span key={index} className={className}>

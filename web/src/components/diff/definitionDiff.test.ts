@@ -33,7 +33,7 @@ test("removed items stay in the graph, and each changed field is listed", () => 
 test("an edge that leads elsewhere is a change", () => {
   const edges = [{ source: "a", target: "b", sourceHandle: "error" }]
   expect(summarizeDiff(diffDefinitions(before, { ...before, edges }))).toBe("1 edge added, 1 edge removed")
-  expect(summarizeDiff(diffDefinitions(before, before))).toBe("nothing but the places of steps")
+  expect(summarizeDiff(diffDefinitions(before, before))).toBe("layout changes only")
 })
 
 test("operands that have changed places are a change of their step", () => {

@@ -109,7 +109,7 @@ export function diffDefinitions(before: Definition, after: Definition): Definiti
 /** Return a step's appearance in the combined graph. */
 export function diffStepStyle({ steps, classificationChanges }: DefinitionDiff, id: string) {
   const own = classificationChanges.find(({ step }) => step === id)
-  return { mark: steps.get(id), classes: own && `${own.what.split(" ")[0]}: ${own.after || "not given"}` }
+  return { mark: steps.get(id), classes: own && `${own.what.split(" ")[0]}: ${own.after || "not set"}` }
 }
 
 /** Summarize a diff in one line, such as "1 field changed, 2 edges added". */
@@ -125,5 +125,5 @@ export function summarizeDiff({ changes, steps, edges }: DefinitionDiff): string
     count(edges, "added", "edge"),
     count(edges, "removed", "edge"),
   ]
-  return parts.filter(Boolean).join(", ") || "nothing but the places of steps"
+  return parts.filter(Boolean).join(", ") || "layout changes only"
 }

@@ -25,7 +25,7 @@ export function SingleChoiceField({ choices, value, onChange, preset, ...others 
   const isPlain = new Set(["", ...choices.map(textOf)]).size > choices.length
   const keyOf = isPlain ? textOf : (choice: Json) => JSON.stringify(choice)
   const nothing =
-    preset != null ? `default (${choiceLabel(preset)})` : others.required ? "choose…" : "not given"
+    preset != null ? `Default (${choiceLabel(preset)})` : others.required ? "Select…" : "Not set"
   return (
     <SelectField
       {...others}

@@ -35,7 +35,7 @@ export function DateTimeField({ label, value, onChange, hint, problem, required 
   const timestamps = timestampsOf(clock, zone)
   const skipped =
     clock && !timestamps.length
-      ? `Clocks in ${zone} skip ${clock.slice(11, 16)} on that day. Take a time before or after the change.`
+      ? `Clocks in ${zone} skip ${clock.slice(11, 16)} on that day. Choose a time before or after the change.`
       : ""
   useEffect(() => input.current?.setCustomValidity(skipped), [skipped])
   const errorMessage = skipped || problem
@@ -65,12 +65,12 @@ export function DateTimeField({ label, value, onChange, hint, problem, required 
       </div>
       {timestamps.length > 1 && (
         <select
-          aria-label="Clocks show this time twice on that day"
+          aria-label="This time occurs twice on that day"
           value={Number(Date.parse(textOf(value)) >= Date.parse(timestamps[1]))}
           onChange={({ target }) => put(clock, zone, Number(target.value))}
         >
-          <option value={0}>the first {clock.slice(11, 16)}, before clocks are put back</option>
-          <option value={1}>the second {clock.slice(11, 16)}, after clocks are put back</option>
+          <option value={0}>First {clock.slice(11, 16)}, before the clocks go back</option>
+          <option value={1}>Second {clock.slice(11, 16)}, after the clocks go back</option>
         </select>
       )}
       <small id={`${id}-hint`} className={errorMessage ? "bad" : ""}>

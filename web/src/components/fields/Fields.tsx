@@ -27,7 +27,7 @@ function jsonErrorOf(text: string): string {
     return ""
   } catch (error) {
     const [, line, column] = /line (\d+) column (\d+)/.exec((error as Error).message) ?? []
-    return `This is no JSON yet${line ? `: look at line ${line}, column ${column}` : ""}. Texts stand in double quotes.`
+    return `Invalid JSON${line ? ` at line ${line}, column ${column}` : ""}. Strings need double quotes.`
   }
 }
 
@@ -36,7 +36,7 @@ export const LanguageVersionContext = createContext(2)
 
 const describeRounding = (changed: ReturnType<typeof findRoundedInteger>) =>
   changed &&
-  `${changed[0]} has more digits than a number keeps: steps get ${changed[1]}. In double quotes it stays whole, as a text.`
+  `${changed[0]} has too many digits, and will be rounded to ${changed[1]}. Put it in double quotes to pass it as a string.`
 
 /**
  * Return whether the value wraps incomplete JSON that the user is typing. The definition retains the text, but
@@ -116,7 +116,7 @@ export function JsonField(props: JsonFieldProps) {
       onStored={isDefinition ? undefined : (stored) => put("", stored)}
       takesBytes={!isStructure && languageVersion === 2}
       problem={isText(text) ? others.problem : jsonErrorOf(text) || files.findError(text) || others.problem}
-      hint={isText(text) && !text.includes("{{") ? "taken as a text" : others.hint}
+      hint={isText(text) && !text.includes("{{") ? "Treated as a string" : others.hint}
       warning={describeRounding(findRoundedInteger(text, languageVersion))}
     />
   )
@@ -153,7 +153,7 @@ export function LinesField({ value, onChange, hint, ...others }: LinesFieldProps
     setLastValue(found)
     onChange(found)
   }
-  const fullHint = [hint, "one in each line"].filter(Boolean).join("; ")
+  const fullHint = [hint, "one per line"].filter(Boolean).join("; ")
   return <TextArea {...others} text={text} onText={put} rows={2} hint={fullHint} />
 }
 
@@ -200,7 +200,7 @@ export function NumberInput({
     setText(textOf(value))
   }
   const isWrong = typeof numberOf(text) === "string" && !(isDefinition && text.includes("{{"))
-  const errorMessage = isWrong ? "This is no number. Decimals have a point: 4.5" : problem
+  const errorMessage = isWrong ? "Enter a number, such as 4.5." : problem
   const warning = describeRounding(findRoundedInteger(text, languageVersion))
   useEffect(() => field.current?.setCustomValidity(isWrong ? errorMessage! : ""), [isWrong, errorMessage])
   return (
@@ -330,7 +330,7 @@ export function InputField(props: InputFieldProps) {
       {...about}
       value={value}
       onChange={onChange}
-      hint={hint || "a value in JSON"}
+      hint={hint || "A JSON value"}
       refused={problem}
       rows={2}
       isDefinition={isDefinition}

@@ -36,13 +36,13 @@ export function FileField({ label, value, onChange, hint, problem, required, isD
   latest.current = onChange
   const loadFile = async (file: File) => {
     setRefusal("")
-    setBusy(`${file.name} is on its way to the node…`)
+    setBusy(`Uploading ${file.name}…`)
     try {
       const next = await fileToValue(file, isDefinition)
       setLoaded({ value: next, title: `${file.name}, ${bytes(file.size)}` })
       latest.current(next)
     } catch (error) {
-      setRefusal(`${file.name} was not taken: ${(error as Error).message}`)
+      setRefusal(`Could not load ${file.name}: ${(error as Error).message}`)
       if (input.current) input.current.value = ""
     }
     setBusy("")
@@ -68,7 +68,7 @@ export function FileField({ label, value, onChange, hint, problem, required, isD
           <button
             type="button"
             className="icon quiet"
-            aria-label={`Take ${title || "it"} away`}
+            aria-label={`Remove ${title || "file"}`}
             onClick={() => onChange(undefined)}
           >
             <X size={13} />
@@ -83,7 +83,7 @@ export function FileField({ label, value, onChange, hint, problem, required, isD
         {busy ||
           refusal ||
           problem ||
-          [hint, value === undefined && "or drop one here"].filter(Boolean).join("; ")}
+          [hint, value === undefined && "or drop a file here"].filter(Boolean).join("; ")}
       </small>
     </div>
   )

@@ -73,10 +73,10 @@ export function TextArea(props: TextAreaProps) {
       if (found && found.text.length <= SHOWN_MAX) put(found.text)
       else if (!onStored)
         throw new Error(
-          `it has ${count(found!.text.length)} characters, and this field takes ${count(SHOWN_MAX)}. Longer texts can be inputs of the workflow.`,
+          `it has ${count(found!.text.length)} characters, and the limit for this field is ${count(SHOWN_MAX)}. Pass longer text as a workflow input.`,
         )
       else {
-        setBusy(`${file.name} is on its way to the node…`)
+        setBusy(`Uploading ${file.name}…`)
         const value = found
           ? { ...(await upload(new Blob([found.text], { type }))) }
           : await fileToValue(file)
@@ -85,7 +85,7 @@ export function TextArea(props: TextAreaProps) {
       }
       setNote(found?.note ?? "")
     } catch (error) {
-      setRefusal(`${file.name} was not taken: ${(error as Error).message}`)
+      setRefusal(`Could not load ${file.name}: ${(error as Error).message}`)
     }
     setBusy("")
   }
@@ -130,7 +130,7 @@ export function TextArea(props: TextAreaProps) {
           <button
             type="button"
             className="icon quiet"
-            aria-label={`Take ${stored} away`}
+            aria-label={`Remove ${stored}`}
             onClick={() => {
               setStored("")
               setNote("")

@@ -24,7 +24,7 @@ export class FileAbbreviator {
     const lost = [...text.matchAll(/"\$bytes": *"([^"]*…[^"]*)"/g)].some(
       ([, short]) => !this.whole.has(short),
     )
-    return lost ? "Of a file in it there is only the beginning: copy it from where it is shown whole." : ""
+    return lost ? "This value contains a shortened file. Copy the complete value from its source." : ""
   }
 
   /** Replace the placeholders with the original file contents. */
