@@ -55,7 +55,7 @@ def run(hand: Mouse, **inputs: str) -> None:
 def save(hand: Mouse, id: str) -> None:
     hand.press("Save…")
     expect(hand.page.get_by_role("dialog")).to_be_visible()
-    hand.write("Id", id)
+    hand.write("Workflow ID", id)
     hand.press("Save")
     expect(hand.page.get_by_role("link", name="Edit")).to_be_visible()
 

@@ -166,7 +166,7 @@ def test_steps_paste_across_windows_and_from_files_and_text_paste_works_in_field
     expect(field).to_have_text("1 > 01 > 0")
     other.locator(".react-flow__pane").click(position={"x": 5, "y": 5})
     other.keyboard.press("Control+v")  # the text of that field
-    expect(other.get_by_text("There are no steps on the clipboard")).to_be_visible()
+    expect(other.get_by_text("The clipboard contains no steps")).to_be_visible()
 
     other.evaluate("(text) => navigator.clipboard.writeText(text)", BY_HAND)
     other.keyboard.press("Control+v")

@@ -59,7 +59,7 @@ def saved(page: Page, name: str) -> dict[str, Any]:
     """Save with Ctrl+S, and return the steps that were sent, by id."""
     expect(page.locator(".verdict")).to_contain_text("No validation errors")
     page.keyboard.press("Control+s")
-    page.get_by_role("dialog").get_by_label("Id", exact=True).fill(name)
+    page.get_by_role("dialog").get_by_label("Workflow ID").fill(name)
     with page.expect_request("**/v1/workflows") as request:
         page.get_by_role("button", name="Save", exact=True).click()
     return {node["id"]: node for node in request.value.post_data_json["workflow"]["nodes"]}
@@ -212,7 +212,7 @@ def test_forms_are_filled_without_json_and_preserve_unknown_keys(editor: Page) -
         "choices": ["refund", "nothing"],
         "form": {"field_1": {"type": "string"}},
     }
-    assert steps["call"]["data"]["Method"] == '{{ "GET" }}'
+    assert steps["call"]["data"]["method"] == '{{ "GET" }}'
     assert steps["call"]["data"]["headers"] == {"X-Shop": "7"}
     assert steps["call"]["policy"] == {"retry": {"max_attempts": 5}}
 

@@ -22,7 +22,7 @@ def bank() -> Iterator[Ledger]:
 
 
 def refund(bank: Ledger, *, receipt: str = "input.receipt") -> dict[str, Any]:
-    pay = {"Method": "POST", "url": bank.url("pay"), "body": {"amount": "{{ input.amount }}"}}
+    pay = {"method": "POST", "url": bank.url("pay"), "body": {"amount": "{{ input.amount }}"}}
     return {
         "language": 2,
         "workflow_id": "refund",
@@ -77,7 +77,7 @@ def test_a_test_run_uses_pinned_values_and_writes_only_after_confirmation(editor
     assert [attempt.body for attempt in bank.attempts] == [{"amount": 77}]
 
     with editor.expect_download() as saved:
-        menu(editor, "Download as a file")
+        menu(editor, "Download JSON")
     assert json.loads(saved.value.path().read_text())["_samples"] == {"results": {"order": {"amount": 77}}}
 
 
@@ -165,8 +165,8 @@ def test_an_execution_opens_with_the_definition_that_ran_whatever_its_workflow_i
         editor.get_by_role("link", name="Edit").click()
         expect(step_on(editor, step)).to_contain_text("7")
         press(editor, "Save…")
-        expect(dialog(editor)).to_contain_text("wages is the id of a registered workflow")
-        expect(dialog(editor).get_by_label("Id")).to_have_value("")
+        expect(dialog(editor)).to_contain_text("A workflow with the ID wages already exists")
+        expect(dialog(editor).get_by_label("Workflow ID")).to_have_value("")
         editor.keyboard.press("Escape")
 
 

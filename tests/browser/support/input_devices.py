@@ -27,7 +27,7 @@ class Mouse:
 
     def open_palette(self) -> None:
         beside = self.page.get_by_role("complementary", name="Types of steps")
-        button = self.page.get_by_role("button", name="Add a step", exact=True)
+        button = self.page.get_by_role("button", name="Add step", exact=True)
         expect(beside.or_(button).first).to_be_visible()
         self.use(beside.get_by_label("Find a type of step") if beside.is_visible() else button)
 
@@ -62,7 +62,7 @@ class Mouse:
     def add(self, sought: str, type: str, id: str, *, behind: str = "") -> None:
         """Add the palette's first match after the selected step, or after its port `behind`."""
         if behind:
-            self.press(f"Add a step behind {behind}")
+            self.press(f"Add step after {behind}")
         else:
             self.open_palette()
         self.page.keyboard.type(sought)
@@ -76,7 +76,7 @@ class Mouse:
 
     def back_to(self, id: str) -> None:
         """Select a neighbour of the selected step."""
-        self.use(self.page.get_by_role("region", name="Leads to").get_by_role("button", name=id, exact=True))
+        self.use(self.page.get_by_role("region", name="Next steps").get_by_role("button", name=id, exact=True))
         expect(panel(self.page).get_by_role("heading", name=id, exact=True)).to_be_visible()
 
 

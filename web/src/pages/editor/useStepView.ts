@@ -2,19 +2,15 @@
  * Decides when the step view is open.
  *
  * Clicking a step, pressing Enter on it, or adding one opens the view. Dragging a step or moving the selection with the
- * arrow keys does not, so that the canvas never changes size during a gesture.
+ * arrow keys does not, so that the view never covers a gesture.
  */
 
-import { useReactFlow } from "@xyflow/react"
-import { type KeyboardEvent, type MouseEvent, useCallback, useLayoutEffect, useState } from "react"
-import { boundingBox } from "../../graph/layout"
-import { stepBoxes } from "./canvas/boxes"
+import { type KeyboardEvent, type MouseEvent, useCallback, useState } from "react"
 import { focusFirstField } from "./canvas/focus"
 import { selectionOf } from "./canvas/selection"
 import type { EditorGraph } from "./editorGraph"
 
 const STEP_SELECTOR = ".react-flow__node-step"
-const MARGIN = 36
 
 /** Discard the rest of a double click. The view has just opened, so something else is now under the pointer. */
 function ignoreSecondClick() {
@@ -39,18 +35,6 @@ export function useStepView(graph: EditorGraph) {
     if (graph.steps.length > stepCount) setOpen(true)
   } else if (isOpen && selected === undefined) setOpen(false)
   const step = isOpen ? graph.steps.find(({ id }) => id === selected) : undefined
-
-  // The view takes the lower part of the canvas. Pan up to show all steps if they fit, or else the selected one.
-  const { getViewport, setViewport } = useReactFlow()
-  useLayoutEffect(() => {
-    if (!step) return
-    const height = document.querySelector(".editor .canvas")!.clientHeight
-    const [view, boxes] = [getViewport(), stepBoxes(graph)]
-    const all = boundingBox([...boxes.values()])
-    const box = all.height * view.zoom <= height - MARGIN ? all : (boxes.get(step.id) ?? all)
-    if (view.y + (box.y + box.height) * view.zoom > height - MARGIN)
-      void setViewport({ ...view, y: height / 2 - (box.y + box.height / 2) * view.zoom })
-  }, [!!step])
 
   return {
     step,

@@ -3,7 +3,7 @@ import { parseChoices, choicesError, kindOf, withKind, renamePinnedInput } from 
 
 test("a declaration has a word, and what has none is shown as it is", () => {
   expect([{}, { format: "date" }, { type: "bytes" }, { type: "int" }].map(kindOf)).toEqual([
-    "anything",
+    "any type",
     "date",
     "file",
     "int",
@@ -23,9 +23,9 @@ test("choices are entered one per line, and invalid ones are reported", () => {
   expect(parseChoices("1\n2.5", { type: "number" })).toEqual([1, 2.5])
   expect(parseChoices("1\nb", { choices: [1] })).toEqual([1, "b"])
   expect(parseChoices(" ", {})).toBeUndefined()
-  expect(choicesError({ type: "number", choices: [1, "x"] })).toBe("x is no number.")
-  expect(choicesError({ choices: ["a", "a"] })).toBe("a is there twice.")
-  expect(choicesError({ choices: [...Array(1001).keys()] })).toMatch("there may be 1,000")
+  expect(choicesError({ type: "number", choices: [1, "x"] })).toBe("x is not a number.")
+  expect(choicesError({ choices: ["a", "a"] })).toBe("a is listed twice.")
+  expect(choicesError({ choices: [...Array(1001).keys()] })).toMatch("The limit is 1,000")
 })
 
 test("a pinned value follows its input", () => {
