@@ -25,7 +25,7 @@ pytestmark = pytest.mark.timeout(300)
 QUERY = {
     "id": "orders",
     "type": "sqlite.query",
-    "data": {"connection": "shop", "sql": "select * from orders"},
+    "data": {"connection": "shop", "sql": "select who, id from orders"},
 }
 LOOP = {"id": "each", "type": "for_each", "data": {}}
 
@@ -116,7 +116,7 @@ def test_the_view_opens_on_a_click_and_leaves_the_canvas_usable(editor: Page) ->
 
 
 def test_rows_are_shown_as_a_bounded_table_or_as_json(editor: Page) -> None:
-    rows = [{"name": f"<b>{row}</b>"} | {f"c{column}": column for column in range(24)} for row in range(150)]
+    rows = [{"author": f"<b>{row}</b>"} | {f"c{column}": column for column in range(24)} for row in range(150)]
     samples = {"results": {"read": {"rows": rows, "count": 150}}}
     open_chain(editor, formula("read", "1"), formula("use", ""), _samples=samples)
     choose(editor, "read")
@@ -132,7 +132,7 @@ def test_rows_are_shown_as_a_bounded_table_or_as_json(editor: Page) -> None:
 
     choose(editor, "use")
     pane(editor, "Input").get_by_role("cell", name="<b>1</b>").drag_to(field(editor, "Expression *"))
-    expect(field(editor, "Expression *")).to_have_text("input.rows[1].name")
+    expect(field(editor, "Expression *")).to_have_text("input.rows[1].author")
     press(pane(editor, "Input"), "JSON")
     expect(input_value(editor, "input.rows")).to_be_visible()
     expect(pane(editor, "Input").get_by_role("table")).to_have_count(0)
@@ -165,7 +165,7 @@ def test_a_loop_added_after_a_query_iterates_over_its_rows(editor: Page) -> None
     press(editor, "Run")
     expect(editor.get_by_role("region", name="Last run")).to_contain_text('["Dear Ann","Dear Bob"]')
     choose(editor, "orders")
-    expect(result_of(editor, "orders").get_by_role("cell")).to_have_text(["1", "Ann", "2", "Bob"])
+    expect(result_of(editor, "orders").get_by_role("cell")).to_have_text(["Ann", "1", "Bob", "2"])
     assert_accessible(editor)
 
 

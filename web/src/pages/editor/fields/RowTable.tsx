@@ -3,7 +3,7 @@
 import { type HTMLAttributes, memo } from "react"
 import { brief, count, pluralize } from "../../../format"
 import { Masked } from "../../../masks/Masked"
-import type { List, Row } from "./lists"
+import type { Rows } from "./lists"
 import { type Path, pathText } from "./paths"
 
 const ROWS_MAX = 100
@@ -11,7 +11,7 @@ const COLUMNS_MAX = 20
 const CELL_CHARS_MAX = 80
 
 interface RowTableProps {
-  rows: List<Row>
+  rows: Rows
   label: string
   /** Whether the server may have omitted rows, so that their total number is unknown. */
   isTruncated?: boolean
@@ -22,9 +22,11 @@ interface RowTableProps {
 const describeCount = (shown: number, total: number, noun: string) =>
   shown < total ? `first ${count(shown)} of ${pluralize(total, noun)}` : pluralize(total, noun)
 
-export const RowTable = memo(({ rows: { path, items }, label, isTruncated, cellProps }: RowTableProps) => {
+export const RowTable = memo(({ rows, label, isTruncated, cellProps }: RowTableProps) => {
+  const { path, items } = rows
   const shown = items.slice(0, ROWS_MAX)
-  const allColumns = [...new Set(shown.flatMap(Object.keys))]
+  const keys = new Set(shown.flatMap(Object.keys))
+  const allColumns = [...new Set([...rows.columns.filter((name) => keys.has(name)), ...keys])]
   const columns = allColumns.slice(0, COLUMNS_MAX)
   return (
     <>

@@ -48,6 +48,7 @@ export function StepInput() {
       {look && !roots.length && !look.missing.length && (
         <p className="hint">No input data. Connect an earlier step, or run the workflow with inputs.</p>
       )}
+      {!look && !refusal && <p className="hint">Loading…</p>}
       {look?.cut && <small>Long values are truncated.</small>}
       {refusal && <small>Could not load the input data: {refusal}</small>}
     </section>

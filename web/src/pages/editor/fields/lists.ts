@@ -2,7 +2,7 @@
 
 import type { Json } from "../../../api"
 import { isFile, isStored } from "../../../json"
-import { childrenOf, isObject, type Path } from "./paths"
+import { childOf, childrenOf, isObject, type Path } from "./paths"
 import { placeholderType } from "./resultPlaceholders"
 
 export type Row = Record<string, Json>
@@ -11,6 +11,11 @@ export interface List<Item = Json> {
   /** The path from the searched value to the list. It is empty if the value itself is the list. */
   path: Path
   items: Item[]
+}
+
+export interface Rows extends List<Row> {
+  /** The column order, if the value has a `columns` list next to its rows, as a query result does. */
+  columns: string[]
 }
 
 /** Deep enough for `request.body.orders`. */
@@ -35,10 +40,13 @@ export function findList(value: Json | undefined): List | undefined {
 }
 
 /** Return the main list of a value if it can be shown as a table. */
-export function findRows(value: Json | undefined): List<Row> | undefined {
+export function findRows(value: Json | undefined): Rows | undefined {
   const list = findList(value)
   const isTable = list?.items.every(isRow) && list.items.some((row) => Object.keys(row).length)
-  return isTable ? (list as List<Row>) : undefined
+  if (!list || !isTable) return undefined
+  const columns = childOf(list.path.slice(0, -1).reduce(childOf, value), "columns")
+  const names = Array.isArray(columns) ? columns.filter((name) => typeof name === "string") : []
+  return { ...(list as List<Row>), columns: names }
 }
 
 /** Return a copy of an object without the value at `path`, or undefined if nothing else remains. */
