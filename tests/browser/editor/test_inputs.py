@@ -83,7 +83,7 @@ def test_a_blocker_is_shown_at_its_field_and_clears_when_the_cluster_changes(
 
     page.route("**/v1/workflows:validate", lambda route: route.abort())
     field(page, "Queue").fill("other")
-    expect(verdict).to_contain_text("Not checked yet")
+    expect(verdict).to_contain_text("Not validated yet")
     expect(verdict).not_to_contain_text("No validation errors")
     page.unroute("**/v1/workflows:validate")
     expect(verdict).to_have_text("No validation errors")

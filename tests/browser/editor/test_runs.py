@@ -185,7 +185,7 @@ def test_a_run_awaiting_approval_can_be_cancelled_and_approving_returns_to_the_e
     expect(last_run(editor)).to_have_text("waiting")
     with studio.cluster.client() as client:
         assert client.get(first.value.json()["id"]).status == "cancelled"
-    press(editor, "Decide…")
+    press(editor, "Review…")
     press(editor, "Approve")
     expect(last_run(editor)).to_have_text("completed")
 

@@ -67,7 +67,7 @@ def box(element: Locator) -> FloatRect:
 
 def connect(page: Page, source: str, target: str) -> None:
     step_on(page, source).locator(".react-flow__handle.source:not(.of-error)").drag_to(step_on(page, target))
-    expect(page.get_by_label(f"Edge from {source} to {target}")).to_be_attached()
+    expect(page.get_by_label(f"Edge from {source} to {target}", exact=True)).to_be_attached()
 
 
 def test_the_status_bar_does_not_report_success_below_a_failed_run(editor: Page) -> None:
@@ -116,7 +116,9 @@ def test_the_view_opens_on_a_click_and_leaves_the_canvas_usable(editor: Page) ->
 
 
 def test_rows_are_shown_as_a_bounded_table_or_as_json(editor: Page) -> None:
-    rows = [{"author": f"<b>{row}</b>"} | {f"c{column}": column for column in range(24)} for row in range(150)]
+    rows = [
+        {"author": f"<b>{row}</b>"} | {f"c{column}": column for column in range(24)} for row in range(150)
+    ]
     samples = {"results": {"read": {"rows": rows, "count": 150}}}
     open_chain(editor, formula("read", "1"), formula("use", ""), _samples=samples)
     choose(editor, "read")
@@ -179,7 +181,7 @@ def test_an_edge_to_a_loop_sets_its_items_unless_it_has_some(editor: Page) -> No
         choose(editor, loop)
         expect(field(editor, "Items")).to_have_text(items)
     press(editor, "Undo")  # the edge and the items are one undo step
-    expect(editor.get_by_label("Edge from orders to each")).to_have_count(0)
+    expect(editor.get_by_label("Edge from orders to each", exact=True)).to_have_count(0)
     choose(editor, "each")
     expect(field(editor, "Items")).to_have_text("")
 
