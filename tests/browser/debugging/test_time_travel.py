@@ -344,6 +344,7 @@ def test_steps_paused_at_breakpoints_are_shown_and_continued_and_a_workflow_offe
         has_text=re.compile(r"is paused at a breakpoint since .+, until ")
     )
     expect(held).to_have_count(3)
+    expect(why).not_to_contain_text("in progress")  # the node's summary adds nothing to the reasons
     expect(step_on(page, "charge")).to_contain_text("paused at a breakpoint")
     why.get_by_role("button", name="charge[1]").click()
     expect(value(page, "input from price")).to_contain_text("20")

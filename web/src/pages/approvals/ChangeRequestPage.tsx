@@ -173,7 +173,7 @@ function ResubmitNote({ request }: { request: ChangeRequest }) {
 function ApproverTable({ request }: { request: ChangeRequest }) {
   const { asked, agreed, waits_for: missing, status } = request
   return (
-    <section aria-label="Approvers" className="scroll">
+    <section aria-label="Approvers" className="scroll approvers">
       <table className="plain">
         <tbody>
           {agreed.map(({ by, comment, at: time }, place) => (

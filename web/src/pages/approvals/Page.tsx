@@ -94,7 +94,7 @@ function ApprovalList() {
         <ShowButton all="approvals" />
       </header>
       <div className="filters">
-        <div className="chips" role="group" aria-label="Filter">
+        <div className="chips approval-filters" role="group" aria-label="Filter">
           {chips.map(([name, title]) => (
             <button
               key={name}

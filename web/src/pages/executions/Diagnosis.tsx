@@ -165,7 +165,7 @@ function Reasons({
     <div className="why" role="status" aria-label="Wait reasons">
       <CircleHelp size={16} aria-hidden="true" />
       <ul>
-        {text !== "under way" && text && (
+        {text !== "in progress" && text && (
           <li>
             <Linked text={text} />
             {BY_BUDGET.test(data.text) && (

@@ -222,7 +222,7 @@ function SuppliedResultFields({ results, onChange, steps, first }: SuppliedResul
         <button type="button" onClick={add}>
           Override a result
         </button>{" "}
-        <small>Uses your value instead of running the step.</small>
+        <small>The step will not run.</small>
       </p>
     </>
   )

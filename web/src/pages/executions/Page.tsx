@@ -110,7 +110,7 @@ function ExecutionsPage() {
         </div>
       </header>
       <div className="filters">
-        <FilterField name="text" value={query.get("text")} hint="Search by ID, error or tag" onSet={set} />
+        <FilterField name="text" value={query.get("text")} hint="ID, error or tag" onSet={set} />
         <FilterField name="workflow" value={query.get("workflow")} hint="Workflow ID" onSet={set} />
         <FilterField name="tag" value={query.get("tag")} hint="tag:value" onSet={set} />
         <select

@@ -57,7 +57,7 @@ export function ForkPreview({ own, earlier, again, validationMessage }: ForkPrev
   const shown = own ? own.response : earlier
   return (
     <section className="forecast" aria-label="Fork preview" aria-busy={!own && !validationMessage}>
-      <h3 role="status">{validationMessage || (own ? "Fork preview" : "Loading preview…")}</h3>
+      <h3 aria-live="polite">{validationMessage || (own ? "Fork preview" : "Loading preview…")}</h3>
       <ProblemNote problem={own?.problem} />
       {own?.problem?.isPassing && (
         <button type="button" onClick={again}>
