@@ -135,6 +135,10 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
     policies: dict[str, StepPolicy | WorkflowPolicy] = {"policy": definition.limits}
     policies |= {f"{places[step.id]}.policy": step.policy for step in definition.steps if step.policy}
     needs += [
+        FeatureRequirement(LEVEL_0_23, places[control.step_ids[step]], "it has a step of type `respond`")
+        for step in control.responders
+    ]
+    needs += [
         FeatureRequirement(LEVEL_0_23, f"{place}.concurrency.scope", "a concurrency limit has `scope`")
         for place, policy in policies.items()
         if policy.concurrency is not None and policy.concurrency.scope is not None

@@ -105,6 +105,7 @@ if TYPE_CHECKING:
     from thaiyyal._blocking.templates_calls import SyncTemplates
     from thaiyyal._blocking.templates_catalogues import SyncCatalogues
     from thaiyyal._blocking.triggers_schedules import SyncCalendars, SyncSchedules
+    from thaiyyal._blocking.triggers_webhooks import SyncWebhooks
     from thaiyyal._blocking.workflows_migrations import SyncMigrations
     from thaiyyal._blocking.workflows_releases import SyncReleases
     from thaiyyal.api.access.control import AccessCalls
@@ -138,6 +139,7 @@ if TYPE_CHECKING:
     from thaiyyal.api.templates.calls import TemplateCalls
     from thaiyyal.api.templates.catalogues import CatalogueCalls
     from thaiyyal.api.triggers.schedules import CalendarCalls, ScheduleCalls
+    from thaiyyal.api.triggers.webhooks import WebhookCalls
     from thaiyyal.api.workflows.migrations import MigrationCalls
     from thaiyyal.api.workflows.releases import ReleaseCalls
 

@@ -6,11 +6,12 @@ import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, Generic, TypeVar
 
 import click
-from msgspec import UNSET
+from msgspec import UNSET, json
 from msgspec.structs import replace
 
 from cli.common import exits
@@ -32,12 +33,13 @@ from node.features.triggers.definition import (
     ScheduleInvalid,
     definition_of,
     encode,
-    with_default_secret,
     with_interval_start,
 )
 from node.features.triggers.recurrence.calendar import parse_calendar
 from node.features.triggers.recurrence.errors import WhenInvalid
 from node.features.triggers.run_requests import check_input_templates
+from node.features.triggers.webhooks.definition import WebhookBody, to_schedule, with_webhook_path
+from node.features.triggers.webhooks.settings import with_default_secret
 from node.language.loading.source import WorkflowSource
 from node.language.v2.expressions.scope import ExpressionError
 
@@ -54,7 +56,7 @@ class FieldInvalid(Exception):
 
 @dataclass(frozen=True, slots=True)
 class ResourceFile(Generic[T]):
-    """A schedule or calendar file with its parsed `content`."""
+    """A schedule, webhook or calendar file with its parsed `content`."""
 
     path: Path
     source: WorkflowSource
@@ -66,11 +68,16 @@ class ResourceFile(Generic[T]):
 
 @dataclass(frozen=True, slots=True)
 class ScheduleContent:
-    """A valid schedule. `text` and `inputs` are encoded as the API encodes them, and `inputs` may be empty."""
+    """A valid schedule. `text` and `inputs` are encoded as the API encodes them, and `inputs` may be empty.
+
+    `body` is the JSON to send. The file of a webhook is converted to a schedule, and has the `kind` "webhook".
+    """
 
     definition: ScheduleDefinition
     text: bytes
     inputs: bytes
+    body: dict[str, Any]
+    kind: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +126,11 @@ def read_project(project: Project, on: dict[str, str]) -> ProjectFiles:
         files.has_invalid_steps = True
     files.calendars = dict(_read_resources(files, "calendar", project.calendars, _parse_calendar))
     files.schedules = dict(_read_resources(files, "schedule", project.schedules, _parse_schedule))
+    for name, file in _read_resources(
+        files, "webhook", project.webhooks, partial(_parse_schedule, kind="webhook")
+    ):
+        if (other := files.schedules.setdefault(name, file)) is not file:
+            files.other_problems.append(f"{file.path}: {other.path} has the same name; rename one of them")
     _read_rules(files, project.root / RULES_FILE)
     return files
 
@@ -148,24 +160,30 @@ def _read_resources(
             files.invalid.add(f"{kind} {name}")
 
 
-def _parse_schedule(path: Path, source: WorkflowSource) -> ScheduleContent:
-    """Validate a schedule as `PUT /v1/schedules/{name}` does."""
+def _parse_schedule(path: Path, source: WorkflowSource, kind: str = "schedule") -> ScheduleContent:
+    """Validate a schedule as `PUT /v1/schedules/{name}` does, or a webhook as `PUT /v1/webhooks/{name}` does."""
     if "nodes" in source.value:
-        raise FieldInvalid("nodes", "this is a workflow, not a schedule; move it to workflows/")
+        raise FieldInvalid("nodes", f"this is a workflow, not a {kind}; move it to workflows/")
+    field_path = with_webhook_path if kind == "webhook" else str
     try:
-        body = reader_of(ScheduleBody).decode(source.json.encode())
+        if kind == "webhook":
+            body = to_schedule(reader_of(WebhookBody).decode(source.json.encode()))
+        else:
+            body = reader_of(ScheduleBody).decode(source.json.encode())
         inputs = b"" if body.inputs is UNSET else encode_raw_json(bytes(body.inputs), "inputs")
         if inputs:
-            check_input_templates(inputs)
+            check_input_templates(inputs, is_webhook="hook" in body.when)
         text = encode(replace(body, inputs=UNSET, when=with_default_secret(body.when, path.stem)))
-        return ScheduleContent(definition_of(with_interval_start(text, clocks.wall())), text, inputs)
+        definition = definition_of(with_interval_start(text, clocks.wall()))
+        sent = json.decode(encode(body)) if kind == "webhook" else source.value
+        return ScheduleContent(definition, text, inputs, sent, kind)
     except ThaiyyalError as error:
         problem = next(iter(getattr(error, "problems", ())), None)
         raise FieldInvalid(
-            *((problem.path or "schedule", problem.message) if problem else ("schedule", error.message))
+            *((problem.path or kind, problem.message) if problem else (kind, error.message))
         ) from None
     except ScheduleInvalid as error:
-        raise FieldInvalid(error.path, str(error)) from None
+        raise FieldInvalid(field_path(error.path), str(error)) from None
     except ExpressionError as error:
         raise FieldInvalid("inputs", str(error)) from None
 

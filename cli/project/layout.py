@@ -38,6 +38,10 @@ class Project:
         return self.root / "schedules"
 
     @property
+    def webhooks(self) -> Path:
+        return self.root / "webhooks"
+
+    @property
     def calendars(self) -> Path:
         return self.root / "calendars"
 

@@ -35,10 +35,11 @@ from node.coordinator.interface.resources import HTTP, StoredConnection, secret_
 from node.errors import RequestInvalid
 from node.features.integrations.connections import http_type
 from node.features.integrations.connections.validation import is_secret_field, merge_fields
-from node.features.triggers.definition import definition_of, secret_names, with_interval_start
+from node.features.triggers.definition import definition_of, with_interval_start
 from node.features.triggers.recurrence.errors import WhenInvalid
 from node.features.triggers.recurrence.rules import check_has_future_time
 from node.features.triggers.run_requests import render_inputs, schedule_variables
+from node.features.triggers.webhooks.settings import secret_names
 from node.language import codec
 from node.language.definition import LoadError
 from node.language.inputs import describe_mismatch, parse_inputs
@@ -246,7 +247,11 @@ class _ProjectPlanner:
 
     async def _plan_schedules(self, options: FolderSyncOptions) -> None:
         files = self._files.schedules
-        if not files and not self._files.project.schedules.is_dir():
+        if (
+            not files
+            and not self._files.project.schedules.is_dir()
+            and not self._files.project.webhooks.is_dir()
+        ):
             return
         existing = {each.name: each async for each in iterate_pages(self._client.schedules.list)}
         after = {name: file.content.definition.body.after for name, file in files.items()}
@@ -272,7 +277,8 @@ class _ProjectPlanner:
         return [
             name
             for name in schedules
-            if name not in files.schedules and f"schedule {name}" not in files.invalid
+            if name not in files.schedules
+            and files.invalid.isdisjoint({f"schedule {name}", f"webhook {name}"})
         ]
 
     async def _plan_schedule(
@@ -282,7 +288,7 @@ class _ProjectPlanner:
         existing: Mapping[str, Schedule],
         options: FolderSyncOptions,
     ) -> None:
-        item, old = ResourceItem("schedule", name, str(file.path)), existing.get(name)
+        item, old = ResourceItem(file.content.kind, name, str(file.path)), existing.get(name)
         body, subscription = file.content.definition.body, file.content.definition.subscription
         workflows = {"workflow": body.workflow} | ({"tell": split_name(body.tell)[0]} if body.tell else {})
         item.needs = {
@@ -319,7 +325,7 @@ class _ProjectPlanner:
                 problems.append(("after", f"there is no schedule {other}; add it to schedules/"))
             problems = problems or await self._start_problems(name, file.content, options)
             revision = old.revision if old else 0
-            send = partial(self._client.schedules.put, name, file.source.value, if_revision=revision)
+            send = partial(self._client.schedules.put, name, file.content.body, if_revision=revision)
             _set_change(item, old.definition if old else None, wanted, send)
             item.obstacles = await self._schedule_obstacles(name, file, old)
         if not self._reject(item.title, [file.describe(*each) for each in problems]):
@@ -487,8 +493,8 @@ def _stored_definition(file: ResourceFile[ScheduleContent], old: Schedule | None
     """Return the definition that the cluster would store if the file replaced `old`."""
     known = json.encode({"when": old.definition["when"]}) if old else None
     definition: dict[str, Any] = json.decode(with_interval_start(file.content.text, clocks.wall(), known))
-    if "inputs" in file.source.value:
-        definition["inputs"] = file.source.value["inputs"]
+    if "inputs" in file.content.body:
+        definition["inputs"] = file.content.body["inputs"]
     return definition
 
 

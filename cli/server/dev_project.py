@@ -145,7 +145,7 @@ class ProjectWatcher:
 
     def _scan(self) -> _FileStates:
         project = self._project
-        folders = (project.workflows, project.steps, project.schedules, project.calendars)
+        folders = (project.workflows, project.steps, project.schedules, project.webhooks, project.calendars)
         states: _FileStates = {}
         files = (project.config, project.root / "access.cedar")
         for path in (*files, *(path for folder in folders for path in source_files(folder))):

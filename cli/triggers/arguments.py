@@ -1,15 +1,17 @@
-"""The NAME argument of schedule and calendar commands, and advice for names that do not exist."""
+"""The parts that the commands for schedules, webhooks and calendars share: the NAME argument, and advice on errors."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from typing import Any, Final, TypeVar
 
 import click
 from click.shell_completion import CompletionItem
 
 from cli.common.node_calls import call_node
+from cli.common.options import missing_inputs
+from node.language.loading.source import WorkflowSource
 from thaiyyal.client import DEFAULT_ADDRESS, ApiError, Client, ClientError, RetrySettings
 
 T = TypeVar("T")
@@ -39,11 +41,16 @@ async def _schedules(client: Client) -> dict[str, str]:
     return {each.name: each.in_words for each in (await client.schedules.list(limit=500))[0]}
 
 
+async def _webhooks(client: Client) -> dict[str, str]:
+    return {each.name: each.definition["workflow"] for each in (await client.webhooks.list(limit=500))[0]}
+
+
 async def _calendars(client: Client) -> dict[str, str]:
     return {each.name: "" for each in await client.calendars.list()}
 
 
 name_argument: Final = _name_argument(_schedules)
+webhook_argument: Final = _name_argument(_webhooks)
 calendar_argument: Final = _name_argument(_calendars)
 
 _ADVICE: Final = (
@@ -57,6 +64,7 @@ _ADVICE: Final = (
         "Create it first: thaiyyal-node schedules calendars set {0} --open MON-FRI",
     ),
     (r"(?:after: )?there is no schedule '.+'", "List the schedules: thaiyyal-node schedules list"),
+    (r"there is no webhook '.+'", "List the webhooks: thaiyyal-node webhooks list"),
     (r"there is no calendar '.+'", "List the calendars: thaiyyal-node schedules calendars list"),
 )
 
@@ -75,3 +83,31 @@ def call_with_advice(addresses: list[str], request: Callable[[Client], Coroutine
     except ApiError as refusal:
         add_advice(refusal)
         raise
+
+
+def add_file_location(refusal: ApiError, file: str, source: WorkflowSource) -> None:
+    """Prefix a validation error with FILE:LINE:COLUMN, so that an editor can jump to it."""
+    if refusal.status != 400:
+        return
+    place = source.position_of(refusal.detail.partition(": ")[0])
+    if place is not None:
+        refusal.detail = f"{file}:{place.line}:{place.column}: {refusal.detail}"
+
+
+def full_url(url: str, addresses: list[str]) -> str:
+    """Return the full webhook URL, using the called node's address if no public URL is configured."""
+    return addresses[0] + url if url.startswith("/") else url
+
+
+async def start_problem(client: Client, definition: Mapping[str, Any], inputs: Iterable[str] | None) -> str:
+    """Return why a trigger could not start its workflow now, or "" if no problem is known.
+
+    `inputs` are the names of the inputs that the trigger gives, or None if they are unknown.
+    """
+    id, version = definition["workflow"], definition.get("version")
+    try:
+        workflow = await client.get_workflow(id, version=version)
+    except ApiError as refusal:
+        return refusal.detail if refusal.code == "not_found" else ""
+    missing = missing_inputs(workflow.payload, inputs) if inputs is not None else []
+    return f"{id} is missing required inputs: {', '.join(missing)}" if missing else ""

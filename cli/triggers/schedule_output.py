@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
 
 from rich.text import Text
@@ -141,12 +141,17 @@ def backlog_text(schedule: Schedule) -> str:
     return f"backlog: {runs} {'after `resume`' if schedule.paused else 'in order of arrival'}"
 
 
+def pause_text(paused: Mapping[str, str]) -> str:
+    """Describe who paused a trigger, when and why."""
+    reason = f": {paused['reason']}" if paused["reason"] else ""
+    return f"paused by {paused['by']} {age_text(paused['since'])}{reason}"
+
+
 def schedule_status_lines(schedule: Schedule) -> list[str]:
     """Return one sentence for each notable condition: paused, at risk, failing, backlogged or waiting."""
     lines = []
     if schedule.paused is not None:
-        reason = f": {schedule.paused['reason']}" if schedule.paused["reason"] else ""
-        lines.append(f"paused by {schedule.paused['by']} {age_text(schedule.paused['since'])}{reason}")
+        lines.append(pause_text(schedule.paused))
     if schedule.at_risk:
         lines.append(f"at risk: {schedule.at_risk}")
     if schedule.failures:

@@ -488,11 +488,9 @@ class ApiServer:
         lines = request.headers.getall("traceparent", ())
         # duplicate headers are ambiguous, so they are ignored
         incoming = lines[0] if len(lines) == 1 else None
-        is_start = route.method == "POST" and (
-            route.permission is Permission.START
-            or route.path.endswith("/fork")
-            or route.path.startswith("/v1/hooks/")
-        )
+        is_start = (
+            route.method == "POST" and (route.permission is Permission.START or route.path.endswith("/fork"))
+        ) or (route.method != "OPTIONS" and route.path.startswith("/v1/hooks/"))
         trace = None
         if is_start or incoming is not None:
             trace = self.tracer.start_request(incoming, request.headers.getall("tracestate", ()))

@@ -388,3 +388,4 @@ class ControlPlan(Struct, frozen=True, array_like=True):
     packages: tuple[str, ...] = ()  # Sorted pins. Since feature level 11.
     # The connections that steps name, including `client` of `http`. Since feature level 11.
     connections: tuple[str, ...] = ()
+    responders: tuple[int, ...] = ()  # The built-in `respond` steps. Since feature level 20.

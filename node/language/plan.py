@@ -38,6 +38,7 @@ from node.language.steps.base import Settings, Step, StepType
 from node.language.v2 import plan as level2
 from node.language.v2.step_types import SHAPES
 from node.language.v2.steps.approval_decisions import approver_requirements_of
+from node.language.v2.steps.respond import is_respond_step
 from node.language.values import Value
 
 _CONTEXT_TYPES: Final = frozenset({"context_variable", "context_constant"})
@@ -122,6 +123,7 @@ class Plan:
             marks=self.classification,
             packages=self.definition.packages,
             connections=tuple(sorted(set(map(self.definition.connection_of, self.definition.steps)) - {""})),
+            responders=tuple(step.index for step in self.steps if is_respond_step(step.step, self.level)),
         )
 
     def _approver_requirements(self) -> dict[int, ApproverRequirements]:

@@ -432,7 +432,7 @@ class WorkerPool:
                 return
             dispatch.profile = plan.segments[task.segment]
             kind = dispatch.profile.kind
-            if kind.python_steps or kind.http_step or kind.analytics_steps:
+            if kind.python_steps or kind.http_step or kind.analytics_steps or kind.secrets:
                 dispatch.access_session = AccessSession(dispatch.frame, dispatch.key, kind)
                 dispatch.access_session.on_wait = (
                     None if self._pending_secrets is None else self._pending_secrets.wait_has_changed

@@ -83,7 +83,11 @@ def test_the_only_cipher_is_aes_gcm_of_the_cryptography_package() -> None:
 def test_no_broken_hash_is_used() -> None:
     assert files_containing(python(), "md5(", "MD5(", '"md5"', "sha1(", "SHA1(", '"sha1"') == {
         # RFC 3161 identifies the signer's certificate by its SHA-1 hash.
-        "node/features/audit/log/verification/timestamp_verifier.py"
+        "node/features/audit/log/verification/timestamp_verifier.py",
+        # Providers such as Twilio sign with HMAC-SHA-1, which does not depend on collision resistance.
+        "node/api/senders/hmac_schemes.py",
+        "node/api/senders/signatures.py",
+        "node/language/v2/expressions/bytes_functions.py",
     }
 
 

@@ -84,6 +84,7 @@ if TYPE_CHECKING:
     from thaiyyal.api.templates.calls import TemplateCalls
     from thaiyyal.api.templates.catalogues import CatalogueCalls
     from thaiyyal.api.triggers.schedules import CalendarCalls, ScheduleCalls
+    from thaiyyal.api.triggers.webhooks import WebhookCalls
     from thaiyyal.api.workflows.migrations import MigrationCalls
     from thaiyyal.api.workflows.releases import ReleaseCalls
 
@@ -122,6 +123,7 @@ class Client:
     test_runs: cached_property[TestRunCalls] = sub_api("editor.test_runs", "TestRunCalls")
     templates: cached_property[TemplateCalls] = sub_api("templates.calls", "TemplateCalls")
     schedules: cached_property[ScheduleCalls] = sub_api("triggers.schedules", "ScheduleCalls")
+    webhooks: cached_property[WebhookCalls] = sub_api("triggers.webhooks", "WebhookCalls")
     calendars: cached_property[CalendarCalls] = sub_api("triggers.schedules", "CalendarCalls")
     audit: cached_property[AuditCalls] = sub_api("audit.log", "AuditCalls")
     compliance: cached_property[ComplianceCalls] = sub_api("audit.compliance", "ComplianceCalls")

@@ -1,4 +1,4 @@
-"""Start workflows on a schedule, or from webhooks, events or messages.
+"""Start workflows on a schedule, or from events or messages.
 
 \b
 You can create a schedule without a file, and then export it as one:
@@ -27,13 +27,12 @@ from cli.common.options import (
     complete_file_path,
     cursor_option,
     json_option,
-    missing_inputs,
     node_option,
     parse_pairs,
 )
 from cli.common.time_options import last_moment_before, period_option, to_absolute
 from cli.executions.progress import finish, follow
-from cli.triggers.arguments import call_with_advice, name_argument
+from cli.triggers.arguments import add_file_location, call_with_advice, full_url, name_argument, start_problem
 from cli.triggers.backfills import backfill_command, backfills
 from cli.triggers.crontab_import import import_command
 from cli.triggers.message_triggers import (
@@ -171,7 +170,7 @@ def put_command(
         schedule, why_not = call_with_advice(addresses, request)
     except ApiError as refusal:
         if file is not None and source is not None:
-            _add_file_location(refusal, file, source)
+            add_file_location(refusal, file, source)
         raise
     if as_json:
         print_json(schedule.raw)
@@ -191,6 +190,12 @@ def put_command(
         if "zone" not in schedule.definition["when"]:
             note("these times are in UTC; for local times, set a time zone, such as Europe/Berlin")
         _print_scheduled_times(schedule.next)
+    if "hook" in schedule.definition["when"] and "concurrency" not in schedule.definition:
+        note(
+            "warning: deliveries run one at a time, so one execution that waits blocks all later ones. To run them "
+            f"concurrently, remove `concurrency` from the output of `thaiyyal-node webhooks show {name}`, and pass "
+            "that file to `webhooks set`"
+        )
     if schedule.address is not None:
         is_signed = "signed" in schedule.definition["when"]
         note(
@@ -198,20 +203,12 @@ def put_command(
             if is_signed
             else "POST to this URL; anyone who knows it can start the workflow:"
         )
-        click.echo(_webhook_url(schedule.address, addresses))
+        click.echo(full_url(schedule.address, addresses))
 
 
 async def _start_problem(client: Client, definition: Mapping[str, Any]) -> str:
-    """Return why the schedule could not start its workflow as it is now, or "" if no problem is known."""
-    id, version = definition["workflow"], definition.get("version")
-    try:
-        workflow = await client.get_workflow(id, version=version)
-    except ApiError as refusal:
-        return refusal.detail if refusal.code == "not_found" else ""
-    if "inputs" not in definition and any("." in name for name in definition["when"]):
-        return ""  # The inputs come from each message.
-    missing = missing_inputs(workflow.payload, definition.get("inputs", {}))
-    return f"{id} is missing required inputs: {', '.join(missing)}" if missing else ""
+    is_from_messages = "inputs" not in definition and any("." in name for name in definition["when"])
+    return await start_problem(client, definition, None if is_from_messages else definition.get("inputs", {}))
 
 
 def _read(name: str, file: str) -> WorkflowSource:
@@ -224,15 +221,6 @@ def _read(name: str, file: str) -> WorkflowSource:
             exits.NOT_OK,
         )
     return source
-
-
-def _add_file_location(refusal: ApiError, file: str, source: WorkflowSource) -> None:
-    """Prefix a validation error with FILE:LINE:COLUMN, so that an editor can jump to it."""
-    if refusal.status != 400:
-        return
-    place = source.position_of(refusal.detail.partition(": ")[0])
-    if place is not None:
-        refusal.detail = f"{file}:{place.line}:{place.column}: {refusal.detail}"
 
 
 def _sentence(schedule: Schedule) -> str:
@@ -249,11 +237,6 @@ def _print_scheduled_times(scheduled_times: Sequence[ScheduledTime]) -> None:
         print_table(("SCHEDULED", "DETAIL"), rows)
     else:
         print_table(("SCHEDULED",), [(time,) for time, _ in rows])
-
-
-def _webhook_url(url: str, addresses: list[str]) -> str:
-    """Return the full webhook URL, using the called node's address if no public URL is configured."""
-    return addresses[0] + url if url.startswith("/") else url
 
 
 @command.command("list")
@@ -349,7 +332,7 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
     if text := next_text(schedule.next):
         note(text)
     if schedule.address is not None:
-        note(f"URL: {_webhook_url(schedule.address, addresses)}")
+        note(f"URL: {full_url(schedule.address, addresses)}")
     print_json(schedule.definition)
 
 
@@ -505,7 +488,7 @@ def new_address_command(name: str, addresses: list[str], as_json: bool) -> None:
     if as_json:
         print_json(schedule.raw)
     else:
-        click.echo(_webhook_url(schedule.address or "", addresses))
+        click.echo(full_url(schedule.address or "", addresses))
 
 
 @command.command("run")

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import zlib
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from gzip import GzipFile
+from io import BytesIO
 from typing import Final, TypeVar
 
 from aiohttp import web
@@ -19,6 +22,8 @@ from node.errors import (
 )
 
 T = TypeVar("T")
+
+_GZIP: Final = ("gzip", "x-gzip")
 
 INLINE_DECODE_BYTES_MAX: Final = 32 * 1024
 """The largest body that is decoded on the event loop: about 4 ms for typical JSON, and 15 ms at worst."""
@@ -36,8 +41,11 @@ class BodyReceiver:
         """Stop the decoding thread, without waiting for it."""
         self._reader.shutdown(wait=False, cancel_futures=True)
 
-    async def read(self, request: ApiRequest, *, is_open: bool = False) -> bytes:
-        """Read a body within the size and time limits. Raises `ApiError` or `Overloaded`."""
+    async def read(self, request: ApiRequest, *, is_open: bool = False, allows_gzip: bool = False) -> bytes:
+        """Read a body within the size and time limits. Raises `ApiError` or `Overloaded`.
+
+        With `allows_gzip`, a compressed body is returned as it was sent. `decompress` expands it.
+        """
         content = request.content
         limit = "open_body_bytes_max" if is_open else "body_bytes_max"
         if content.is_eof():
@@ -45,15 +53,29 @@ class BodyReceiver:
             if len(data) > getattr(self._settings, limit):
                 raise self._too_large(limit)
             if "Content-Encoding" in request.headers:
-                refuse_encoding(request)
+                refuse_encoding(request, allows_gzip=allows_gzip)
             return data
-        refuse_encoding(request)
+        refuse_encoding(request, allows_gzip=allows_gzip)
         declared = request.content_length or 0
         if declared > getattr(self._settings, limit):
             raise self._too_large(limit)
         request.invite_body()
         request.taken = data = await self._read_in_chunks(request, declared, limit)
         return data
+
+    async def decompress(self, request: ApiRequest, body: bytes) -> bytes:
+        """Return the content of an unauthenticated request's body. The size limit applies to the result."""
+        if not body or _encoding_of(request) not in _GZIP:
+            return body
+        size_max = self._settings.open_body_bytes_max
+        try:
+            content = await self.decode(size_max, lambda: GzipFile(fileobj=BytesIO(body)).read(size_max + 1))
+        except (OSError, EOFError, zlib.error):
+            text = "the body has `Content-Encoding: gzip`, but is not valid gzip data, or is truncated"
+            raise ApiError("malformed_http", text) from None
+        if len(content) > size_max:
+            raise self._too_large("open_body_bytes_max")
+        return content
 
     async def _read_in_chunks(self, request: ApiRequest, declared: int, limit: str) -> bytes:
         body = bytearray()
@@ -111,12 +133,16 @@ class BodyReceiver:
             self._bodies_bytes -= reserved
 
 
-def refuse_encoding(request: ApiRequest) -> None:
-    """Raise `ApiError` if the request body is compressed."""
-    encoding = request.headers.get("Content-Encoding", "identity")
-    if encoding.lower() != "identity":
+def _encoding_of(request: ApiRequest) -> str:
+    return ", ".join(request.headers.getall("Content-Encoding", ["identity"])).lower()
+
+
+def refuse_encoding(request: ApiRequest, *, allows_gzip: bool = False) -> None:
+    """Raise `ApiError` if the request body is compressed in a way that the route does not accept."""
+    encoding = _encoding_of(request)
+    if encoding != "identity" and not (allows_gzip and encoding in _GZIP):
         raise ApiError(
             "unsupported_media_type",
-            f"the body is compressed ({encoding[:50]}); send it uncompressed",
-            headers={"Accept-Encoding": "identity"},
+            f"the body is compressed ({encoding[:50]}); send it uncompressed{' or as gzip' * allows_gzip}",
+            headers={"Accept-Encoding": "gzip" if allows_gzip else "identity"},
         )

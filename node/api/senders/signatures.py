@@ -87,11 +87,6 @@ def is_released_scheme(scheme: SignatureScheme | None) -> bool:
     return scheme in (None, "github", "stripe", "slack", "standard-webhooks")
 
 
-def is_custom_hmac(scheme: SignatureScheme | None) -> bool:
-    """Return whether the scheme names a header that contains an HMAC."""
-    return isinstance(scheme, Mapping) and "hmac" in scheme
-
-
 def verify_signature(
     scheme: SignatureScheme,
     secrets: Sequence[str],

@@ -7,7 +7,7 @@ verified by `check_invariants`.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from sys import intern
 from typing import Any, Final
 
@@ -249,7 +249,7 @@ class State(TableOwner):
             if not self.runs[row]:
                 del self.runs[row]
 
-    def runs_of(self, table: str, tenant: str, name: str) -> Mapping[str, Execution]:
+    def runs_of(self, table: str, tenant: str, name: str) -> dict[str, Execution]:
         """Return the live executions that a trigger has started, oldest first."""
         return self.runs.get((table, tenant, name), {})
 

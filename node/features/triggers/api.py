@@ -20,34 +20,41 @@ from node.api.openapi.schema import (
     VALIDATED_UPDATE_PROBLEMS,
 )
 from node.api.requests.bodies import ReasonText, ShortText, reader_of
-from node.api.requests.idempotency import idempotency_key_of, key_as_sent
+from node.api.requests.idempotency import idempotency_key_of
 from node.api.requests.query_parameters import Cursor, IfInvalid, Limit
 from node.api.responses.problems import ApiError, invalid_query, invalid_value
-from node.api.responses.render import execution_reply
 from node.api.responses.replies import AnyReply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
 from node.api.signatures import Response
-from node.authorization.permissions import Permission, permits
+from node.authorization.permissions import Permission
 from node.caller import DRY_RUN, acting_as
-from node.errors import ThaiyyalError
 from node.features.triggers.backfills.queries import ChangeBackfill, ListBackfills, PlanBackfill, PutBackfill
 from node.features.triggers.definition import (
     ScheduleBody,
     definition_of,
-    with_default_secret,
     with_interval_start,
 )
-from node.features.triggers.deliveries.queries import GetDelivery
+from node.features.triggers.deliveries.events import send_events as send_events
+from node.features.triggers.deliveries.routes import receive_delete as receive_delete
+from node.features.triggers.deliveries.routes import receive_patch as receive_patch
+from node.features.triggers.deliveries.routes import receive_put as receive_put
 from node.features.triggers.deliveries.routes import receive_webhook as receive_webhook
-from node.features.triggers.deliveries.routes import send_events as send_events
 from node.features.triggers.deliveries.routes import verify_cloudevents_url as verify_cloudevents_url
 from node.features.triggers.deliveries.routes import verify_webhook_url as verify_webhook_url
-from node.features.triggers.message_triggers.api import build_replay_request
 from node.features.triggers.message_triggers.api import dry_run as dry_run
 from node.features.triggers.message_triggers.api import seek_trigger as seek_trigger
 from node.features.triggers.message_triggers.validation import PositionPolicy
+from node.features.triggers.operations import (
+    IfRevision,
+    WorkflowFilter,
+    list_views,
+    save_schedule,
+    start_manual_run,
+    validated_name,
+    webhook_url,
+)
 from node.features.triggers.queries import (
     DeleteCalendar,
     DeleteSchedule,
@@ -55,11 +62,8 @@ from node.features.triggers.queries import (
     GetScheduleLog,
     ListCalendars,
     ListScheduledTimes,
-    ListSchedules,
     PauseSchedule,
-    PlanManualRun,
     PutCalendar,
-    PutSchedule,
     RotateWebhookUrl,
     read_definition,
 )
@@ -73,10 +77,17 @@ from node.features.triggers.responses import (
     ScheduleResponse,
     describe_when,
 )
-from node.features.triggers.rows import RunClaim
-from node.features.triggers.run_requests import run_request
-from node.features.triggers.validation import validate_schedule
 from node.features.triggers.views import CalendarView, ScheduleView
+from node.features.triggers.webhooks.api import delete_webhook as delete_webhook
+from node.features.triggers.webhooks.api import get_delivery as get_delivery
+from node.features.triggers.webhooks.api import get_test_call as get_test_call
+from node.features.triggers.webhooks.api import get_webhook as get_webhook
+from node.features.triggers.webhooks.api import list_deliveries as list_deliveries
+from node.features.triggers.webhooks.api import list_webhooks as list_webhooks
+from node.features.triggers.webhooks.api import listen_for_test_call as listen_for_test_call
+from node.features.triggers.webhooks.api import put_webhook as put_webhook
+from node.features.triggers.webhooks.api import resend_delivery as resend_delivery
+from node.features.triggers.webhooks.settings import with_default_secret
 from node.json_fields import Doc, Envelope, JsonName, Schema
 from node.language import codec
 from node.language.v2.expressions.time_zones import zone_of
@@ -85,9 +96,6 @@ from node.request_times import parse_absolute_time
 
 TAG: Final = "schedules"
 TAG_ABOUT: Final = "Manage schedules and other triggers, and read the outcome of each scheduled time."
-
-_NAME: Final = re.compile(r"[A-Za-z0-9._~-]{1,100}", re.ASCII)
-
 
 _Until = Annotated[
     str | None,
@@ -103,11 +111,6 @@ _From = Annotated[
         "The start of the range: a day or a time. For a start in the past, the times are computed from the "
         "current rule."
     ),
-]
-_IfRevision = Annotated[
-    int | None,
-    Meta(ge=0),
-    Doc("Save only if the current revision is this one. Use 0 to create without overwriting."),
 ]
 _Positions = Annotated[
     PositionPolicy,
@@ -198,37 +201,22 @@ async def _schedule_before(call: Call) -> object:
     before=_schedule_before,
 )
 async def put_schedule(
-    call: Call, body: ScheduleBody, *, if_revision: _IfRevision = None, positions: _Positions = ""
+    call: Call, body: ScheduleBody, *, if_revision: IfRevision = None, positions: _Positions = ""
 ) -> ScheduleResponse:
     """Create or update a schedule, and return it with its next scheduled times. Past times are never run."""
-    text, inputs = await validate_schedule(call, _validated_name(call), body)
-    view = await call.call_leader(
-        PutSchedule(
-            call.caller.tenant,
-            _validated_name(call),
-            text,
-            inputs,
-            if_revision,
-            codec.encode(token_hex(16)) if "hook" in body.when else None,
-            positions,
-        )
-    )
-    return _schedule_response(call, view)
+    return _schedule_response(call, await save_schedule(call, body, if_revision, positions))
 
 
 def _schedule_response(call: Call, view: ScheduleView) -> ScheduleResponse:
-    """Return the response for a schedule. Only callers who may edit the schedule see its webhook URL."""
-    if view.hook is not None and (call.caller.asks or permits(call.caller, Permission.WRITE)):
-        base = next(iter(call.node.settings.public_urls), "").rstrip("/")
-        path = f"/v1/hooks/{call.caller.tenant}/{view.name}/{codec.decode(view.hook)}"
-        return ScheduleResponse.of(view, base + path)
-    return ScheduleResponse.of(view)
+    return ScheduleResponse.of(view, webhook_url(call, view))
 
 
 @Route("GET /v1/schedules", "listSchedules", Permission.READ, problems=(400, 503), resource=CHECKED_ON_LOOKUP)
-async def list_schedules(call: Call, *, limit: Limit = 100, cursor: Cursor = None) -> SchedulePage:
+async def list_schedules(
+    call: Call, *, limit: Limit = 100, cursor: Cursor = None, workflow: WorkflowFilter = None
+) -> SchedulePage:
     """List schedules by name, each with its next scheduled time and its last run."""
-    page = await call.call_leader(ListSchedules(call.caller.tenant, limit, cursor))
+    page = await list_views(call, limit, cursor, workflow)
     return Page(list(map(ScheduleResponse.of, page.items)), page.cursor)
 
 
@@ -386,34 +374,8 @@ async def _pause(call: Call, reason: str, *, pause: bool) -> ScheduleResponse:
 )
 async def run_schedule(call: Call, body: RunBody) -> AnyReply:
     """Start a run for the current time, or for a past scheduled time that was missed, was skipped or failed."""
-    tenant, name = call.caller.tenant, call.parameters["name"]
     time = None if body.time is None else _parse_local_time(body.time, await _schedule_zone(call), "time")
-    plan = await call.call_leader(PlanManualRun(tenant, name, time))
-    if body.delivery is not None and definition_of(plan.definition).subscription is not None:
-        request = await build_replay_request(call, plan, body.delivery)
-        request = replace(request, idempotency_key=key_as_sent(call, body.key))
-    else:
-        request = run_request(
-            tenant,
-            name,
-            definition_of(plan.definition),
-            plan.inputs or b"",
-            time=plan.time,
-            since=plan.since,
-            claim=RunClaim(None, None, call.caller.subject, body.delivery or ""),
-            event=codec.decode(await call.call_leader(GetDelivery(tenant, name, body.delivery)))
-            if body.delivery is not None
-            else None,
-            key=key_as_sent(call, body.key),
-            by=call.caller,
-        )
-    # The inputs can contain the current time, so a retry is recognized by the request's fields instead.
-    fingerprint = sha256("\n".join([name, body.time or "", body.delivery or ""]).encode("utf-8", "replace"))
-    request = replace(request, is_literal=body.delivery is not None, digest=fingerprint.digest())
-    [result] = await call.node.engine.start([request])
-    if isinstance(result, ThaiyyalError):
-        raise result
-    return execution_reply(result, is_new=True)
+    return await start_manual_run(call, body.key, body.delivery, time, body.time or "")
 
 
 # ---- backfills ---------------------------------------------------------------------------------------------------
@@ -532,7 +494,7 @@ async def _calendar_before(call: Call) -> object:
     row="calendars name",
     before=_calendar_before,
 )
-async def put_calendar(call: Call, body: CalendarBody, *, if_revision: _IfRevision = None) -> CalendarView:
+async def put_calendar(call: Call, body: CalendarBody, *, if_revision: IfRevision = None) -> CalendarView:
     """Create or update a calendar. The change applies immediately to the schedules that use it."""
     given: dict[str, Any] = {"closed": body.closed}
     if body.open is not None:
@@ -544,7 +506,7 @@ async def put_calendar(call: Call, body: CalendarBody, *, if_revision: _IfRevisi
     except WhenInvalid as error:
         raise invalid_value(error.path, str(error)) from None
     text = msgspec_json.encode(given)
-    return await call.call_leader(PutCalendar(call.caller.tenant, _validated_name(call), text, if_revision))
+    return await call.call_leader(PutCalendar(call.caller.tenant, validated_name(call), text, if_revision))
 
 
 @Route("GET /v1/calendars", "listCalendars", Permission.READ, problems=(400, 503))
@@ -573,13 +535,6 @@ async def delete_calendar(call: Call) -> None:
     """Delete a calendar that no schedule uses."""
     call.query()
     await call.call_leader(DeleteCalendar(call.caller.tenant, call.parameters["name"]))
-
-
-def _validated_name(call: Call) -> str:
-    name = call.parameters["name"]
-    if not _NAME.fullmatch(name):
-        raise invalid_value("name", "must have 1 to 100 of the characters A-Z a-z 0-9 . _ ~ -")
-    return name
 
 
 def _parse_local_time(text: str, zone: str, field: str) -> float:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
@@ -14,12 +13,12 @@ from msgspec.structs import force_setattr
 
 from node.api.requests.bodies import InputsObject, ShortText
 from node.api.requests.workflow_names import LabelName, WorkflowName
-from node.api.senders.signatures import check_scheme
 from node.features.triggers.message_triggers.subscription import TriggerSubscription, parse_subscription
 from node.features.triggers.recurrence.errors import WhenInvalid
 from node.features.triggers.recurrence.rules import RecurrenceRule, parse_rule
 from node.features.triggers.recurrence.watermarks import watermark_at
 from node.features.triggers.recurrence.zones import read_zone
+from node.features.triggers.webhooks.settings import WebhookSettings, parse_webhook
 from node.language.durations import DurationInvalid, parse_duration_or_days
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError
@@ -31,17 +30,22 @@ _DAY_S: Final = 86_400.0
 START_WITHIN_S_MAX: Final = 366 * _DAY_S
 FINISH_WITHIN_S_MAX: Final = 366 * _DAY_S
 SPREAD_S_MAX: Final = _DAY_S
-SECRETS_MAX: Final = 5
+UNLIMITED: Final = 1_000_000_000
+"""The `concurrency.max` that means no limit. Release 0.22.0 accepts at most `RELEASED_CONCURRENCY_MAX`."""
+RELEASED_CONCURRENCY_MAX: Final = 100_000
 
 ScheduleName = Annotated[str, Meta(min_length=1, max_length=100, pattern=r"^[A-Za-z0-9._~-]+$(?!\n)")]
 DurationText = Annotated[str, Meta(min_length=1, max_length=40, examples=["30m", "4h", "7d"])]
+Tags = Annotated[
+    dict[Annotated[str, Meta(max_length=100)], Annotated[str, Meta(max_length=500)]], Meta(max_length=32)
+]
 OnFull = Literal["queue", "reject", "cancel_oldest"]
 
 
 class Turns(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The limit on concurrent runs, and what happens to a run above it. It works as in a workflow's policy."""
 
-    max: Annotated[int, Meta(ge=1, le=100_000)] = 1
+    max: Annotated[int, Meta(ge=1, le=UNLIMITED)] = 1
     on_full: OnFull | None = None
     key: ShortText | None = None
 
@@ -51,11 +55,11 @@ class ScheduleBody(Struct, frozen=True, forbid_unknown_fields=True, omit_default
 
     `when` has exactly one of `cron`, `every` (with `from`), `at`, `event`, `hook` or the name of a message trigger, and
     optionally a `zone`. Strings in `inputs` can use `{{ schedule.time }}`, `{{ schedule.since }}` and
-    `{{ schedule.event }}`.
+    `{{ schedule.event }}`. For a webhook, `{{ request }}` is the same as `{{ schedule.event }}`.
     """
 
     workflow: WorkflowName
-    when: Annotated[dict[str, Any], Meta(min_length=1, max_length=10)]
+    when: Annotated[dict[str, Any], Meta(min_length=1, max_length=16)]
     version: Annotated[int, Meta(ge=1)] | LabelName | None = None
     inputs: InputsObject | UnsetType = UNSET
     calendar: ScheduleName | None = None
@@ -68,9 +72,7 @@ class ScheduleBody(Struct, frozen=True, forbid_unknown_fields=True, omit_default
     pause_after: Annotated[int, Meta(ge=0, le=1000)] = 0
     spread: DurationText | None = None
     priority: Annotated[int, Meta(ge=0, le=9)] = 5
-    tags: Annotated[
-        dict[Annotated[str, Meta(max_length=100)], Annotated[str, Meta(max_length=500)]], Meta(max_length=32)
-    ] = {}
+    tags: Tags = {}
     description: Annotated[str, Meta(max_length=1000)] = ""
 
     def __post_init__(self) -> None:
@@ -100,6 +102,7 @@ class ScheduleDefinition:
     finish_within_s: float
     spread_s: float
     subscription: TriggerSubscription | None = None
+    webhook: WebhookSettings | None = None
 
     @property
     def on_full(self) -> OnFull:
@@ -124,18 +127,20 @@ def build_definition(body: ScheduleBody) -> ScheduleDefinition:
     if len(given) != 1:
         found = f", not {' and '.join(given)}" if given else ", or a trigger such as kafka.messages"
         raise ScheduleInvalid("when", f"needs one of {', '.join(_KINDS)}{found}")
-    rule = subscription = None
+    rule = subscription = webhook = None
     try:
         if given[0] in ("cron", "every", "at"):
             rule = parse_rule(body.when)
+        elif given[0] == "hook":
+            webhook = parse_webhook(body.when)
         elif "." in given[0]:
             subscription = parse_subscription(body.when, given[0])
         zone = rule.zone if rule is not None else read_zone(body.when.get("zone", "UTC")).key
     except WhenInvalid as error:
         raise ScheduleInvalid(error.path, str(error)) from None
     if rule is None:
-        if subscription is None:
-            _check_event_or_webhook(body.when, given[0])
+        if given[0] == "event":
+            _check_event(body.when)
         for name in ("calendar", "start_within", "spread", "after"):
             if getattr(body, name):
                 raise ScheduleInvalid(name, f"applies only to time-based schedules, not to `when.{given[0]}`")
@@ -160,63 +165,18 @@ def build_definition(body: ScheduleBody) -> ScheduleDefinition:
         _parse_seconds(body.finish_within, "finish_within", FINISH_WITHIN_S_MAX) or 0.0,
         _parse_seconds(body.spread, "spread", SPREAD_S_MAX) or 0.0,
         subscription,
+        webhook,
     )
 
 
-_FIELDS: Final[Mapping[str, frozenset[str]]] = {
-    "event": frozenset({"event", "source", "zone"}),
-    "hook": frozenset({"hook", "signed", "secret", "answer", "zone"}),
-}
-
-
-def _check_event_or_webhook(when: Mapping[str, Any], kind: str) -> None:
+def _check_event(when: Mapping[str, Any]) -> None:
     for name in when:
-        if name not in _FIELDS[kind]:
-            raise ScheduleInvalid(f"when.{name}", f"cannot be combined with `{kind}`")
-    if kind == "hook":
-        _check_webhook(when)
-        return
+        if name not in ("event", "source", "zone"):
+            raise ScheduleInvalid(f"when.{name}", "cannot be combined with `event`")
     for name in ("event", "source"):
         text = when.get(name, "x")
         if type(text) is not str or not 0 < len(text) <= 500:
             raise ScheduleInvalid(f"when.{name}", "must be a string of 1 to 500 characters")
-
-
-def _check_webhook(when: Mapping[str, Any]) -> None:
-    if when["hook"] is not True:
-        raise ScheduleInvalid("when.hook", "must be true or omitted")
-    if type(when.get("answer", False)) is not bool:
-        raise ScheduleInvalid("when.answer", "must be true or false")
-    if "signed" not in when:
-        if "secret" in when:
-            raise ScheduleInvalid(
-                "when.secret", "requires `signed`, which names the signature scheme, such as github"
-            )
-        return
-    try:
-        check_scheme(when["signed"], ["whsec_c2VjcmV0"])
-    except ValueError as error:
-        raise ScheduleInvalid("when.signed", str(error)) from None
-    names = secret_names(when)
-    are_names = all(type(name) is str and name.isascii() and name.isidentifier() for name in names)
-    if not are_names or not 1 <= len(names) <= SECRETS_MAX:
-        raise ScheduleInvalid(
-            "when.secret",
-            f"must be the name of a secret, or a list of up to {SECRETS_MAX} names during a rotation",
-        )
-
-
-def with_default_secret(when: Mapping[str, Any], name: str) -> dict[str, Any]:
-    """Add the default secret name to a signed webhook that has none: `hook_orders` for the schedule `orders`."""
-    if "signed" not in when or "secret" in when:
-        return dict(when)
-    return {**when, "secret": re.sub("[^A-Za-z0-9_]", "_", f"hook_{name}")}
-
-
-def secret_names(when: Mapping[str, Any]) -> list[Any]:
-    """Return the names of the secrets that sign a webhook's deliveries."""
-    given = when.get("secret", [])
-    return given if isinstance(given, list) else [given]
 
 
 def _parse_seconds(text: str | None, path: str, seconds_max: float) -> float | None:

@@ -16,6 +16,7 @@ from node.features.triggers.recurrence.clock_changes import TZDATA_VERSION
 from node.features.triggers.recurrence.rules import RecurrenceRule
 from node.features.triggers.recurrence.watermarks import watermark_at
 from node.features.triggers.rows import CALENDARS, Key, Schedule, decode_log_entry, log_owner_of
+from node.language.messages import ControlPlan
 from node.tenants import key_of
 from thaiyyal.api.workflows.names import VersionPin
 
@@ -48,16 +49,19 @@ def _calendar(text: bytes) -> BusinessCalendar:
     return parse_calendar(msgspec_json.decode(text))
 
 
+def possible_plans(state: State, tenant: str, workflow_id: str, version: VersionPin) -> list[ControlPlan]:
+    """Return the plans that a start of the workflow may use. During a canary release, there are two."""
+    workflow = state.workflows.get(key_of(tenant, workflow_id))
+    versions = (workflow.versions_for(version) or [workflow.current]) if workflow is not None else []
+    return [state.definitions[each.plan].plan for each in versions]
+
+
 def is_workflow_classified(leader: Coordinator, tenant: str, workflow_id: str, version: VersionPin) -> bool:
     """Return whether the workflow has classified data. During a canary release, either version counts."""
     state = leader.state
-    workflow = state.workflows.get(key_of(tenant, workflow_id))
-    return workflow is not None and any(
-        classified_data(state).classification_of(
-            state, tenant, workflow_id, state.definitions[each.plan].plan
-        )
-        is not None
-        for each in workflow.versions_for(version) or [workflow.current]
+    return any(
+        classified_data(state).classification_of(state, tenant, workflow_id, plan) is not None
+        for plan in possible_plans(state, tenant, workflow_id, version)
     )
 
 

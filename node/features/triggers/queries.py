@@ -31,14 +31,18 @@ from node.features.triggers.definition import (
     with_interval_start,
 )
 from node.features.triggers.deliveries.queries import (
+    AwaitDeliveryOutcome,
     EventMatch,
     FindSchedulesByEvent,
     GetDelivery,
     GetWebhook,
+    RecordDeliveryResponse,
     RecordRejectedDelivery,
+    RetryDelivery,
     WebhookView,
 )
 from node.features.triggers.field_errors import invalid_field
+from node.features.triggers.listeners.queries import CaptureTestCall, GetTestCall, OpenTestListener
 from node.features.triggers.lookups import is_workflow_classified, load_timetable, previous_scheduled_time
 from node.features.triggers.message_triggers.queries import (
     AdvanceLedger,
@@ -94,6 +98,7 @@ from node.features.triggers.views import (
     schedules_by_calendar,
     visible_schedules,
 )
+from node.features.triggers.webhooks.queries import ListDeliveries
 from node.pages import Page
 from node.tenants import key_of
 from node.values.encrypted_format import ENCRYPTED_MARKER
@@ -110,6 +115,13 @@ _DELIVERY_TYPES: Final = (
     FindSchedulesByEvent,
     GetDelivery,
     RecordRejectedDelivery,
+    AwaitDeliveryOutcome,
+    RecordDeliveryResponse,
+    RetryDelivery,
+    ListDeliveries,
+    OpenTestListener,
+    CaptureTestCall,
+    GetTestCall,
 )
 _BACKFILL_TYPES: Final = (BackfillView, PlanBackfill, ListBackfills, PutBackfill, ChangeBackfill)
 _MESSAGE_TRIGGER_TYPES: Final = (
@@ -164,15 +176,22 @@ class ListSchedules(Query[Page[ScheduleView]], frozen=True, tag=2):
     tenant: str
     limit: int
     cursor: str | None
+    workflow: str | None = None
+    only_webhooks: bool = False
+
+    def _matches(self, schedule: Schedule) -> bool:
+        return self.workflow in (None, schedule.workflow) and (bool(schedule.hook) or not self.only_webhooks)
 
     async def execute(self, leader: Coordinator) -> Page[ScheduleView]:
         limit = min(self.limit, _LIST_MAX)
-        after = self.cursor or ""
+        after, is_filtered = self.cursor or "", self.workflow is not None or self.only_webhooks
         schedules, sees = SCHEDULES.of(leader.state), leader.authorizer.visibility_filter()
         names = sorted(
             name
             for name in schedules.names(self.tenant)
-            if name > after and (sees is None or sees(schedules[self.tenant, name].workflow))
+            if name > after
+            and (not is_filtered or self._matches(schedules[self.tenant, name]))
+            and (sees is None or sees(schedules[self.tenant, name].workflow))
         )
         page = names[:limit]
         views = []
@@ -309,6 +328,7 @@ class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):
     if_revision: int | None = None
     hook: Value | None = None  # The token for the webhook URL, used only if there is none yet.
     positions: PositionPolicy = ""
+    only_webhook: bool = False  # Do not replace a trigger of another kind.
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ScheduleView:
         key = self.tenant, self.name
@@ -326,6 +346,8 @@ class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):
             leader.authorizer.check_workflow(body.workflow)
         if existing is not None:
             get_authorized_schedule(leader, key)
+            if self.only_webhook and not existing.hook:
+                raise Conflict(f"a trigger of another kind is named {self.name!r}; choose another name")
         handler, handler_pin = split_name(body.tell or "")
         for workflow in filter(None, (body.workflow, handler)):  # The schedule starts both.
             leader.authorizer.check_workflow(workflow)

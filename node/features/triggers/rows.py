@@ -114,12 +114,23 @@ class Backfill(Struct, array_like=True, frozen=True):
     since: float = 0.0  # The start of the period that the next run covers.
 
 
+class DeliveryResponse(Struct, array_like=True, frozen=True):
+    """The response to a delivery. Its content is not stored, but can be built again from its `source`."""
+
+    status: int
+    source: str = ""  # "accepted", "step" or "result". Empty if only the status is known.
+
+
 class WebhookDelivery(Struct, array_like=True, frozen=True):
     """A recent webhook delivery, stored for replay. It belongs to the slice of its schedule."""
 
     at: float
     event: bytes  # Encoded, possibly encrypted. Empty if it was too large to store.
-    reason: str = ""  # why it was refused
+    reason: str = ""  # Why it was rejected or skipped.
+    # The following fields are set from feature level 20 on.
+    method: str = ""
+    execution_id: str = ""
+    response: DeliveryResponse | None = None  # None while the sender waits.
 
 
 class CalendarRow(Struct, array_like=True, frozen=True):
@@ -152,6 +163,8 @@ class RunClaim(Struct, array_like=True, frozen=True):
     delivery: str = ""
     event: bytes = b""  # The content of the delivery to store, possibly encrypted.
     step: LedgerStep | None = None  # Set only for a message trigger.
+    method: str = ""  # Set only for a new webhook delivery, like `response`. See `WebhookDelivery`.
+    response: DeliveryResponse | None = None
 
 
 class ScheduleProgressRows(PackedRows[Key, ScheduleProgress]):

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Iterable
+from itertools import islice, takewhile
 from math import nextafter
 from typing import Final
 
@@ -38,6 +39,7 @@ from node.coordinator.interface.state import CommandRefused, Execution, FeatureR
 from node.coordinator.interface.tables import PackedRows, Table, encode
 from node.feature_levels import LEVEL_0_23
 from node.features.triggers.backlog import add_to_backlog, backlog_of, is_too_large, release_backlog
+from node.features.triggers.definition import UNLIMITED
 from node.features.triggers.descriptions import paused_trigger, trigger_owners, trigger_text
 from node.features.triggers.message_triggers.ledger import LedgerStep
 from node.features.triggers.message_triggers.rows import TRIGGERS, paused_of
@@ -244,7 +246,10 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
             delivery=claim.delivery,
         )
         progress = append_log_entry(t, key, progress, line)
-        if claim.event:
+        if claim.method and t.state.level >= LEVEL_0_23:
+            delivery = WebhookDelivery(starter.time, claim.event, rejection, claim.method, id, claim.response)
+            store_delivery(t, key, claim.delivery, delivery)
+        elif claim.event:
             store_delivery(t, key, claim.delivery, WebhookDelivery(starter.time, claim.event))
         if backfill is not None:
             position = claim.moved
@@ -379,9 +384,18 @@ def _rejection_reason(t: Transition, start: TriggerStart, starter: TriggerOrigin
         due = f", due at {time_text(x.starter.time)}," if x.starter is not None else ""
         return f"execution {x.id}{due} is still under way (concurrency.max: {starter.most})"
     limit = t.state.limits.schedules.waiting_max
-    gates = Gate.TURN, Gate.AFTER, Gate.BUDGET
-    waiting = sum(x.gate in gates for x in runs.values()) if len(runs) >= limit else 0
+    if len(runs) < limit:
+        return ""
+    if starter.most >= UNLIMITED:
+        # Any number of runs may be live, so they are not all visited. Only a pause or a budget blocks the newest ones.
+        waiting = len(list(takewhile(_is_blocked, islice(reversed(runs.values()), limit))))
+    else:
+        waiting = sum(x.gate in (Gate.TURN, Gate.AFTER, Gate.BUDGET) for x in runs.values())
     return f"{waiting} runs wait already (limit: schedules.waiting_max)" if waiting >= limit else ""
+
+
+def _is_blocked(x: Execution) -> bool:
+    return x.gate == Gate.BUDGET or (x.gate == Gate.TURN and x.paused is not None)
 
 
 def count_waiting_runs(state: State, key: Key, limit: int | None) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -16,7 +17,7 @@ from node.features.triggers.definition import ScheduleDefinition
 from node.features.triggers.rows import NAME, RunClaim
 from node.language import codec
 from node.language.v2.expressions.functions import text_of
-from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.grammar import CompiledExpression, compile_expression
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.v2.expressions.templates import compile_template
 from node.language.v2.expressions.time_zones import with_offset, zone_of
@@ -105,11 +106,29 @@ def schedule_variables(
     return {"name": name, "time": format_local_time(time, zone), "since": format_local_time(since, zone)}
 
 
+def _names(schedule: dict[str, Any]) -> dict[str, Any]:
+    """Return the names that a schedule's expressions can read."""
+    return {"schedule": schedule, **({"request": schedule["event"]} if "event" in schedule else {})}
+
+
+def evaluate_delivery_id(text: str, request: dict[str, Any]) -> str:
+    """Evaluate a webhook's `deduplicate_by`. Returns "" if the delivery has no ID. Raises `RequestInvalid`."""
+    scope = ExpressionScope({**request, "request": request})
+    scope.work_left = WORK_MAX
+    try:
+        value = compile_expression(text).evaluate(scope)
+        return "" if value is None else text_of(value)
+    except ExpressionError as error:
+        raise RequestInvalid(
+            f"deduplicate_by: {error}; to accept deliveries without an ID, add `?? null`"
+        ) from None
+
+
 def render_inputs(inputs: bytes, schedule: dict[str, Any]) -> bytes | None:
     """Return the inputs with their templates rendered, or None if there are none. Raises `RequestInvalid`."""
     if not inputs:
         return None
-    scope = ExpressionScope({"schedule": schedule})
+    scope = ExpressionScope(_names(schedule))
     scope.work_left = WORK_MAX
     try:
         template = compile_template(codec.decode(inputs))  # Can fail if a newer release saved it.
@@ -118,7 +137,7 @@ def render_inputs(inputs: bytes, schedule: dict[str, Any]) -> bytes | None:
         return codec.encode(template.fill(scope))
     except (ExpressionError, codec.CodecError) as error:
         text = f"the inputs of the schedule cannot be evaluated: {error}"
-        if "'event'" in text and "event" not in schedule:
+        if ("'event'" in text or "'request'" in text) and "event" not in schedule:
             text += (
                 "; only a run started by an event or a delivery has one. To replay a delivery, use "
                 "`schedules run NAME --delivery ID`"
@@ -129,7 +148,7 @@ def render_inputs(inputs: bytes, schedule: dict[str, Any]) -> bytes | None:
 def evaluate_concurrency_key(text: str, inputs: bytes | None, schedule: dict[str, Any], tenant: str) -> str:
     """Evaluate `concurrency.key` like a policy key, with `schedule` also in scope. Raises `RequestInvalid`."""
     given = codec.decode(inputs) if inputs is not None else {}
-    scope = ExpressionScope({"inputs": given, "schedule": schedule, "tenant": tenant})
+    scope = ExpressionScope({"inputs": given, "tenant": tenant, **_names(schedule)})
     scope.work_left = WORK_MAX
     try:
         value = compile_expression(text).evaluate(scope)
@@ -141,10 +160,17 @@ def evaluate_concurrency_key(text: str, inputs: bytes | None, schedule: dict[str
     return key
 
 
-def check_input_templates(inputs: bytes) -> None:
-    """Raise `ExpressionError` if a template in the inputs could never be rendered."""
+def check_input_templates(inputs: bytes, *, is_webhook: bool) -> Sequence[CompiledExpression]:
+    """Return the expressions in the inputs. Raises `ExpressionError` if one can never be evaluated."""
     template = compile_template(codec.decode(inputs))
-    for expression in template.expressions if template is not None else ():
+    expressions = template.expressions if template is not None else ()
+    known = {"schedule", "request"} if is_webhook else {"schedule"}
+    hint = (
+        "request.body, .headers, .query or .method"
+        if is_webhook
+        else "schedule.time, .since, .name or .event"
+    )
+    for expression in expressions:
         if expression.secrets:
             raise ExpressionError("secrets can be read only by steps, not by the inputs of a schedule")
         for call in expression.calls:
@@ -154,10 +180,11 @@ def check_input_templates(inputs: bytes) -> None:
                     None,
                     expression.text,
                 )
-        unknown = sorted(expression.names - {"schedule"}) + sorted(expression.nodes)
+        unknown = sorted(expression.names - known) + sorted(expression.nodes)
         if unknown:
             raise ExpressionError(
-                f"{unknown[0]!r} is not available here; use schedule.time, .since, .name or .event",
+                f"{unknown[0]!r} is not available here; use {hint}",
                 None,
                 expression.text,
             )
+    return expressions

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from node.coordinator.interface.members import PauseInfo
 from node.coordinator.interface.rules import Transition
 from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
-from node.feature_levels import TRIGGERS_LEVEL
+from node.feature_levels import LEVEL_0_23, TRIGGERS_LEVEL
 from node.features.triggers.backlog import release_backlog
 from node.features.triggers.message_triggers.rows import PARTITIONS, TRIGGERS, MessageTrigger
 from node.features.triggers.message_triggers.state import (
@@ -35,6 +35,7 @@ from node.features.triggers.rows import (
     SCHEDULE_PROGRESS,
     Backfill,
     CalendarRow,
+    DeliveryResponse,
     IncompleteRun,
     Schedule,
     ScheduleLogEntry,
@@ -392,6 +393,21 @@ class RecordRejectedDeliveryCommand(InternalCommand, frozen=True, tag=131):
         store_delivery(t, key, self.id, given)
         line = ScheduleLogEntry("refused", given.at, given.at, reason=given.reason, delivery=self.id)
         save_progress(t, key, append_log_entry(t, key, progress, line))
+
+
+class RecordDeliveryResponseCommand(InternalCommand, frozen=True, tag=494):
+    """Stores the response to a delivery whose sender has waited for the workflow."""
+
+    feature_level: ClassVar[int] = LEVEL_0_23
+    tenant: str
+    name: str
+    id: str
+    response: DeliveryResponse
+
+    def apply(self, t: Transition) -> None:
+        rows, key = DELIVERIES.of(t.state), (self.tenant, self.name, self.id)
+        if (row := rows.get(key)) is not None:
+            rows[key] = replace(row, response=self.response)
 
 
 class PutCalendarCommand(Command, frozen=True, tag=129):

@@ -9,20 +9,22 @@ from node import clocks
 from node.api.requests.bodies import encode_raw_json
 from node.api.requests.workflow_names import check_labels_supported
 from node.api.responses.problems import invalid_value
-from node.api.senders.signatures import is_custom_hmac
 from node.api.server import Call
 from node.errors import Conflict
 from node.feature_levels import LEVEL_0_23, PACKAGES_LEVEL
 from node.features.triggers.definition import (
     INPUTS_BYTES_MAX,
+    RELEASED_CONCURRENCY_MAX,
     ScheduleBody,
     encode,
-    with_default_secret,
     with_interval_start,
 )
-from node.features.triggers.deliveries.routes import check_secrets
+from node.features.triggers.deliveries.verification import check_secrets
 from node.features.triggers.queries import read_definition
 from node.features.triggers.run_requests import check_input_templates
+from node.features.triggers.webhooks.settings import is_released_webhook, with_default_secret
+from node.language.v2.expressions.functions import FUNCTIONS_ADDED_IN_0_23
+from node.language.v2.expressions.grammar import CompiledExpression, compile_expression
 from node.language.v2.expressions.scope import ExpressionError
 from node.values.references import find_json_references
 
@@ -31,7 +33,7 @@ async def validate_schedule(call: Call, name: str, fields: ScheduleBody) -> tupl
     """Return the validated JSON without `inputs`, and the encoded inputs. Raises `ApiError` or `RequestInvalid`."""
     if isinstance(fields.version, str) or "@" in (fields.tell or ""):
         check_labels_supported(call)
-    inputs = None
+    inputs, expressions = None, list[CompiledExpression]()
     if fields.inputs is not UNSET:
         inputs = encode_raw_json(bytes(fields.inputs), "inputs")
         if len(inputs) > INPUTS_BYTES_MAX:
@@ -43,15 +45,23 @@ async def validate_schedule(call: Call, name: str, fields: ScheduleBody) -> tupl
             )
             raise invalid_value("inputs", why)
         try:
-            check_input_templates(inputs)
+            expressions += check_input_templates(inputs, is_webhook="hook" in fields.when)
         except ExpressionError as error:
             raise invalid_value("inputs", str(error)) from None
     fields = replace(fields, inputs=UNSET, when=with_default_secret(fields.when, name))
     text = encode(fields)
-    if read_definition(with_interval_start(text, clocks.wall())).subscription is not None:
+    definition = read_definition(with_interval_start(text, clocks.wall()))
+    if definition.subscription is not None:
         check_message_triggers_supported(call)
-    if is_custom_hmac(fields.when.get("signed")):
-        call.check_level(LEVEL_0_23, "HMAC signatures in a custom header")
+    if fields.concurrency.key is not None:
+        expressions.append(compile_expression(fields.concurrency.key))
+    for name in sorted(FUNCTIONS_ADDED_IN_0_23 & {each.name for one in expressions for each in one.calls}):
+        call.check_level(LEVEL_0_23, f"calls of {name}()")
+    reads_request = any("request" in each.names for each in expressions)
+    if definition.webhook is not None and (reads_request or not is_released_webhook(fields.when)):
+        call.check_level(LEVEL_0_23, "these webhook settings")
+    if fields.concurrency.max > RELEASED_CONCURRENCY_MAX:
+        call.check_level(LEVEL_0_23, f"concurrency limits above {RELEASED_CONCURRENCY_MAX}")
     await check_secrets(call, fields.when)
     return text, inputs
 

@@ -150,6 +150,22 @@ SERVICES: Final[Mapping[str, StepTypeDoc]] = {
         },
         outside="It reads the analytics data of the tenant's executions.",
     ),
+    "respond": StepTypeDoc(
+        "Sends the HTTP response to the caller of the webhook that started the execution. The workflow then continues.",
+        "response, reply, webhook, answer, redirect, challenge, status",
+        StepExample(
+            {"status": 201, "body": {"order": "{{ input }}"}},
+            (7,),
+            {"status": 201, "headers": {}, "body": {"order": 7}},
+        ),
+        {
+            "status": FieldDoc("The HTTP status, from 200 to 599.", 200),
+            "body": FieldDoc("A string is sent as text, a file as it is, and any other value as JSON."),
+            "headers": FieldDoc("The response headers, by name, such as `Location` or `Content-Type`."),
+        },
+        begins={"status": 200},
+        outside="It responds to the webhook's caller. If no caller is waiting, it has no effect.",
+    ),
     "log": StepTypeDoc(
         "Writes a message to the execution's log, and returns its input unchanged.",
         "print, debug, console, message, trace",

@@ -20,6 +20,7 @@ from node.language.plan import Plan, StepPlan
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.plan import ERROR_PORT
 from node.language.v2.step_types import shape_of
+from node.language.v2.steps.respond import is_respond_step
 
 _TIME: Final = "how long it waits"
 _SIGNAL: Final = {"name": "the name of a signal", "timeout": _TIME}
@@ -77,6 +78,12 @@ def check_classification(plan: Plan) -> Iterable[ValidationIssue]:
                 path,
                 f"its result is classified as {classes} and selects a port, but {_BRANCH} remains visible to everybody",
             )
+        if is_respond_step(step.step, 2) and (classes := ", ".join(sorted(propagator.result_of(step.index)))):
+            text = (
+                f"its response is classified as {classes}, so the webhook does not send it. To send it, set "
+                '"class": "none" on the step'
+            )
+            yield ValidationIssue(path, text)
         if flow.subjects and not propagator.classes_of(step, flow.reads):
             text = (
                 f"the items of {step.id!r} have a subject, but the list that they come from has no class, so it "

@@ -68,7 +68,7 @@ _CONTEXT_TYPES: Final = frozenset({"context_variable", "context_constant"})
 _DATA_ONLY_TYPES: Final = _CONTEXT_TYPES | {
     "number", "text_input", "boolean_input", "date_input", "datetime_input", "http", "range", "counter", GIVEN, REUSED,
 }  # fmt: skip
-_DATA_ONLY_TYPES_LEVEL2: Final = _DATA_ONLY_TYPES | {"expression", "set", "fail", "analytics"}
+_DATA_ONLY_TYPES_LEVEL2: Final = _DATA_ONLY_TYPES | {"expression", "set", "fail", "analytics", "respond"}
 _INPUT_OVERRIDE_FIELDS: Final = {"for_each": "items", "sub_workflow": "inputs"}
 _WITH_OWN_ITEM: Final = frozenset(
     {"filter", "map", "reduce", "find", "partition", "sort", "unique", "group_by", "flat_map", "while_loop"}

@@ -35,7 +35,8 @@ from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.expressions.templates import DataTemplate, StepData, compile_template, with_fields
 from node.language.v2.facts import validate_facts
 from node.language.v2.shapes import StepShape, has_template, validate_step_data
-from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES
+from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES, exposed_secrets
+from node.language.v2.steps.respond import RESPOND
 from node.language.v2.steps.url_templates import compile_url_template
 from node.language.values import from_json
 
@@ -200,9 +201,14 @@ class _Loader:
             self.check_custom_fields(f"{path}.data", type_name, data)
         own = self.custom_types.get(named if type(named) is str else type_name)
         fields = self.data(path, shape, data, None if own is None else schema_with_code(own, type_name))
-        if fields.secrets and type_name not in ("http", "task") and shape is not _OPEN:
-            named = ", ".join(f"secrets.{name}" for name in sorted(fields.secrets))
+        exposed = (
+            exposed_secrets(type_name, fields.expressions) if fields.secrets and shape is not _OPEN else ()
+        )
+        if exposed:
+            named = ", ".join(f"secrets.{name}" for name in sorted(exposed))
             text = f"{named}: only http steps and Python steps may read a secret; this {type_name} step would expose it"
+            if type_name == RESPOND:
+                text += ". It may use a secret only as the key of hmac()"
             self.problem(f"{path}.data", text)
         return Step(step_id, type_name, fields, raw, self.policy(path, node), index, is_users)
 

@@ -18,7 +18,13 @@ from collections.abc import Mapping, Sequence
 
 from node.language.definition import Definition
 from node.language.graph import is_satisfied
-from node.language.v2.planner.checks import check_hedges, check_item_keys, check_ports, check_resources
+from node.language.v2.planner.checks import (
+    check_hedges,
+    check_item_keys,
+    check_ports,
+    check_resources,
+    check_responses,
+)
 from node.language.v2.planner.guards import Guards
 from node.language.v2.planner.layout import LayoutBuilder, PlanLayout
 from node.language.v2.planner.references import References
@@ -50,6 +56,7 @@ def compile_layout(definition: Definition) -> PlanLayout:
     find_scopes(graph)
     graph.fail_if_problems()
     check_item_keys(graph)
+    check_responses(graph)
     guards = Guards(graph)
     references = References(graph)
     graph.fail_if_problems()

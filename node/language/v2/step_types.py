@@ -7,20 +7,29 @@ user-facing descriptions are in node/language/catalogue/.
 from __future__ import annotations
 
 import inspect
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, Final
 
 from node.language.policies.policy import attempts_max, seconds_max
 from node.language.steps.base import Field, RunState, Services, Step, StepFailed, StepType, Suspend
 from node.language.steps.registry import LEVEL1
+from node.language.v2.expressions.grammar import CompiledExpression
 from node.language.v2.expressions.operators import to_plain_value
 from node.language.v2.expressions.scope import ExpressionError, secrets_of
 from node.language.v2.expressions.templates import StepData
 from node.language.v2.formats import run_format, run_parse
 from node.language.v2.shapes import DataField as F
 from node.language.v2.shapes import StepShape, rendered_data_problem
-from node.language.v2.steps import analytics, approval, approval_forms, control, expression_steps, http
+from node.language.v2.steps import (
+    analytics,
+    approval,
+    approval_forms,
+    control,
+    expression_steps,
+    http,
+    respond,
+)
 from node.language.v2.steps.approval_decisions import needed_max
 from node.language.v2.steps.expression_steps import array_of, scope_of
 from node.language.v2.steps.shared_errors import without_go_names
@@ -250,6 +259,14 @@ SHAPES: Final[Mapping[str, StepShape]] = MappingProxyType(
             either=("sql", "query"),
             check=analytics.check_analytics_data,
         ),
+        "respond": StepShape(
+            (
+                F("status", "integer", least=respond.STATUS_MIN, most=respond.STATUS_MAX),
+                F("headers", "object", null="none"),
+                F("body", "any", null="none"),
+            ),
+            check=respond.check_respond_data,
+        ),
         "cache": StepShape(
             (
                 F("cache_op", "text", True, choices=("get", "set", "delete")),
@@ -317,13 +334,21 @@ SHAPES: Final[Mapping[str, StepShape]] = MappingProxyType(
 MESSAGE_TYPES: Final = frozenset({"approval", "fail", "log"})
 """Step types whose templates build a text for people to read."""
 
-OVERRIDABLE_TYPES: Final = frozenset({analytics.ANALYTICS})
+OVERRIDABLE_TYPES: Final = frozenset({analytics.ANALYTICS, respond.RESPOND})
 """Built-in types that a custom type of the same name overrides, because the custom type may be older."""
 
 
 def shape_of(step: Step) -> StepShape | None:
     """Return the shape of a built-in step, or None for a custom step."""
     return None if step.overrides_builtin else SHAPES.get(step.type)
+
+
+def exposed_secrets(type_name: str, expressions: Iterable[CompiledExpression]) -> set[str]:
+    """Return the secrets that these expressions of a built-in step would expose in the step's result."""
+    if type_name in ("http", "task"):
+        return set()
+    is_respond = type_name == respond.RESPOND
+    return {name for each in expressions for name in (each.exposed_secrets if is_respond else each.secrets)}
 
 
 def _render_step(
@@ -419,6 +444,7 @@ _NATIVE_TYPES: Final = (
     StepType("sub_workflow", (), "wait", control.run_sub_workflow, wait=control.wait_sub_workflow),
     StepType("http", (), "read", http.run_http),
     StepType("analytics", (), "read", analytics.run_analytics),
+    StepType("respond", (), "pure", respond.run_respond),
     StepType("cache", (), "wait", control.run_cache, wait=control.wait_cache),
     StepType("rate_limiter", (), "wait", control.run_rate_limiter, wait=control.wait_rate_limiter),
     StepType("throttle", (), "wait", control.run_throttle, wait=control.wait_throttle),

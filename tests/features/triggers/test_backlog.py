@@ -14,7 +14,7 @@ from node.coordinator.state.executions.execution import Gate
 from node.features.triggers import backlog, run_lifecycle
 from node.features.triggers import queries as q
 from node.features.triggers.definition import definition_of
-from node.features.triggers.deliveries import routes as receiving_module
+from node.features.triggers.deliveries import events as receiving_module
 from node.features.triggers.run_requests import run_request
 from node.language.messages import Concurrency, StepPolicy
 from tests.features.triggers import state_driver

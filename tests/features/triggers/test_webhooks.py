@@ -79,7 +79,16 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, collector: Receiver) -> It
     key.write_text(new_key_text(os.urandom(32)))
     encryption = ("--encrypt-payloads", "--master-key-file", str(key))
     tracing = ("--otlp", collector.address, "--trace-sample", "0")
-    options = ("--slots", "1", "--limit", "clients_waiting_min=1", *encryption, *tracing)
+    options = (
+        "--slots",
+        "1",
+        "--allow-http",
+        "--allow-localhost",
+        "--limit",
+        "clients_waiting_min=1",
+        *encryption,
+        *tracing,
+    )
     start = running_cluster if IS_SOAK else partial(embedded_cluster, workers=1)
     with start(tmp_path_factory.mktemp("hooks"), options=options) as formed:
         for name, expression in EXPRESSIONS.items():
@@ -113,7 +122,7 @@ def admin_request(cluster: Cluster, method: str, path: str, body: Any = None) ->
 def admin_json(cluster: Cluster, method: str, path: str, body: Any = None) -> Any:
     """Send a request as an admin, assert that it succeeds, and return the JSON body."""
     answer = admin_request(cluster, method, path, body)
-    assert answer.status < 300, answer
+    assert answer.status < 300, answer.body.decode()
     return answer.json()
 
 
@@ -165,7 +174,7 @@ def result(cluster: Cluster, id: str) -> Any:
         ({"answer": "yes"}, "when.answer", transcribed()),
         ({"path": "/orders"}, "when.path", transcribed("hook")),
         ({"zone": "Mars"}, "when.zone", transcribed()),
-        ({"secret": "A"}, "when.secret", transcribed("signed")),
+        ({"secret": "A"}, "when.secret", transcribed("signature")),
         ({"signed": "gitub", "secret": "A"}, "when.signed", transcribed("github, stripe, slack")),
         ({"signed": {"header": "X Token"}, "secret": "A"}, "when.signed", transcribed()),
         ({"signed": "github", "secret": "no name"}, "when.secret", transcribed()),
@@ -385,7 +394,7 @@ def test_a_failed_workflow_is_reported_without_details(cluster: Cluster) -> None
 
 def test_a_wrong_url_a_wrong_method_and_an_oversized_body_get_distinct_errors(cluster: Cluster) -> None:
     to = hook(cluster)
-    assert send(to.url, None, method="GET").body == b"This address is right. Send to it by POST.\n"
+    assert send(to.url, None, method="GET").body == b"This webhook URL is valid. It accepts POST.\n"
     assert send(f"{to.url}?order=1", None, method="GET").status == 405
     assert send(to.url, b"x" * (5 * 1024 * 1024)).status == 202
     assert send(to.url, b"x" * (5 * 1024 * 1024 + 1)).status == 413

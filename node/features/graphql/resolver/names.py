@@ -47,6 +47,7 @@ EXCLUDED_OPERATIONS: Final[dict[str, str]] = {
         _ORIGINAL,
     ),
     **dict.fromkeys(("showLink", "sendByLink", "askHook", "askHookOptions", "sendToHook"), _UNAUTHENTICATED),
+    **dict.fromkeys(("putToHook", "patchToHook", "deleteToHook"), _UNAUTHENTICATED),
     **dict.fromkeys(
         (
             "beginDeviceLogin",

@@ -70,6 +70,7 @@ PAGED: Final = {
     "listWorkflowVersions": PaginationSpec("versions", _by("version"), next="next_before", after="before"),
     "listValues": PaginationSpec("items", _by("key")),
     "listSchedules": PaginationSpec("items", _by("name")),
+    "listWebhooks": PaginationSpec("items", _by("name")),
     "listCalendars": PaginationSpec("items", _by("name")),
     "getScheduleLog": PaginationSpec("items"),
     "listConnections": PaginationSpec("items", lambda item: item["name"] + " "),  # this cursor is inclusive

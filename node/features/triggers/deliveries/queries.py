@@ -2,26 +2,35 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+import asyncio
+from contextlib import suppress
+from typing import TYPE_CHECKING, ClassVar, Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.interface.authorization import workflow_of
-from node.errors import NotFound, TooLarge
+from node.coordinator.interface.state import PHASE_MASK, Execution, SegmentPhase
+from node.coordinator.interface.views import RetryOperation
+from node.errors import Conflict, Forbidden, NotFound, TooLarge
+from node.feature_levels import LEVEL_0_23
 from node.features.triggers import state as commands
 from node.features.triggers.definition import INPUTS_BYTES_MAX, definition_of
-from node.features.triggers.lookups import is_workflow_classified
-from node.features.triggers.rows import DELIVERIES, SCHEDULE_PROGRESS, WebhookDelivery
+from node.features.triggers.lookups import is_workflow_classified, possible_plans
+from node.features.triggers.rows import DELIVERIES, SCHEDULE_PROGRESS, DeliveryResponse, WebhookDelivery
 from node.features.triggers.run_lifecycle import SCHEDULES
 from node.features.triggers.views import get_authorized_schedule
-from node.values.fields import Plain, Value
+from node.language.messages import ControlPlan
+from node.values.fields import BigValue, Plain, Value
 
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
 
 _STARTED_MAX: Final = 1000
 """The most runs that one request can start. The leader finds the matches without yielding to its event loop."""
+_POLL_S_MAX: Final = 5.0
+"""The longest wait in one query, well below the timeout of calls between nodes."""
 
 
 class WebhookView(Struct, frozen=True, array_like=True):
@@ -34,6 +43,7 @@ class WebhookView(Struct, frozen=True, array_like=True):
     now: float
     is_marked: bool = False  # If the workflow has classified data, deliveries are stored only in their runs.
     is_paused: bool = False
+    may_respond: bool = False  # The workflow has a `respond` step.
 
 
 def _starts_classified_workflow(leader: Coordinator, tenant: str, name: str) -> bool:
@@ -60,6 +70,7 @@ class GetWebhook(Query[WebhookView], frozen=True, tag=9):
             raise NotFound(f"{self.name!r} has no webhook")
         progress = SCHEDULE_PROGRESS.of(leader.state)[key]
         now = leader.consensus_wall_time()
+        version = definition_of(schedule.definition).body.version
         return WebhookView(
             schedule.definition,
             schedule.inputs or None,
@@ -68,6 +79,10 @@ class GetWebhook(Query[WebhookView], frozen=True, tag=9):
             now,
             _starts_classified_workflow(leader, *key),
             progress.paused is not None,
+            any(
+                plan.responders
+                for plan in possible_plans(leader.state, self.tenant, schedule.workflow, version)
+            ),
         )
 
 
@@ -145,6 +160,7 @@ class GetDelivery(Query[Value], frozen=True, tag=11):
 _QUOTING_ERROR_PREFIXES: Final = (
     "the inputs of the schedule",
     "concurrency.key",
+    "deduplicate_by",
     "policy key",
     "the body",
     "the query",
@@ -161,6 +177,8 @@ class RecordRejectedDelivery(Mutation[None], frozen=True, tag=131):
     id: str
     event: Value | None
     reason: str
+    http_method: str = ""
+    status: int = 0
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         row = WebhookDelivery(leader.consensus_wall_time(), self.event or b"", self.reason)
@@ -174,5 +192,96 @@ class RecordRejectedDelivery(Mutation[None], frozen=True, tag=131):
                 if what.startswith(_QUOTING_ERROR_PREFIXES)
                 else row.reason,
             )
+        if self.http_method and leader.state.level >= LEVEL_0_23:
+            row = replace(row, method=self.http_method, response=DeliveryResponse(self.status))
         command = commands.RecordRejectedDeliveryCommand(self.tenant, self.name, self.id, row)
         await leader.commands.propose(command, size=len(row.event))
+
+
+class RecordDeliveryResponse(Mutation[None], frozen=True, tag=494):
+    """Stores the response to a delivery whose sender has waited for the workflow."""
+
+    allowed_callers = "any node"
+    tenant: str
+    name: str
+    id: str
+    response: DeliveryResponse
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        if (self.tenant, self.name, self.id) in DELIVERIES.of(leader.state):
+            await leader.commands.propose(
+                commands.RecordDeliveryResponseCommand(self.tenant, self.name, self.id, self.response)
+            )
+
+
+class RetryDelivery(Mutation[None], frozen=True, tag=495):
+    """Retries the failed execution of a repeated delivery. Raises `Forbidden` or `Overloaded`."""
+
+    allowed_callers = "any node"
+    feature_level: ClassVar[int] = LEVEL_0_23
+    tenant: str
+    name: str
+    execution_id: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        schedule = get_authorized_schedule(leader, (self.tenant, self.name))
+        if why := leader.deferred_starts.why_no_start(self.tenant, schedule.changed_by, schedule.workflow):
+            raise Forbidden(why)
+        # A conflict means that it is already being retried, or that a retry would repeat a write.
+        with suppress(Conflict):
+            await leader.operations.execute(
+                self.execution_id, RetryOperation("", "the delivery was repeated")
+            )
+
+
+class DeliveryOutcome(Struct, frozen=True, array_like=True):
+    """The part of an execution from which the response to its delivery is built."""
+
+    status: str
+    response: BigValue | None = None  # The result of the first `respond` step that has run.
+    result: BigValue | None = None
+    is_pending: bool = False  # Whether further waiting may give a response.
+
+
+class AwaitDeliveryOutcome(Query[DeliveryOutcome], frozen=True, tag=12):
+    """Waits until a `respond` step has run or none can run any more, or with `until_end` for the execution's end.
+
+    One call waits for at most `_POLL_S_MAX`. Raises `NotFound`.
+    """
+
+    method = "engine.schedules"
+    allowed_callers = "any node"
+    tenant: str
+    execution_id: str
+    wait_s: float = 0.0
+    until_end: bool = False
+
+    async def execute(self, leader: Coordinator) -> DeliveryOutcome:
+        changed = asyncio.Event()
+        leader.waiters.follow(self.execution_id, changed)
+        try:
+            outcome = await self._read(leader)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(min(self.wait_s, _POLL_S_MAX)):
+                    while outcome.is_pending and not leader.commands.is_closed:
+                        await changed.wait()
+                        changed.clear()
+                        outcome = await self._read(leader)
+            return outcome
+        finally:
+            leader.waiters.unfollow(self.execution_id, changed)
+
+    async def _read(self, leader: Coordinator) -> DeliveryOutcome:
+        x, plan = await leader.executions.live_or_ended(self.execution_id)
+        if responded := [step for step in x.outputs if step in plan.responders]:
+            return DeliveryOutcome(x.status, response=x.outputs[responded[0]])
+        if x.status:
+            result = next((x.outputs[step] for step in plan.terminals if step in x.outputs), None)
+            return DeliveryOutcome(x.status, result=result if self.until_end else None)
+        return DeliveryOutcome("running", is_pending=self.until_end or _may_still_respond(leader, x, plan))
+
+
+def _may_still_respond(leader: Coordinator, x: Execution, plan: ControlPlan) -> bool:
+    program = leader.state.definitions[x.plan].program
+    phases = (x.phases[program.local[program.segment_of(step)]] & PHASE_MASK for step in plan.responders)
+    return any(phase not in (SegmentPhase.DONE, SegmentPhase.SKIPPED) for phase in phases)

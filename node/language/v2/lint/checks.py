@@ -107,7 +107,7 @@ def _sees_input(step: StepPlan, parameters: StepParameters | None, *, in_body: b
         step.type in _SEES_INPUT_BY_NAME or data.get(_INPUT_OVERRIDE_FIELDS.get(step.type, "")) is not None
     )
     by_name = by_name or (step.type == "cache" and data.get("cache_op") != "set")
-    by_name = by_name or (step.type == "analytics" and not step.step.overrides_builtin)
+    by_name = by_name or (step.type in ("analytics", "respond") and not step.step.overrides_builtin)
     by_name = by_name or (parameters is not None and parameters.inputs == "none")
     return not by_name or bool(input_names(step, in_body=in_body))
 

@@ -8,6 +8,7 @@ from node.language.v2.planner.step_graph import ERROR_PORT, StepGraph
 from node.language.v2.step_types import shape_of
 from node.language.v2.steps.analytics import is_analytics_step
 from node.language.v2.steps.approval_forms import ports_of
+from node.language.v2.steps.respond import is_respond_step
 
 
 def check_ports(graph: StepGraph) -> None:
@@ -86,4 +87,14 @@ def check_item_keys(graph: StepGraph) -> None:
                 f"{graph.path_of(step.id)}.policy.{key_path}",
                 f"the key reads item, but {step.id!r} is not in the body of a for_each or while_loop; "
                 "read inputs instead, or move the step into a loop",
+            )
+
+
+def check_responses(graph: StepGraph) -> None:
+    for step in graph.steps.values():
+        if is_respond_step(step, 2) and (scope := graph.scope_of[step.id]):
+            graph.problem(
+                graph.path_of(step.id),
+                f"a webhook gets only one response, but {scope!r} can run {step.id!r} many times; "
+                f"move the step before or after {scope!r}",
             )

@@ -15,6 +15,7 @@ from node.language.v2.planner.guards import Guards
 from node.language.v2.planner.references import References
 from node.language.v2.planner.shared_state import CONTEXT_TYPES, SharedStateOrder
 from node.language.v2.planner.step_graph import ERROR_PORT, ITEM, StepGraph
+from node.language.v2.steps.respond import is_respond_step
 
 
 class PlanLayout(NamedTuple):
@@ -71,6 +72,8 @@ class LayoutBuilder:
             for source, target in [*self._references.pairs, *self._state.pairs]
         ]
         breaks = {source for source, _, _, is_error in flows if is_error}
+        # A response is committed, and so sent, before the next step runs.
+        breaks |= {index for index, step in enumerate(steps) if is_respond_step(step, 2)}
         cut_by = [
             segmentation_effect(self._graph.definition, *each) for each in zip(steps, effects, strict=True)
         ]

@@ -423,6 +423,9 @@ def _while_loop(context: StepTraceContext) -> ValueTrace:
 _RULES: Final[Mapping[str, Callable[[StepTraceContext], ValueTrace | None]]] = {
     "expression": lambda context: context.scope.trace_expression(context.data["expression"]),
     "set": _field_rule("values"),
+    "respond": lambda context: context.result_trace(
+        "", context.settings(), **{name: context.field(name) for name in ("body",) if name in context.data}
+    ),
     "number": _field_rule("value"),
     "text_input": _field_rule("text"),
     "boolean_input": _field_rule("boolean_value"),

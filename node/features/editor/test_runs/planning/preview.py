@@ -28,7 +28,7 @@ from node.language.steps.operations import run_expression
 from node.language.v2.expressions.grammar import CompiledExpression, compile_expression, references_in
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope, MissingValue
 from node.language.v2.expressions.templates import compile_template, expression_spans
-from node.language.v2.step_types import SHAPES
+from node.language.v2.step_types import SHAPES, exposed_secrets
 from node.language.v2.steps.expression_steps import array_of, scope_of
 from node.language.v2.steps.url_templates import compile_url_template
 from node.language.values import Value
@@ -273,7 +273,7 @@ def _check_names(
                 )
                 why = why or "it runs after this step, and has no result yet"
                 raise PreviewError(f"node.{name}: {why}", start + reference.start)
-        if compiled.secrets and editor_step.type in SHAPES and editor_step.type not in ("http", "task"):
+        if editor_step.type in SHAPES and exposed_secrets(editor_step.type, [compiled]):
             text = (
                 f"only http steps and Python steps may read a secret; this {editor_step.type} step would "
                 "expose it"

@@ -1,0 +1,134 @@
+"""Builds the start of a run for a webhook delivery or an event, and interprets the leader's result."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from hashlib import sha256
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from node.api.ids import new_execution_id
+from node.api.responses.problems import ApiError
+from node.api.senders.parsing import TooManyFormFields
+from node.api.server import Call
+from node.caller import Caller
+from node.coordinator.interface.views import ExecutionView, StartRequest
+from node.errors import (
+    Conflict,
+    Overloaded,
+    RequestInvalid,
+    ThaiyyalError,
+    Unavailable,
+)
+from node.features.triggers.definition import INPUTS_BYTES_MAX, definition_of
+from node.features.triggers.deliveries.queries import (
+    EventMatch,
+    RecordRejectedDelivery,
+    WebhookView,
+)
+from node.features.triggers.rows import RunClaim
+from node.features.triggers.run_lifecycle import PAUSED_PREFIX
+from node.features.triggers.run_requests import run_request
+from node.language import codec
+from node.language.values import Value
+from node.telemetry.trace_ids import current_trace
+
+REFUSED_PER_S_MAX: Final = 1.0
+"""The rate limit for storing a schedule's rejected deliveries, because each one is a log entry."""
+PAUSED_RETRY_S: Final = 60
+"""The `Retry-After` of a paused schedule. Only a person can resume it, so an immediate retry is pointless."""
+
+
+def paused_error(why: str) -> ApiError:
+    """Return the 503 of a paused schedule. The sender does not learn who paused it, or for what reason."""
+    return ApiError(
+        "unavailable",
+        f"the schedule is paused, and {why}",
+        headers={"Retry-After": str(PAUSED_RETRY_S)},
+        what_to_do="Send it again after an operator has run `thaiyyal-node schedules resume NAME`.",
+    )
+
+
+def check_stored(result: ExecutionView | ThaiyyalError) -> None:
+    """Raise an error with status 503 if a paused schedule did not store a delivery or event."""
+    if not isinstance(result, Conflict | Overloaded) or not result.message.startswith(PAUSED_PREFIX):
+        return
+    if isinstance(result, Overloaded):
+        raise paused_error("its backlog is full")
+    # Below feature level 20, the leader skips the delivery and logs that. An ApiError would be logged a second time.
+    text = (
+        "the schedule is paused, and cannot store a backlog until all nodes are upgraded; send it again later"
+    )
+    raise Unavailable(text, retry_after_s=PAUSED_RETRY_S)
+
+
+def is_duplicate(result: ExecutionView | ThaiyyalError) -> bool:
+    """Return whether the delivery already started a run when the schedule had a different workflow."""
+    return isinstance(result, RequestInvalid) and result.detail_code == Conflict.code
+
+
+_UNSCHEDULED_CLAIM: Final = RunClaim(None, None)
+
+
+def start_request(
+    tenant: str,
+    name: str,
+    found: WebhookView | EventMatch,
+    event: Any,
+    sent_id: str | None,
+    *,
+    by: Caller,
+    id: str,
+    claim: RunClaim = _UNSCHEDULED_CLAIM,
+) -> StartRequest:
+    """Build the start request for a delivery or event. It can be called from any thread.
+
+    `sent_id` is the sender's ID, which is used for deduplication. Raises `RequestInvalid`.
+    """
+    definition = definition_of(found.definition)
+    request = run_request(
+        tenant,
+        name,
+        definition,
+        found.inputs or b"",
+        time=found.now,
+        since=min(found.since, found.now),
+        claim=claim,
+        deadline=found.now + definition.finish_within_s if definition.finish_within_s else 0.0,
+        event=event,
+        key=f"{name}/{sha256(sent_id.encode('utf-8', 'replace')).hexdigest()[:40]}" if sent_id else None,
+        by=by,
+        id=id,
+    )
+    # With a constant digest, the same ID is a duplicate even if the content differs.
+    return replace(request, digest=b"sent", trace=current_trace.get())
+
+
+async def record_rejected(
+    call: Call,
+    tenant: str,
+    name: str,
+    why: str,
+    event: Callable[[], Value],
+    *,
+    method: str = "",
+    status: int = 0,
+) -> None:
+    """Log and store a rejected delivery, so that the schedule's owner can see and replay it."""
+    try:
+        call.server.rate_limiter.take(
+            f"rejected deliveries to {tenant}/{name}", REFUSED_PER_S_MAX, limit="refused_per_s_max"
+        )
+        stored: bytes | None = None
+        with contextlib.suppress(TooManyFormFields, codec.CodecError):
+            value = event()
+            stored = codec.encode(value) if value is not None else None
+        if stored is not None and len(stored) > INPUTS_BYTES_MAX:
+            stored = None
+        await call.call_leader(
+            RecordRejectedDelivery(tenant, name, new_execution_id()[2:], stored, why, method, status)
+        )
+    except ThaiyyalError:
+        pass  # The sender gets the original error in any case.

@@ -1,0 +1,1 @@
+"""Listeners for test calls: temporary webhook URLs that capture one request as sample data, and start nothing."""

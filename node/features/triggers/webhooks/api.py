@@ -1,0 +1,252 @@
+"""The routes that manage webhooks (/v1/webhooks) and listen for test calls (/v1/webhook-tests)."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+from secrets import token_hex
+from typing import Annotated, Any
+
+from msgspec import Struct
+
+from node import clocks
+from node.api.openapi.schema import CREATE_PROBLEMS, VALIDATED_UPDATE_PROBLEMS, Json
+from node.api.requests.bodies import ShortText
+from node.api.requests.query_parameters import Cursor, Limit
+from node.api.responses.problems import ApiError
+from node.api.responses.render import to_json_data
+from node.api.responses.replies import AnyReply, Reply
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
+from node.api.server import Call
+from node.authorization.permissions import Permission
+from node.errors import NotFound, RequestInvalid
+from node.feature_levels import LEVEL_0_23
+from node.features.triggers.definition import ScheduleName, definition_of
+from node.features.triggers.deliveries.queries import AwaitDeliveryOutcome
+from node.features.triggers.deliveries.replies import accepted_reply, result_reply, step_reply
+from node.features.triggers.deliveries.responses import AcceptedDelivery
+from node.features.triggers.listeners.queries import LISTENER_NAME, GetTestCall, Listener, OpenTestListener
+from node.features.triggers.operations import (
+    IfRevision,
+    WorkflowFilter,
+    hook_url,
+    list_views,
+    save_schedule,
+    start_manual_run,
+    webhook_url,
+)
+from node.features.triggers.queries import DeleteSchedule, GetSchedule
+from node.features.triggers.run_requests import render_inputs, schedule_variables
+from node.features.triggers.views import ScheduleView
+from node.features.triggers.webhooks.definition import WebhookBody, to_schedule, with_webhook_path
+from node.features.triggers.webhooks.queries import DeliveryView, ListDeliveries
+from node.features.triggers.webhooks.responses import DeliveryResponseBody, TestCallResponse, WebhookResponse
+from node.json_fields import Envelope
+from node.language import codec
+from node.pages import Page
+
+WebhookPage = Annotated[Page[WebhookResponse], Envelope("WebhookPage", "items")]
+DeliveryList = Annotated[list[DeliveryResponseBody], Envelope("WebhookDeliveries", "items")]
+
+
+class ResendBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The body of a resend. Requests with the same `key` (or Idempotency-Key header) start only one execution."""
+
+    key: ShortText | None = None
+
+
+class ListenBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The body of `POST /v1/webhook-tests`. `webhook` names the webhook whose input mapping gives the `inputs`."""
+
+    webhook: ScheduleName | None = None
+
+
+def _route(request: str, name: str, permission: Permission, *responses: Any, **more: Any) -> Route:
+    more = {"problems": (404, 503), "resource": CHECKED_ON_LOOKUP, **more}
+    return Route(request, name, permission, *responses, **more)
+
+
+async def _webhook(call: Call, name: str | None = None) -> ScheduleView:
+    """Return the webhook with this name, or the one that the request's path names. Raises `NotFound`."""
+    name = name or call.parameters["name"]
+    with suppress(NotFound):
+        view = await call.call_leader(GetSchedule(call.caller.tenant, name))
+        if definition_of(view.definition).webhook is not None:
+            return view
+    raise NotFound(f"there is no webhook {name!r}")
+
+
+async def _webhook_before(call: Call) -> object:
+    return WebhookResponse.of(await _webhook(call)).definition
+
+
+@_route(
+    "PUT /v1/webhooks/{name}",
+    "putWebhook",
+    Permission.WRITE,
+    problems=VALIDATED_UPDATE_PROBLEMS,
+    row="schedules name",
+    before=_webhook_before,
+)
+async def put_webhook(call: Call, body: WebhookBody, *, if_revision: IfRevision = None) -> WebhookResponse:
+    """Create or update a webhook, and return it with its URL. An update does not change the URL.
+
+    A webhook is also listed as a schedule, whose routes pause it, resume it and rotate its URL.
+    """
+    call.check_level(LEVEL_0_23, "webhooks")
+    try:
+        view = await save_schedule(call, to_schedule(body), if_revision, only_webhook=True)
+    except (ApiError, RequestInvalid) as error:
+        error.message = with_webhook_path(error.message)
+        error.problems = tuple(replace(each, path=with_webhook_path(each.path)) for each in error.problems)
+        raise
+    return WebhookResponse.of(view, webhook_url(call, view))
+
+
+@_route("GET /v1/webhooks", "listWebhooks", Permission.READ, problems=(400, 409, 503))
+async def list_webhooks(
+    call: Call, *, limit: Limit = 100, cursor: Cursor = None, workflow: WorkflowFilter = None
+) -> WebhookPage:
+    """List webhooks by name, including the schedules that have `"hook": true`."""
+    page = await list_views(call, limit, cursor, workflow, only_webhooks=True)
+    return Page(list(map(WebhookResponse.of, page.items)), page.cursor)
+
+
+@_route("GET /v1/webhooks/{name}", "getWebhook", Permission.READ)
+async def get_webhook(call: Call) -> WebhookResponse:
+    """Get a webhook with its URL."""
+    call.query()
+    view = await _webhook(call)
+    return WebhookResponse.of(view, webhook_url(call, view))
+
+
+@_route(
+    "DELETE /v1/webhooks/{name}",
+    "deleteWebhook",
+    Permission.WRITE,
+    problems=(404, 409, 429, 503, 507),
+    row="schedules name",
+    before=_webhook_before,
+)
+async def delete_webhook(call: Call) -> None:
+    """Delete a webhook. Its URL stops working. Started executions continue, and queued ones are cancelled."""
+    call.query()
+    await call.call_leader(DeleteSchedule(call.caller.tenant, (await _webhook(call)).name))
+
+
+# ---- deliveries --------------------------------------------------------------------------------------------------
+
+
+async def _deliveries(call: Call, id: str | None = None) -> tuple[ScheduleView, list[DeliveryView]]:
+    call.query()
+    call.check_level(LEVEL_0_23, "lists of deliveries")
+    webhook = await _webhook(call)
+    return webhook, await call.call_leader(ListDeliveries(call.caller.tenant, webhook.name, id))
+
+
+@_route(
+    "GET /v1/webhooks/{name}/deliveries", "listWebhookDeliveries", Permission.READ, problems=(404, 409, 503)
+)
+async def list_deliveries(call: Call) -> DeliveryList:
+    """List the last 50 deliveries of a webhook, newest first. Duplicates are not listed."""
+    return list(map(DeliveryResponseBody.of, (await _deliveries(call))[1]))
+
+
+@_route(
+    "GET /v1/webhooks/{name}/deliveries/{id}", "getWebhookDelivery", Permission.READ, problems=(404, 409, 503)
+)
+async def get_delivery(call: Call) -> DeliveryResponseBody:
+    """Get a recent delivery with its request and its response."""
+    webhook, [delivery] = await _deliveries(call, call.parameters["id"])
+    request, inputs = _request_and_inputs(delivery.event, webhook, delivery.at)
+    return DeliveryResponseBody.of(
+        delivery, await _sent_reply(call, delivery), request=request, inputs=inputs
+    )
+
+
+async def _sent_reply(call: Call, delivery: DeliveryView) -> Reply | None:
+    """Build the response to a delivery again, or return None if only its status is known."""
+    if delivery.response is None or not delivery.response.source:
+        return None
+    if delivery.response.source == "accepted":
+        accepted = AcceptedDelivery(delivery.id, delivery.execution_id or None, False)
+        return accepted_reply(delivery.response.status, accepted)
+    with suppress(NotFound):  # The execution is no longer retained.
+        outcome = await call.call_leader(
+            AwaitDeliveryOutcome(call.caller.tenant, delivery.execution_id, until_end=True)
+        )
+        return step_reply(outcome) if delivery.response.source == "step" else result_reply(outcome)
+    return None
+
+
+def _request_and_inputs(
+    event: bytes | None, webhook: ScheduleView | None, time: float
+) -> tuple[Json | None, Json | None]:
+    """Return a stored request as JSON, and the inputs that the webhook maps it to. They are None if that fails."""
+    if event is None:
+        return None, None
+    request = codec.decode(event)
+    inputs: Any = {"request": request}
+    if webhook is not None:
+        variables = schedule_variables(webhook.name, definition_of(webhook.definition), time, time)
+        try:
+            rendered = render_inputs(webhook.inputs or b"", variables | {"event": request})
+            inputs = codec.decode(rendered) if rendered is not None else {}
+        except RequestInvalid:
+            inputs = None
+    return to_json_data(request), to_json_data(inputs)
+
+
+@_route(
+    "POST /v1/webhooks/{name}/deliveries/{id}/resend",
+    "resendWebhookDelivery",
+    Permission.OPERATE,
+    {200: "Execution", 202: "Execution"},
+    body_optional=True,
+    problems=VALIDATED_UPDATE_PROBLEMS,
+    row="schedules name",
+)
+async def resend_delivery(call: Call, body: ResendBody) -> AnyReply:
+    """Start a new execution with the request of a recent delivery, even a rejected one. All writes are repeated."""
+    await _webhook(call)
+    return await start_manual_run(call, body.key, call.parameters["id"])
+
+
+# ---- test calls --------------------------------------------------------------------------------------------------
+
+
+@_route(
+    "POST /v1/webhook-tests",
+    "createWebhookTest",
+    Permission.WRITE,
+    statuses=(201,),
+    body_optional=True,
+    problems=(*CREATE_PROBLEMS, 404),
+    resource="Some",
+    is_dry_run=True,
+)
+async def listen_for_test_call(call: Call, body: ListenBody) -> TestCallResponse:
+    """Create a temporary URL that captures one request within 10 minutes, as sample data. It starts nothing."""
+    call.check_level(LEVEL_0_23, "test calls")
+    if body.webhook is not None:
+        await _webhook(call, body.webhook)
+    token, caller = token_hex(16), call.caller
+    listener = await call.call_leader(OpenTestListener(caller.tenant, token, caller.subject, body.webhook))
+    return await _test_call_response(call, token, listener)
+
+
+@_route("GET /v1/webhook-tests/{id}", "getWebhookTest", Permission.READ, problems=(404, 409, 503))
+async def get_test_call(call: Call) -> TestCallResponse:
+    """Get the request that a temporary URL has captured. Only the user who created the URL can read it."""
+    call.query()
+    call.check_level(LEVEL_0_23, "test calls")
+    token, caller = call.parameters["id"], call.caller
+    listener = await call.call_leader(GetTestCall(caller.tenant, token, caller.subject))
+    return await _test_call_response(call, token, listener)
+
+
+async def _test_call_response(call: Call, token: str, listener: Listener) -> TestCallResponse:
+    webhook = await _webhook(call, listener.webhook) if listener.webhook and listener.event else None
+    request, inputs = _request_and_inputs(listener.event, webhook, clocks.wall())
+    return TestCallResponse(token, hook_url(call, LISTENER_NAME, token), listener.expires_at, request, inputs)

@@ -1,0 +1,65 @@
+"""The leader query that lists the recent deliveries of a webhook."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+
+from node.cluster.rpc.queries import Query
+from node.errors import NotFound, ThaiyyalError
+from node.features.triggers.rows import DELIVERIES, DeliveryResponse
+from node.features.triggers.views import get_authorized_schedule
+from node.values.fields import Value
+
+if TYPE_CHECKING:
+    from node.coordinator.interface.leader import Coordinator
+
+
+class DeliveryView(Struct, frozen=True, array_like=True):
+    """A stored delivery. `execution_status` is empty if there is no execution, or if it is no longer retained."""
+
+    id: str
+    at: float
+    method: str
+    reason: str
+    execution_id: str
+    execution_status: str
+    response: DeliveryResponse | None
+    is_stored: bool
+    event: Value | None
+
+
+class ListDeliveries(Query[list[DeliveryView]], frozen=True, tag=13):
+    """Lists a webhook's deliveries, newest first, or with `id` returns one with its content. Raises `NotFound`."""
+
+    method = "engine.schedules"
+    allowed_callers = "any node"
+    tenant: str
+    name: str
+    id: str | None = None
+
+    async def execute(self, leader: Coordinator) -> list[DeliveryView]:
+        key, table = (self.tenant, self.name), DELIVERIES.of(leader.state)
+        get_authorized_schedule(leader, key)
+        rows = {id: table[(*key, id)] for id in reversed(table.keys_for(key)) if self.id in (None, id)}
+        if self.id is not None and not rows:
+            retained = leader.state.limits.schedules.deliveries_kept
+            raise NotFound(f"{self.id!r} is not among the last {retained} deliveries of {self.name!r}")
+        ids = [row.execution_id for row in rows.values() if row.execution_id]
+        views = await leader.executions.get_many([(id, False) for id in ids])
+        statuses = {view.id: view.status for view in views if not isinstance(view, ThaiyyalError)}
+        return [
+            DeliveryView(
+                id,
+                row.at,
+                row.method,
+                row.reason,
+                row.execution_id,
+                statuses.get(row.execution_id, ""),
+                row.response,
+                bool(row.event),
+                row.event if self.id is not None and row.event else None,
+            )
+            for id, row in rows.items()
+        ]
