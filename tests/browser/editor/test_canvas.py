@@ -209,7 +209,7 @@ def test_new_steps_are_connected_visible_and_focused(editor: Page) -> None:
     for kind in ("number", "expression", "condition", "log"):
         palette.get_by_role("button", name=kind, exact=True).click()
         expect_in_view(page, kind)
-    expect(page.get_by_label("message *")).to_be_focused()
+    expect(page.get_by_label("Message *")).to_be_focused()
     page.get_by_role("region", name="Next steps").get_by_role("button", name="condition", exact=True).click()
     palette.get_by_role("button", name="set", exact=True).click()
     expect_in_view(page, "set")
@@ -287,7 +287,7 @@ def test_steps_are_collapsed_duplicated_aligned_annotated_and_exported_as_an_ima
 def test_steps_are_added_selected_connected_moved_and_removed_by_keyboard(editor: Page) -> None:
     page, keys = editor, editor.keyboard
     expect(page.locator(".editor .palette").get_by_role("button", name="number", exact=True)).to_be_attached()
-    for kind, field in (("number", "value *"), ("expression", "expression *")):
+    for kind, field in (("number", "Value *"), ("expression", "Expression *")):
         keys.press("+")
         pick(page, kind)
         expect(page.get_by_label(field)).to_be_focused()
@@ -297,7 +297,7 @@ def test_steps_are_added_selected_connected_moved_and_removed_by_keyboard(editor
     expect(step(page, "number")).to_be_focused()
     keys.press("+")
     pick(page, "log")
-    expect(page.get_by_label("message *")).to_be_focused()
+    expect(page.get_by_label("Message *")).to_be_focused()
     join = page.get_by_role("button", name="Connect log to a step")
     for _ in range(40):
         if join.evaluate("(one) => one === document.activeElement"):
@@ -335,7 +335,7 @@ def test_touch_editing_works_on_a_phone_and_run_stays_reachable(
             page.get_by_role("button", name=button, exact=True).tap()
             page.get_by_role("dialog").get_by_role("button", name=kind, exact=True).tap()
             expect_in_view(page, kind)
-        page.get_by_label("expression *").fill("6 * 7")
+        page.get_by_label("Expression *").fill("6 * 7")
         run = page.get_by_role("button", name="Run", exact=True)
         expect(run).to_be_in_viewport(ratio=1)
         run.tap()
