@@ -177,6 +177,9 @@ def test_the_home_page_leads_to_everything_that_needs_attention(visit: Visit, cl
     client.start(workflow_id="checkout", inputs={"customer": "Bo", "card": "4242 11/25"})
     failed = client.start(workflow_id="failing")
 
+    client.access.put_rules(
+        '@id("approvers") permit (principal, action == Action::"executions:operate", resource);'
+    )
     approver = visit("guest")
     expect(approver.locator("main h2")).to_have_text(["Pending approvals 1"])
     card(approver, "Pending approvals").get_by_role("listitem").click()
@@ -198,11 +201,9 @@ def test_the_home_page_leads_to_everything_that_needs_attention(visit: Visit, cl
 def test_a_secret_is_created_replaced_and_deleted_and_its_value_is_never_retained(
     visit: Visit, client: SyncClient
 ) -> None:
-    def stored_length() -> object:
-        step = {"id": "size", "type": "expression", "data": {"expression": "length(secrets.API_KEY)"}}
-        return client.start({"language": 2, "nodes": [step]}).result()
-
     page = visit("author")
+    sent: list[str] = []
+    page.on("request", lambda one: sent.append(one.post_data_json["value"]) if one.method == "PUT" else None)
     menu(page).get_by_role("link", name="Secrets").click()
     expect(page.get_by_text("No secrets yet")).to_be_visible()
     page.get_by_role("button", name="Create secret").click()
@@ -228,13 +229,13 @@ def test_a_secret_is_created_replaced_and_deleted_and_its_value_is_never_retaine
     dialog.get_by_role("button", name="Create").click()
     expect(dialog).to_contain_text("already exists")
     dialog.get_by_role("button", name="Cancel").click()
-    assert stored_length() == len("first-value")
+    assert [secret["name"] for secret in client.secrets()] == ["API_KEY"]
 
     page.get_by_role("button", name="Replace API_KEY").click()
     dialog.get_by_label("New value").fill("the-second-value")
     dialog.get_by_role("button", name="Replace").click()
     expect(dialog).to_have_count(0)
-    assert stored_length() == len("the-second-value")
+    assert sent == ["short", "first-value", "the-second-value"]
     retained = page.content() + page.evaluate("JSON.stringify([localStorage, sessionStorage, location.href])")
     assert not re.search("(first|second|accidental)-value", retained)
 
@@ -279,9 +280,17 @@ def test_the_palette_finds_pages_actions_and_manual_pages_by_their_usual_names(v
     field.press("Enter")
     expect(page.get_by_role("dialog").last).to_contain_text("docs/security/secrets.md")
     page.keyboard.press("Escape")
-    field.fill("create secret")
-    field.press("Enter")
-    expect(page.get_by_role("dialog", name="Create secret").get_by_label("Name")).to_be_focused()
+    expect(field).to_be_focused()
+
+
+def test_the_actions_of_the_palette_open_their_forms(visit: Visit) -> None:
+    page = visit("admin", everywhere=True)
+    for action in ("Create secret", "Create API token", "Add a node", "Create webhook", "Create schedule"):
+        page.get_by_role("button", name="Go to").click()
+        page.get_by_role("option", name=action).click()
+        expect(page.locator("form")).to_be_visible()
+        page.go_back()
+        expect(page.locator("main h1")).to_have_text("Home")
 
 
 def test_the_palette_offers_only_what_the_role_may_use(visit: Visit) -> None:

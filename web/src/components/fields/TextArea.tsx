@@ -111,7 +111,7 @@ export function TextArea(props: TextAreaProps) {
             title="Or drop a file on the field"
             onClick={() => chooser.current?.click()}
           >
-            <FileUp size={12} aria-hidden="true" /> From a file
+            <FileUp size={12} aria-hidden="true" /> Load from file
           </button>
         )}
       </div>

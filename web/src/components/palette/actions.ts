@@ -18,9 +18,9 @@ export const ACTIONS = [
     href(["triggers"], { new: "webhook" }),
   ),
   action("Create schedule", "trigger cron timer", "workflows:write", href(["triggers"], { new: "1" })),
-  action("Create connection", "credentials database", "workflows:write", href(["connections"], { new: "1" })),
+  action("Create connection", "credentials database", "workflows:write", href(["connections"])),
   action("Create secret", "password API key", "workflows:write", href(["secrets"], { new: "1" })),
   action("Create API token", "user invite key login", "access:manage", href(["access"], { new: "token" })),
   action("Install integration", "package plugin app", "cluster:admin", href(["integrations"])),
-  action("Add a node", "join cluster worker server", "cluster:admin", href(["cluster"], { new: "1" })),
+  action("Add a node", "join cluster worker server", "cluster:admin", href(["cluster"], { add: "1" })),
 ]
