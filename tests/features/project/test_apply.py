@@ -146,6 +146,18 @@ def test_changing_a_schedule_retains_its_pause_and_its_webhook_url(tenant: Tenan
     assert (after.definition["priority"], after.address, after.paused) == (7, before.address, before.paused)
 
 
+def test_a_webhook_file_is_applied_with_the_defaults_of_webhooks(tenant: Tenant) -> None:
+    write({"webhooks/paid.yaml": "workflow: order\nmethods: [PUT]\n"})
+    assert run(tenant, "apply") == {"order": "live", "webhook paid": "applied"}
+    with tenant.client() as client:
+        assert client.webhooks.get("paid").definition == {"workflow": "order", "methods": ["PUT"]}
+    assert run(tenant, "apply") == {}
+    write({"webhooks/paid.yaml": "workflow: order\nsignature: gitub\n"})
+    assert "webhooks/paid.yaml:2:" in tenant.cli("apply").stderr
+    write({"webhooks/paid.yaml": "workflow: order\n", "schedules/paid.yaml": NIGHTLY})
+    assert "schedules/paid.yaml has the same name" in tenant.cli("apply").stderr
+
+
 def test_an_access_rule_is_removed_only_with_force(tenant: Tenant) -> None:
     with tenant.client() as client:
         client.access.put_rules(RULE.format("by-hand"))

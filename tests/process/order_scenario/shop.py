@@ -53,12 +53,13 @@ class Shop(ExitStack):
         addresses = [each.address for each in ([node] if node else self.nodes())]
         return self.enter_context(SyncClient(addresses, token=token.text))
 
-    def order(self, name, amount, instalments=1):
+    def order(self, name, amount, instalments=1, status=201):
         """Deliver an order to the webhook, and return the ID of its execution."""
         body = {"order": name, "email": f"{name}@example.org", "amount": amount, "instalments": instalments}
-        headers = {"Content-Type": "application/json", "Idempotency-Key": name}
+        headers = {"Content-Type": "application/json"}
         request = Request(self.nodes()[-1].address + self.webhook_path, json.dumps(body).encode(), headers)
-        with urlopen(request, timeout=60) as response:
+        with urlopen(request, timeout=50) as response:
+            assert response.status == status
             id = json.load(response)["execution_id"]
         assert self.executions.setdefault(name, id) == id
         return id

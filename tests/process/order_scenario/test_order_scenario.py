@@ -35,7 +35,7 @@ def open_the_shop(shop):
     admin.access.put_rules(workflows.RULES)
     admin.register_workflow(workflows.charge(shop.payments.url("pay")), workflow_id="charge")
     admin.register_workflow(workflows.order(), workflow_id="order")
-    shop.webhook_path = admin.schedules.put("orders", workflows.WEBHOOK).address
+    shop.webhook_path = admin.webhooks.put("orders", workflows.WEBHOOK).url
     shop.operator_token = admin.access.create_token("operator", role="operator")
     shop.operator = shop.client_with(shop.operator_token)
 
@@ -139,7 +139,7 @@ def use_up_the_budget(shop):
     admin = shop.admin
     admin.cost.put_budget("default", "month", FEE)
     eventually(lambda: admin.cost.budget("default", "month")["state"] == "used_up")
-    id = shop.order("over-budget", 60)
+    id = shop.order("over-budget", 60, status=202)  # The sender does not wait for the `respond` step.
     assert admin.get(id).status == "queued"
     assert "budget" in run_cli("doctor", "--json", node=shop.nodes()[0]).stdout
     shop.compare_with_payment_service()

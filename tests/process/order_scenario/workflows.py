@@ -17,10 +17,9 @@ when { principal.name == "support" };
 
 WEBHOOK = {
     "workflow": "order",
-    "when": {"hook": True},
-    "concurrency": {"max": 100},
+    "deduplicate_by": "body.order",
     "inputs": {
-        name: f"{{{{ schedule.event.body.{name} }}}}" for name in ("order", "email", "amount", "instalments")
+        name: f"{{{{ request.body.{name} }}}}" for name in ("order", "email", "amount", "instalments")
     },
 }
 
@@ -29,16 +28,17 @@ _INPUTS = {"order": {"type": "string"}, "email": {"type": "string"}, "amount": {
 
 
 def order(total=f"inputs.amount / inputs.instalments + {SHIPPING}"):
-    """Return the workflow that computes the total, gets a large amount approved, and calls `charge`."""
+    """Return the workflow that confirms an order, gets a large amount approved, and charges its total."""
     title = "Charge {{ inputs.amount }} to {{ inputs.email }}?"
     to_charge = {"order": "{{ inputs.order }}", "email": "{{ inputs.email }}", "amount": "{{ input }}"}
     return flow(
+        step("confirm", "respond", status=201, body={"execution_id": "{{ execution.id }}"}),
         step("large", "condition", condition=f"inputs.amount > {APPROVAL_THRESHOLD}"),
         step("manager", "approval", title=title, timeout="72h"),
         step("total", "expression", _DEAD_LETTER, expression=total),
         step("charge", "sub_workflow", workflow_id="charge", inputs=to_charge),
         step("receipt", "set", {"class": "none"}, values={"charged": "{{ input.value.charged }}"}),
-        edges="large.true>manager large.false>total manager.approved>total total>charge charge>receipt",
+        edges="confirm>large large.true>manager large.false>total manager.approved>total total>charge charge>receipt",
         subject="inputs.email",
         inputs=_INPUTS | {"instalments": {"type": "number"}},
         facts={"order": "inputs.order", "total": "node.total"},

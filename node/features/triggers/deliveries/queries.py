@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.interface.authorization import workflow_of
-from node.coordinator.interface.state import PHASE_MASK, Execution, SegmentPhase
+from node.coordinator.interface.state import PHASE_MASK, Execution, Gate, SegmentPhase
 from node.coordinator.interface.views import RetryOperation
 from node.errors import Conflict, Forbidden, NotFound, TooLarge
 from node.feature_levels import LEVEL_0_23
@@ -282,6 +282,8 @@ class AwaitDeliveryOutcome(Query[DeliveryOutcome], frozen=True, tag=12):
 
 
 def _may_still_respond(leader: Coordinator, x: Execution, plan: ControlPlan) -> bool:
+    if x.gate == Gate.BUDGET or x.paused is not None:  # That lasts much longer than a sender waits.
+        return False
     program = leader.state.definitions[x.plan].program
     phases = (x.phases[program.local[program.segment_of(step)]] & PHASE_MASK for step in plan.responders)
     return any(phase not in (SegmentPhase.DONE, SegmentPhase.SKIPPED) for phase in phases)
