@@ -373,6 +373,13 @@ def test_a_response_with_personal_data_is_sent_only_if_the_step_declassifies_it(
     assert call(hidden.url, {"email": "ada@example.org"}).status == 202
     assert call(shown.url, {"email": "ada@example.org"})[::2] == (200, b"ada@example.org")
     [delivery] = deliveries(cluster, hidden)
+    assert "ada@" not in json.dumps(delivery)
+    assert (
+        admin_request(
+            cluster, "POST", f"/v1/webhooks/{hidden.name}/deliveries/{delivery['id']}/resend"
+        ).status
+        == 404
+    )
     assert (delivery["can_resend"], delivery.get("request"), delivery["method"]) == (False, None, "POST")
 
 

@@ -387,6 +387,15 @@ class TenantScenario:
             do(name, name="slow", id=fill)
         do("putSchedule", name="hook", workflow="double", when={"hook": True})
         do("replaceHookAddress", name="hook")
+        do("putWebhook", name="gone", workflow="double")
+        do("deleteWebhook", name="gone")
+        do("putWebhook", name="orders", workflow="double", inputs={"n": "{{ request.body.n }}"}, status=201)
+        url = self.owner.get("/v1/webhooks/orders")["url"]
+        accepted = self.owner.send("POST", url, b'{"n": 2}', "application/json").sure()
+        self.ids["delivery"] = accepted["delivery"]
+        self.settled(accepted["execution_id"], "completed")
+        self.settled(do("resendWebhookDelivery", name="orders", id=accepted["delivery"])["id"], "completed")
+        self.ids["listener"] = do("createWebhookTest", webhook="orders")["id"]
         do("putSchedule", name="paid", workflow="double", when={"event": "paid"})
         do("sendEvents", events=[{"specversion": "1.0", "id": "A-1", "source": "/shop", "type": "paid"}])
         tickets = {"workflow": "double", "when": {f"{self.tenant}.tickets": {}}}

@@ -107,7 +107,7 @@ def queries(story: TenantScenario) -> list[tuple[str, Json]]:
         complianceStandards connectionTypes connections dataClasses deadLetterGroups deadLetters decisions documents
         drafts encryption erasures executions grants health holds joinTokens loginWays machines members metrics openApi
         openIdConfiguration packages queues quotas reach readiness sbom schedules scrub secrets signingKeys
-        integrations spiffeBundle status stepsCa tokenKeys usage values whoAmI workflowSchema workflows
+        integrations spiffeBundle status stepsCa tokenKeys usage values webhooks whoAmI workflowSchema workflows
         autoscaleWork breakpoints budgets costNodeSizes costSizes prices catalogues workflowsFromTemplates regions"""
     report = {"standard": "soc2", "from": day(-2), "to": day(-1)}
     days = {"since": day(-1), "until": day(2)}
@@ -188,6 +188,9 @@ def queries(story: TenantScenario) -> list[tuple[str, Json]]:
         ("rules", {}),
         ("sampleVerdict", {"id": ids["sample"]}),
         ("scheduleLog", {"name": "yearly"}),
+        *((name, {"name": "orders"}) for name in ("webhook", "webhookDeliveries")),
+        ("webhookDelivery", {"name": "orders", "id": ids["delivery"]}),
+        ("webhookTest", {"id": ids["listener"]}),
         ("searchPerson", {"subject": EMAIL}),
         ("statistics", {"window_s": 86400, "parts": 2}),
         ("stepTypes", {"packages": f"desk-{story.tenant}==1.0.0"}),

@@ -252,6 +252,30 @@ async def test_a_caller_who_cannot_start_a_workflow_does_not_get_its_webhook_url
     await put(node, NO_START)
     assert "address" not in (await request_as(node, "art authors", "GET", "/v1/schedules/hook"))[1]
     assert (await request_as(node, "art authors", "POST", "/v1/schedules/hook/address"))[0] == 403
+    assert "url" not in (await request_as(node, "art authors", "GET", "/v1/webhooks/hook"))[1]
+    assert (await request_as(node, "art authors", "PUT", "/v1/webhooks/other", {"workflow": "payout"}))[
+        0
+    ] == 403
+
+
+async def test_the_routes_of_webhooks_follow_the_rules_for_their_workflow(node: ApprovalsNode) -> None:
+    await schedule(node, "hook", "payout", {"hook": True})
+    await put(node, HIDDEN + NEEDS_APPROVAL % "workflows:write")
+    assert (await request_as(node, "art authors", "GET", "/v1/webhooks"))[1]["items"] == []
+    for request in ("GET ", "GET /deliveries", "POST /deliveries/1/resend", "DELETE "):
+        method, rest = request.split(" ")
+        assert (await request_as(node, "art authors", method, f"/v1/webhooks/hook{rest}"))[0] == 404
+    assert (await request_as(node, "art authors", "POST", "/v1/webhook-tests", {"webhook": "hook"}))[0] == 404
+    status, listener = await request_as(node, "art authors", "POST", "/v1/webhook-tests", {})
+    assert (
+        status,
+        (await request_as(node, "ada admins", "GET", f"/v1/webhook-tests/{listener['id']}"))[0],
+    ) == (201, 404)
+    await put(node, NEEDS_APPROVAL % "workflows:write")
+    _, waits = await request_as(node, "art authors", "PUT", "/v1/webhooks/new", {"workflow": "payout"})
+    assert (await request_as(node, "art authors", "GET", "/v1/webhooks/new"))[0] == 404
+    await request_as(node, "fay finance", "POST", f"/v1/decisions/{waits['request']}/agree")
+    assert (await request_as(node, "art authors", "GET", "/v1/webhooks/new"))[0] == 200
 
 
 async def test_a_hidden_schedule_appears_in_neither_a_diff_nor_an_error(node: ApprovalsNode) -> None:

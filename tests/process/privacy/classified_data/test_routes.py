@@ -172,6 +172,8 @@ GIVE_VALUES = STARTS | {
 ELSEWHERE = {
     "test_kv.py": "putValue",
     "test_external_inputs.py": "showLink sendByLink sendToHook",
+    "tests/features/triggers/test_webhook_resource.py": "putToHook patchToHook deleteToHook getWebhookDelivery "
+    "resendWebhookDelivery",
     "test_change_requests.py": "getDecision agree urgentDecision refuseDecision withdrawDecision",
     "test_editor_runs.py": "trySample tryTemplate getSampleVerdict",
     "tests/features/privacy/subject_requests": "exportPerson searchPerson checkData",
@@ -219,6 +221,7 @@ addBreakpoint listBreakpoints getBreakpoint extendBreakpoint removeBreakpoint
 importWorkflow getDrawnSample findSecrets listIntegrations installIntegration installTemplateCode
 getSuggestions lookForSuggestions getSuggestion planSuggestions trySuggestions declineSuggestion setSuggestionsAuto
 askWhatIf
+putWebhook listWebhooks getWebhook deleteWebhook listWebhookDeliveries createWebhookTest getWebhookTest
 """
 ROUTES = {route.name: route for route in routes()}
 
