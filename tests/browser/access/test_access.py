@@ -71,9 +71,9 @@ def test_a_user_requests_a_temporary_role_gets_it_and_loses_it(people: TenantUse
     request = fay.url.rpartition("/")[2]
     ann.goto(f"/#/approvals/{request}")
     expect(ann.get_by_role("region", name="body")).to_contain_text("the big day")
-    ann.get_by_role("button", name="Agree…").click()
-    ann.get_by_role("button", name="Agree", exact=True).click()
-    expect(fay.locator("header.top .status")).to_have_text("done")
+    ann.get_by_role("button", name="Approve…").click()
+    ann.get_by_role("button", name="Approve", exact=True).click()
+    expect(fay.locator("header.top .status")).to_have_text("applied")
 
     ann.goto("/#/access?tab=roles")
     row = ann.locator(".grants .extent .row")

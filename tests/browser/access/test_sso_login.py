@@ -110,7 +110,7 @@ def test_a_user_logs_in_at_the_issuer_and_returns_to_the_same_page(
 
 def test_a_login_started_by_another_tab_or_user_is_rejected(guest: Page) -> None:
     guest.goto("/#code=stolen&state=of-another")
-    expect(guest.get_by_text("This login was not begun in this tab")).to_be_visible()
+    expect(guest.get_by_text("This login was not started in this tab")).to_be_visible()
     begun = json.dumps({"verifier": "v" * 43, "page": ""})
     guest.evaluate("begun => sessionStorage.setItem('thaiyyal.begun', begun)", begun)
     guest.goto("about:blank")
@@ -144,14 +144,14 @@ def test_two_tabs_renew_their_login_once_even_if_a_proxy_routes_them_to_two_node
         for tab in tabs:
             ended = json.dumps(login | {"ends_at": 0})
             tab.evaluate("login => sessionStorage.setItem('thaiyyal.login', login)", ended)
-            tab.evaluate("location.hash = '#/schedules'")
+            tab.evaluate("location.hash = '#/triggers'")
         while not held:
             guest.wait_for_timeout(50)
         guest.wait_for_timeout(1000)  # give an unwanted second renewal time to arrive
         for route, asked in zip(held, (company[0], other), strict=False):
             route.fulfill(json=asked.request("POST", "/v1/login:renew", route.request.post_data_json))
         for tab in tabs:
-            expect(tab.get_by_text("Nothing runs on a schedule yet")).to_be_visible()
+            expect(tab.get_by_text("No triggers yet")).to_be_visible()
         [renewed] = {json.loads(session_item(tab, "login"))["refresh_token"] for tab in tabs}
         assert (len(held), renewed != login["refresh_token"]) == (1, True)
         assert other.request("POST", "/v1/login:renew", {"refresh_token": renewed})["subject"] == "jwt:ann"
@@ -178,12 +178,12 @@ def test_who_needs_a_fresh_login_keeps_the_old_one_and_what_they_have_typed(
     asked: list[str] = []
     guest.on("request", lambda request: asked.append(request.url))
     note = guest.locator("main").get_by_role("alert")
-    expect(note).to_contain_text("This needs a fresh login")
+    expect(note).to_contain_text("This action requires a recent login")
     expect(guest.get_by_role("dialog")).to_have_count(0)
     guest.get_by_role("link", name="Workflows").click()
     expect(guest.get_by_role("heading", name="Workflows")).to_be_visible()
     guest.go_back()
-    note.get_by_role("button", name="Log in afresh").click()
+    note.get_by_role("button", name="Log in again").click()
     enter_credentials(guest, "ada")  # the issuer prompts again despite her session
     expect(guest.get_by_text("No temporary grants")).to_be_visible()
     assert guest.url == f"{company[0].address}/#/access?tab=roles"
@@ -195,10 +195,10 @@ def test_who_needs_a_fresh_login_keeps_the_old_one_and_what_they_have_typed(
     form.get_by_label("Name").fill("typed before")
     form.get_by_role("button", name="Create token").click()
     with guest.expect_popup() as opened:
-        form.get_by_role("button", name="Log in afresh").click()
+        form.get_by_role("button", name="Log in again").click()
     with opened.value.expect_event("close"):
         enter_credentials(opened.value, "ada")
-    expect(form).to_contain_text("You are logged in afresh")
+    expect(form).to_contain_text("You have logged in again")
     form.get_by_role("button", name="Create token").click()
     expect(form).to_contain_text("Copy the token for typed before")
     assert not [url for url in asked if url.endswith(":renew")]
@@ -221,18 +221,18 @@ def test_an_approved_token_is_created_when_its_form_is_submitted_again(
         form.get_by_label("Name").fill("deploy")
         form.get_by_label("Role").select_option("author")
         form.get_by_role("button", name="Create token").click()
-        expect(form).to_contain_text("Then send the same again, within a day")
+        expect(form).to_contain_text("submit it again within a day")
         expect(form.get_by_label("Name")).to_have_value("deploy")
         form.get_by_role("link", name="Request rq-").click()
-        expect(guest.locator("main")).to_contain_text("Once all have agreed, you send the same call again")
+        expect(guest.locator("main")).to_contain_text("After it is approved, you must resubmit the same request")
 
         ann.goto(guest.url)
-        ann.get_by_role("button", name="Agree…").click()
-        ann.get_by_role("button", name="Agree", exact=True).click()
-        expect(ann.locator("main")).to_contain_text("ada has to send the same call again")
+        ann.get_by_role("button", name="Approve…").click()
+        ann.get_by_role("button", name="Approve", exact=True).click()
+        expect(ann.locator("main")).to_contain_text("ada must resubmit the same request within a day")
         expect(guest.get_by_role("navigation", name="Pages").locator(".waiting")).to_have_text("1 for you")
-        guest.get_by_role("link", name="Send it again…").click()
+        guest.get_by_role("link", name="Resubmit…").click()
         expect(form.get_by_label("Role")).to_have_value("author")
         form.get_by_role("button", name="Create token").click()
         expect(form).to_contain_text("Copy the token for deploy")
-        expect(ann.locator("header.top .status")).to_have_text("done")
+        expect(ann.locator("header.top .status")).to_have_text("applied")

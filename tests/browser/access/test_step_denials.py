@@ -36,17 +36,17 @@ def test_the_panel_of_a_step_that_continued_shows_its_denied_access_and_the_fix(
         log_in(page, login(node.address))
         page.get_by_role("heading", name="Executions").wait_for()
         page.goto(f"{node.address}/#/executions/{execution['id']}")
-        told = page.get_by_label("What its steps were refused")
+        told = page.get_by_label("Access denials")
         expect(told).to_contain_text("pay_out may not read the secret refund_db: no rule permits it")
         told.get_by_role("button", name="pay_out").first.click()
-        panel = page.get_by_label("What it was refused")
-        expect(panel).to_contain_text("It may not read the secret bank: rule 'bank' forbids it")
+        panel = page.locator("aside.panel").get_by_label("Access denials")
+        expect(panel).to_contain_text("This step may not read the secret bank: rule 'bank' forbids it")
         expect(panel.locator("code")).to_have_text(PERMIT)
         assert faults(page, "aside.panel, .why") == []
         page.set_viewport_size({"width": 390, "height": 800})
         assert panel.evaluate("(part) => part.scrollWidth <= part.clientWidth && part.clientWidth <= 390")
 
-        panel.get_by_role("link", name="See the rules").first.click()
+        panel.get_by_role("link", name="View policies").first.click()
         everywhere = 'permit (principal, action == Action::"connect", resource in Domain::":443");'
         page.get_by_label("Cedar rules").fill(f"{FORBID}\n{PERMIT}\n{everywhere}")
         page.get_by_role("button", name="Test against the last 30 days").click()

@@ -94,7 +94,7 @@ def visit(window: Page) -> Iterator[Visit]:
     window.on("pageerror", failed)
     yield opened
     window.goto("/#/nothing")
-    window.get_by_text("There is nothing here").wait_for()
+    window.get_by_text("Page not found").wait_for()
     window.unroute_all()
     window.remove_listener("console", printed)
     window.remove_listener("pageerror", failed)
@@ -317,5 +317,5 @@ def test_a_viewer_sees_no_edit_controls_and_an_author_sees_that_approval_is_pend
     mouse = Mouse(page)
     mouse.press("Delete order")
     mouse.press("Delete")
-    expect(page.get_by_role("dialog")).to_contain_text("it waits for the agreement of 1 of role:viewer")
+    expect(page.get_by_role("dialog")).to_contain_text("needs approval from 1 of role:viewer")
     assert ended.client.analytics.goal("order")

@@ -135,7 +135,7 @@ def test_a_budget_pauses_an_execution_and_resumes_it_when_raised(admin: Page, se
     with served.client() as client:
         held = client.start(workflow_id="summarise").id
     page.goto(f"/#/executions/{held}")
-    page.get_by_role("link", name="See the budgets").click()
+    page.get_by_role("link", name="View budgets").click()
     expect(fact(card, "Paused")).to_have_text("1 execution")
     check_page(page)
     mouse.press("Edit default:month:summarise")
@@ -175,8 +175,8 @@ def test_an_unschedulable_step_links_to_the_capacity_of_the_nodes(admin: Page, s
     with served.client() as client:
         stuck = client.start(metered_workflow({}, resources={"gpu": 2})).id
     page.goto(f"/#/executions/{stuck}")
-    expect(page.get_by_role("status", name="Why it waits")).to_contain_text("the largest live node has 1")
-    page.get_by_role("link", name="See the nodes").click()
+    expect(page.get_by_role("status", name="Wait reasons")).to_contain_text("the largest live node has 1")
+    page.get_by_role("link", name="View nodes").click()
     expect(fact(page, "gpu")).to_have_text("0 / 1")
     expect(fact(page, "Memory")).to_have_text(re.compile(r"^0 / \d+(\.\d\d?)? GiB$"))
     expect(fact(page, "Resource limits")).to_have_text(re.compile("^enforced by (polling|the kernel)$"))

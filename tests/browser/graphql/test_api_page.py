@@ -67,7 +67,7 @@ def page(tab: playwright.Page) -> Iterator[playwright.Page]:
     tab.on("pageerror", lambda error: printed.append(str(error)))
     tab.set_viewport_size({"width": 1400, "height": 900})
     tab.goto("/#/nowhere")
-    tab.get_by_text("There is nothing here").wait_for()
+    tab.get_by_text("Page not found").wait_for()
     yield tab
     assert not [text for text in printed if not text.startswith("Failed to load resource")]
     assert SECRET not in tab.evaluate("JSON.stringify([localStorage, sessionStorage, location.href])")

@@ -58,10 +58,10 @@ def press(page, name):
     page.get_by_role("button", name=name, exact=True).click()
 
 
-def show(page, button="Show…"):
-    press(page, button)
-    expect(page.get_by_label("Reason")).to_have_attribute("required", "")
-    page.get_by_label("Reason").fill("Prüfung 7")
+def show(page, within=None):
+    (within or page).get_by_role("button", name="Show values…").click()
+    expect(page.get_by_label("Reason", exact=True)).to_have_attribute("required", "")
+    page.get_by_label("Reason", exact=True).fill("Prüfung 7")
     press(page, "Show")
 
 
@@ -91,7 +91,7 @@ def test_only_show_writes_audit_records_and_no_mask_is_sent_back(page, admin):
     press(page, "Fork…")
     page.get_by_role("textbox", name="Inputs").fill('{"email": "b@example.org", "to": "[payment]"}')
     press(page, "Fork")
-    expect(page.get_by_role("alert")).to_contain_text("a mask is not the value: to [payment]")
+    expect(page.get_by_role("alert")).to_contain_text("these values are masked: to [payment]")
     press(page, "Close")
     assert reads_of(admin, started) == []
 
@@ -103,8 +103,8 @@ def test_only_show_writes_audit_records_and_no_mask_is_sent_back(page, admin):
     assert reads_of(admin, started) == ["payment, personal: Prüfung 7", "payment: Prüfung 7"]
     page.get_by_role("tab", name="Input and result").click()
     assert downloaded(page, "Download scan.bin").read_bytes() == scan
-    press(page, "Hide")
-    press(page, re.compile("^load"))
+    press(page, "Hide values")
+    press(page, re.compile("^Load"))
     expect(page.get_by_role("region", name="inputs").locator(".mask")).to_have_count(3)
     expect(output).to_have_text("[payment]")
 
@@ -128,27 +128,27 @@ def test_show_also_unmasks_lists_the_waiting_banner_and_change_requests(page, ad
         for name, policy in fails.items()
     }
     page.goto(f"/#/executions/{started['later']['id']}")
-    line = page.get_by_role("status", name="Why it waits")
+    line = page.get_by_role("status", name="Wait reasons")
     expect(line.locator(".mask")).to_be_visible()
     show(page)
     expect(line).to_contain_text(re.compile(rf"{IBAN}.* UTC\s*$"))
 
     page.goto("/#/dead-letters")
-    rows, groups = page.get_by_role("grid"), page.get_by_role("group", name="Alike failures")
+    rows, groups = page.get_by_role("grid"), page.get_by_role("group", name="Similar failures")
     rows.locator(".mask").click()
-    show(page)
+    show(page, page.get_by_role("complementary", name="Dead letter"))
     expect(rows).to_contain_text(IBAN)
     expect(groups).not_to_contain_text(IBAN)
-    press(page, "Hide")
+    press(page, "Hide values")
     expect(rows).not_to_contain_text(IBAN)
-    show(page, "Show values…")
+    show(page, page.locator("header.top"))
     for part in (rows, groups, page.get_by_role("complementary", name="Dead letter")):
         expect(part).to_contain_text(IBAN)
 
     page.goto("/#/executions")
     expect(rows.locator(".mask")).to_be_visible()
     assert reads_of(admin, started["failed"]) == []
-    show(page, "Show values…")
+    show(page)
     expect(rows).to_contain_text(IBAN)
 
     till = admin.with_role("operator", "till")
@@ -174,7 +174,7 @@ def test_a_data_subject_is_found_exported_put_under_legal_hold_and_erased(page, 
     page.get_by_text("Search unclassified data").click()
     expect(page.get_by_role("region", name="Unclassified data")).to_contain_text("note")
     press(page, "Export…")
-    page.get_by_label("Reason").fill("his letter")
+    page.get_by_label("Reason", exact=True).fill("his letter")
     with zipfile.ZipFile(downloaded(page, "Export")) as archive:
         assert IBAN.encode() in archive.read("data.json")
     page.get_by_text("Access history").click()
@@ -182,13 +182,13 @@ def test_a_data_subject_is_found_exported_put_under_legal_hold_and_erased(page, 
 
     press(page, "Place legal hold…")
     page.get_by_label("Name", exact=True).fill("case-17")
-    page.get_by_label("Reason").fill("court")
+    page.get_by_label("Reason", exact=True).fill("court")
     press(page, "Create hold")
     press(page, "Erase…")
     expect(page.get_by_role("dialog")).to_contain_text(
         re.compile(r"in 1 execution.*Under legal hold \(case-17\)")
     )
-    page.get_by_label("Reason").fill("request of 3 March")
+    page.get_by_label("Reason", exact=True).fill("request of 3 March")
     page.get_by_label("Erase immediately").check()
     press(page, "Erase permanently")
     page.get_by_role("link", name="View legal holds").click()
@@ -201,7 +201,7 @@ def test_a_data_subject_is_found_exported_put_under_legal_hold_and_erased(page, 
     )
     page.goto(f"/#/executions/{ended['id']}?step=pay")
     expect(page.get_by_role("region", name="output").locator(".mask")).to_contain_text("payment, erased")
-    expect(page.get_by_role("button", name="Show…")).to_have_count(0)
+    expect(page.get_by_role("button", name="Show values…")).to_have_count(0)
 
 
 def test_a_permission_check_works_for_a_data_class(page, admin):
@@ -226,25 +226,25 @@ def test_the_editor_stores_classification_tags_but_no_values_and_graphs_show_the
     ended = admin.run("refund", {"email": "xyzzy-cy@example.org", "iban": IBAN})
     page.goto(f"/#/editor/refund?version=1&execution={ended['id']}")
     page.get_by_label("Name of the input").first.fill("mail")
-    press(page, "More of iban")
+    press(page, "Details of iban")
     expect(page.get_by_role("textbox", name="Subject")).to_have_value("inputs.mail")
     page.get_by_role("checkbox", name="health").check()
     page.locator('[data-id="pay"]').click()
     show(page)
-    expect(page.get_by_role("region", name="value of pay")).to_contain_text(IBAN)
+    expect(page.get_by_role("region", name="output of pay")).to_contain_text(IBAN)
     press(page, "Pin")
     press(page, "Run")
     expect(page.get_by_role("dialog").get_by_role("textbox", name="iban")).to_have_value("")
     page.keyboard.press("Escape")
-    page.get_by_text("Data about people").click()
+    page.get_by_text("Personal data", exact=True).click()
     page.get_by_role("checkbox", name="none").check()
     press(page, "Save…")
     page.get_by_role("dialog").locator("footer .primary").click()
     expect(page.get_by_role("dialog")).to_have_count(0)
     assert IBAN not in json.dumps(admin.get("/v1/workflows/refund"))
     page.goto("/#/workflows/refund?against=1")
-    expect(page.get_by_role("group", name="Changes of classes").get_by_role("listitem")).to_contain_text(
-        ["pay: not given → none", "inputs.email → inputs.mail", "iban: payment → health, payment"]
+    expect(page.get_by_role("group", name="Data classification changes").get_by_role("listitem")).to_contain_text(
+        ["pay: not set → none", "inputs.email → inputs.mail", "iban: payment → health, payment"]
     )
 
 
@@ -253,7 +253,7 @@ def test_a_rollback_warns_that_it_removes_classification_tags(page, admin):
     admin.register("repay", flow(PAY, **CLASSIFICATION))
     page.goto("/#/workflows/repay")
     press(page, "Roll back live")
-    expect(page.get_by_label("Changes of classes and subjects")).to_contain_text("payment → not given")
+    expect(page.get_by_label("Data classification changes")).to_contain_text("payment → not set")
 
 
 def test_show_on_the_api_page_reruns_the_query_and_hide_masks_its_values(page, admin):
@@ -268,5 +268,5 @@ def test_show_on_the_api_page_reruns_the_query_and_hide_masks_its_values(page, a
     assert reads_of(admin, started) == []
     show(page)
     expect(answer).to_contain_text(IBAN)
-    press(page, "Hide")
+    press(page, "Hide values")
     expect(answer).to_contain_text("[payment]")
