@@ -60,7 +60,8 @@ def add_step_and_save(page: Page, studio: Scene, case: Case, name: str) -> dict[
     ).click()
     expect(page.get_by_label(f"Edge from {last_of(case)} to {NEW}")).to_be_attached()
     verdict = page.locator(".verdict[aria-busy=false]")
-    if "To be mended" in verdict.inner_text():
+    expect(verdict).to_be_visible()
+    if verdict.locator(".status.is-failed").count():
         assert not case.expect["ok"], f"{case.id}: {verdict.inner_text()}"
         return dict(json.loads(downloaded(page)))
     page.get_by_role("button", name="Save…").click()

@@ -6,7 +6,7 @@ import { flushSync } from "react-dom"
 import { Dialog, showToast } from "../../../components/basics"
 import type { TriggerBoxes } from "../../../graph/useTriggerBoxes"
 import type { EditorState } from "../editorContext"
-import { pinSizeError, type SampleValues, withPinned } from "../test-runs/samples"
+import { pinnedValues, pinSizeError, type SampleValues, withPinned } from "../test-runs/samples"
 
 const ListenDialog = lazy(() => import("../../../triggers/ListenDialog"))
 
@@ -25,7 +25,8 @@ export function TriggerButtons({ editing, triggers }: { editing: EditorState; tr
     flushSync(close)
     document.querySelector<HTMLElement>(SAVE_BUTTON)!.click()
   }
-  const storeSample = (inputs: SampleValues) => {
+  const storeSample = (captured: SampleValues) => {
+    const inputs = { ...pinnedValues(graph.rest, "inputs"), ...captured }
     const error = pinSizeError(inputs)
     if (error) return showToast(error, { bad: true })
     change("", (before) => ({ ...before, rest: withPinned(before.rest, "inputs", inputs) }))
