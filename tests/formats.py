@@ -114,8 +114,11 @@ from node.features.templates.instantiation.queries import WorkflowTemplateOrigin
 from node.features.templates.publishing.queries import ExecutionSampleResponse
 from node.features.triggers import rows as schedules
 from node.features.triggers import views as due_times
+from node.features.triggers.deliveries.queries import DeliveryOutcome
+from node.features.triggers.listeners.queries import Listener
 from node.features.triggers.message_triggers import queries as triggers
 from node.features.triggers.message_triggers import wire as holding
+from node.features.triggers.webhooks.queries import DeliveryView
 from node.features.workflows.releases.state import LabelCommand
 from node.features.workflows.releases.table import ReleaseCounts
 from node.identity import join_messages
@@ -331,7 +334,16 @@ FAMILIES: Final[dict[str, Family]] = {
         ),
     ),
     "schedules": Family(
-        (), (schedules.RunClaim, due_times.ScheduledTimeView, due_times.ScheduleView, due_times.CalendarView)
+        (),
+        (
+            schedules.RunClaim,
+            due_times.ScheduledTimeView,
+            due_times.ScheduleView,
+            due_times.CalendarView,
+            DeliveryOutcome,
+            DeliveryView,
+            Listener,
+        ),
     ),
     "goals": Family((), (goals.SloSnapshot, OverdueCounts, SloCountResult)),
     "needs": Family((), (pool_demand.PoolDemand,)),
