@@ -54,7 +54,7 @@ def test_a_skipped_day_says_why_and_a_backfill_runs_the_days_before(page: Page, 
     [decision] = eventually(lambda: client.schedules.log("stock-taking")[0], what="a decision")
     day = datetime.fromisoformat(decision.time)
 
-    page.get_by_role("link", name="Schedules").click()
+    page.get_by_role("link", name="Triggers").click()
     page.get_by_role("link", name="stock-taking").click()
     page.get_by_role("button", name=f"{day:%A} {day.day} {day:%B}: 1 skipped").click()
     expect(page.get_by_label("Day", exact=True)).to_contain_text("the shop moves")
@@ -62,14 +62,14 @@ def test_a_skipped_day_says_why_and_a_backfill_runs_the_days_before(page: Page, 
     page.get_by_role("button", name="Backfill…").click()
     page.get_by_label("First day").fill(f"{past[0]:%Y-%m-%d}")
     page.get_by_label("Last day").fill(f"{past[1]:%Y-%m-%d}")
-    page.get_by_role("button", name="Show the plan").click()
+    page.get_by_role("button", name="Preview runs").click()
     expect(page.get_by_role("dialog")).to_contain_text("2 runs")
     page.get_by_role("button", name="Start 2 runs").click()
     for each in past:
-        page.goto(f"/#/schedules/stock-taking?month={each:%Y-%m}")
+        page.goto(f"/#/triggers/stock-taking?month={each:%Y-%m}")
         there = page.get_by_role("button", name=f"{each:%A} {each.day} {each:%B}: 1 completed")
         expect(there.first).to_be_visible()
-    page.get_by_text("1 backfill before").click()
+    page.get_by_text("1 past backfill").click()
     expect(page.get_by_text("2 of 2 runs")).to_be_visible()
 
 
@@ -77,8 +77,8 @@ def test_the_form_previews_scheduled_times_and_shows_errors_beside_their_fields(
     stranger: Page, scene: Scene, client: SyncClient
 ) -> None:
     log_in(stranger, login(scene.address))
-    stranger.get_by_role("link", name="Schedules").click()
-    stranger.get_by_role("link", name="New", exact=True).click()
+    stranger.get_by_role("link", name="Triggers").click()
+    stranger.get_by_role("link", name="Create schedule", exact=True).click()
     stranger.get_by_label("Name", exact=True).fill("nightly")
     stranger.get_by_label("Workflow", exact=True).select_option("report")
     stranger.get_by_label("day *").fill("{{ schedule.time }}")
@@ -88,21 +88,21 @@ def test_the_form_previews_scheduled_times_and_shows_errors_beside_their_fields(
     expression.fill("30 25 * * *")
     expect(expression).to_have_accessible_description(re.compile("hour must be 0 to 23"))
     expression.fill("30 2 29 2 *")
-    following = stranger.get_by_label("Next due times")
+    following = stranger.get_by_label("Next runs")
     expect(following).to_contain_text(re.compile(r"29 Feb( \d+)? 02:30"))
 
     stranger.get_by_role("link", name="Executions").first.click()  # input survives navigation
     stranger.go_back()
     expect(expression).to_have_value("30 2 29 2 *")
-    stranger.get_by_text("Late, long and failed runs").click()
-    deadline = stranger.get_by_label("Should end within")
+    stranger.get_by_text("Concurrency and failures").click()
+    deadline = stranger.get_by_label("Finish within")
     deadline.fill("soon")
-    stranger.get_by_role("button", name="Make it").click()
+    stranger.get_by_role("button", name="Create", exact=True).click()
     expect(deadline).to_have_accessible_description(re.compile("not 'soon'"))
     deadline.select_text()
     stranger.keyboard.type("4h")  # the rejected value can be fixed in place, key by key
     expect(deadline).to_have_value("4h")
-    stranger.get_by_role("button", name="Make it").click()
+    stranger.get_by_role("button", name="Create", exact=True).click()
     expect(stranger.get_by_role("grid")).to_be_visible()
     saved = client.schedules.get("nightly").definition
     assert saved["when"] == {"cron": "30 2 29 2 *", "zone": "Europe/Berlin"}
@@ -112,11 +112,11 @@ def test_the_form_previews_scheduled_times_and_shows_errors_beside_their_fields(
 
 def test_concurrent_changes_by_a_colleague_are_preserved(page: Page, client: SyncClient) -> None:
     put(client, "weekly", tags={"team": "sales"}, concurrency={"max": 2, "key": "'shop'"})
-    page.goto("/#/schedules/weekly?edit=1")
+    page.goto("/#/triggers/weekly?edit=1")
     page.get_by_label("Cron expression").fill("0 6 * * MON")
     put(client, "weekly", tags={"team": "sales"}, priority=7)
-    expect(page.get_by_text("has changed it meanwhile")).to_be_visible()
-    page.get_by_role("button", name="Go on from there").click()
+    expect(page.get_by_text("changed this trigger while you were editing it")).to_be_visible()
+    page.get_by_role("button", name="Merge their changes").click()
     page.get_by_role("button", name="Save", exact=True).click()
     expect(page.get_by_role("grid")).to_be_visible()
     saved = client.schedules.get("weekly").definition
@@ -129,16 +129,16 @@ def test_concurrent_changes_by_a_colleague_are_preserved(page: Page, client: Syn
     }
 
 
-def test_a_schedule_that_a_colleague_deletes_meanwhile_can_be_made_anew(
+def test_a_schedule_that_a_colleague_deletes_meanwhile_can_be_created_again(
     stranger: Page, scene: Scene, client: SyncClient
 ) -> None:
     put(client, "short-lived")
     log_in(stranger, login(scene.address))
     expect(stranger.get_by_role("navigation", name="Pages")).to_be_visible()
-    stranger.goto("/#/schedules/short-lived?edit=1")
+    stranger.goto("/#/triggers/short-lived?edit=1")
     stranger.get_by_label("Cron expression").fill("0 6 * * MON")
     client.schedules.delete("short-lived")
-    expect(stranger.get_by_text("has deleted it meanwhile")).to_be_visible()
+    expect(stranger.get_by_text("was deleted while you were editing it")).to_be_visible()
     stranger.get_by_role("button", name="Save", exact=True).click()
     expect(stranger.get_by_role("grid")).to_be_visible()
     assert client.schedules.get("short-lived").definition["when"] == {"cron": "0 6 * * MON"}
@@ -146,31 +146,34 @@ def test_a_schedule_that_a_colleague_deletes_meanwhile_can_be_made_anew(
 
 def test_discard_resets_every_field(page: Page, client: SyncClient) -> None:
     put(client, "kept", inputs={**INPUTS, "shop": 7})
-    page.goto("/#/schedules/kept?edit=1")
-    others = page.get_by_label("Others")
+    page.goto("/#/triggers/kept?edit=1")
+    others = page.get_by_label("Other inputs")
     others.fill('{"shop": 8}')
-    page.get_by_role("button", name="Discard").click()
+    page.get_by_role("button", name="Discard changes").click()
     expect(others).to_have_value(re.compile(r'"shop": 7'))
-    expect(page.get_by_text("not saved")).to_have_count(0)
+    expect(page.get_by_role("button", name="Discard changes")).to_have_count(0)
 
 
-def test_a_webhook_says_that_deliveries_are_queued_and_accepts_several_secrets(
+def test_an_event_trigger_queues_runs_by_default_and_a_schedule_skips_them(
     page: Page, client: SyncClient
 ) -> None:
-    put(client, "by-hook", when={"hook": True})
-    page.goto("/#/schedules/by-hook?edit=1")
-    page.get_by_label("Signed by").select_option("github")
-    secrets = page.get_by_label("Name of the secret")
-    secrets.press_sequentially("old, new")
-    for _ in ", new":
-        secrets.press("Backspace")
-    expect(secrets).to_have_value("old")
-    page.get_by_text("Late, long and failed runs").click()
-    meeting = page.get_by_label("If one is still under way")
-    expect(meeting.locator("option:checked")).to_have_text("the next one waits")
-    page.get_by_role("button", name="Cron").click()
-    expect(meeting.locator("option:checked")).to_have_text("the next one is skipped")
-    page.get_by_role("button", name="Discard").click()
+    policy = page.get_by_label("When the limit is reached").locator("option:checked")
+    page.goto("/#/triggers?new=1")
+    page.get_by_text("Concurrency and failures").click()
+    expect(policy).to_have_text("Skip the new run")
+
+    page.get_by_role("button", name="Cancel").click()
+    page.get_by_role("link", name="Other trigger types").click()
+    page.get_by_role("button", name="Event trigger").click()
+    page.get_by_text("Concurrency and failures").click()
+    expect(policy).to_have_text("Queue the new run")
+    page.get_by_label("Name", exact=True).fill("on-paid")
+    page.get_by_label("Workflow", exact=True).select_option("report")
+    page.get_by_label("day *").fill("{{ schedule.event.time }}")
+    page.get_by_label("Event type").fill("shop.order.paid")
+    page.get_by_role("button", name="Create", exact=True).click()
+    expect(page.get_by_role("heading", name="on-paid")).to_be_visible()
+    assert client.schedules.get("on-paid").definition["when"]["event"] == "shop.order.paid"
 
 
 def test_event_runs_are_shown_on_the_day_of_their_time_zone(page: Page, client: SyncClient) -> None:
@@ -179,7 +182,7 @@ def test_event_runs_are_shown_on_the_day_of_their_time_zone(page: Page, client: 
     put(client, "far-away", when={"event": "far.away", "zone": zone})
     client.schedules.run("far-away")
     today = datetime.now(ZoneInfo(zone))
-    page.goto("/#/schedules/far-away")
+    page.goto("/#/triggers/far-away")
     day = page.get_by_role("button", name=f"{today:%A} {today.day} {today:%B}: 1")
     expect(day).to_have_attribute("aria-current", "date")
 
@@ -190,17 +193,17 @@ def test_a_calendar_is_created_from_text_lines_and_deleted_unless_a_schedule_use
     log_in(stranger, login(scene.address))
     expect(stranger.get_by_role("navigation", name="Pages")).to_be_visible()
     stranger.goto("/#/calendars")
-    stranger.get_by_role("button", name="New").click()
+    stranger.get_by_role("button", name="Create calendar").first.click()
     stranger.get_by_label("Name").fill("freezes")
-    stranger.get_by_label("Closed", exact=True).fill("2027-12-20 18:00 to 2027-12-27 06:00 freeze")
-    stranger.get_by_role("button", name="Save").click()
+    stranger.get_by_label("Closed days", exact=True).fill("2027-12-20 18:00 to 2027-12-27 06:00 freeze")
+    stranger.get_by_role("button", name="Create", exact=True).click()
     expect(stranger.get_by_text("Mon 20 Dec 2027 18:00 to Mon 27 Dec 2027 06:00")).to_be_visible()
     put(client, "by-freezes", calendar="freezes")
     stranger.get_by_role("button", name="Delete freezes").click()
-    stranger.get_by_role("button", name="Delete it").click()
+    stranger.get_by_role("button", name="Delete", exact=True).click()
     expect(stranger.get_by_role("alert")).to_contain_text("the calendar is used by by-freezes")
     client.schedules.delete("by-freezes")
-    stranger.get_by_role("button", name="Delete it").click()
+    stranger.get_by_role("button", name="Delete", exact=True).click()
     expect(stranger.get_by_role("link", name="freezes")).to_have_count(0)
 
 
@@ -208,7 +211,7 @@ def test_a_viewer_sees_the_month_and_no_buttons(stranger: Page, client: SyncClie
     put(client, "read-only", description="<b>bold</b>")
     token = client.access.create_token("a reader", role="viewer")
     log_in(stranger, f"/#/login?token={token.text}")
-    stranger.goto("/#/schedules/read-only")
+    stranger.goto("/#/triggers/read-only")
     expect(stranger.get_by_text("<b>bold</b>")).to_be_visible()
     expect(stranger.get_by_role("grid")).to_be_visible()
     for name in "Run now", "Pause", "Backfill", "Delete":
@@ -218,7 +221,7 @@ def test_a_viewer_sees_the_month_and_no_buttons(stranger: Page, client: SyncClie
 
 def test_arrow_keys_move_through_days_and_across_months(page: Page, client: SyncClient) -> None:
     put(client, "by-keys")
-    page.goto("/#/schedules/by-keys?month=2027-01&day=2027-01-30")
+    page.goto("/#/triggers/by-keys?month=2027-01&day=2027-01-30")
     page.get_by_role("button", name="Saturday 30 January").focus()
     for key in "ArrowRight", "ArrowDown":
         page.keyboard.press(key)
@@ -230,11 +233,14 @@ def test_arrow_keys_move_through_days_and_across_months(page: Page, client: Sync
 
 
 PAGES = (
-    "schedules",
-    "schedules/looked-at",
-    "schedules/looked-at?day={today}",
-    "schedules?new=1",
-    "schedules/looked-at?edit=1",
+    "triggers",
+    "triggers/looked-at",
+    "triggers/looked-at?day={today}",
+    "triggers?new=1",
+    "triggers?new=choose",
+    "triggers?new=event",
+    "triggers?new=message",
+    "triggers/looked-at?edit=1",
     "calendars",
 )
 
@@ -256,8 +262,5 @@ def test_schedule_pages_fit_a_phone_and_are_accessible(page: Page, client: SyncC
             page.wait_for_load_state("load")
             assert page.evaluate("document.documentElement.scrollWidth - innerWidth") <= 0, path
             for violation in axe.Axe().run(page).response["violations"]:
-                if violation["impact"] in ("serious", "critical"):
-                    found.append(
-                        (path, violation["id"], [node["html"][:200] for node in violation["nodes"][:3]])
-                    )
+                found.append((path, violation["id"], [node["html"][:200] for node in violation["nodes"][:3]]))
     assert not found

@@ -56,7 +56,7 @@ export default function ListenDialog({ webhook, onSample, onClose }: ListenDialo
     { live: false },
   )
   const stored = deliveries.data?.items.filter(({ can_resend }) => can_resend) ?? []
-  const { request, inputs, error } = (deliveryId ? delivery.data : test) ?? {}
+  const { request, inputs } = (deliveryId ? delivery.data : test) ?? {}
   return (
     <Dialog title="Listen for a test call" onClose={onClose} wide>
       {!deliveryId && !request && test && !isExpired && (
@@ -100,7 +100,8 @@ export default function ListenDialog({ webhook, onSample, onClose }: ListenDialo
       {inputs && <TextBlock title="Workflow inputs" value={inputs} />}
       {request && !inputs && (
         <p className="note bad" role="alert">
-          This request does not fit the webhook's input mapping. {error}
+          This request does not fit the webhook's input mapping. Check that it has every field that the
+          mapping reads.
         </p>
       )}
       <footer>

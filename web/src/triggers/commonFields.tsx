@@ -106,7 +106,9 @@ export function ConcurrencyFields(props: ConcurrencyFieldsProps) {
   const { value, defaultPolicy, isUnlimitedByDefault, onChange, problem } = props
   const given = (value ?? {}) as Record<string, Json | undefined>
   const set = (changes: Record<string, Json | undefined>) => {
-    const next = Object.entries({ ...given, ...changes }).filter(([, one]) => one !== undefined && one !== "")
+    const next = Object.entries({ ...given, ...changes }).filter(
+      ([name, one]) => one !== undefined && !(name === "on_full" && one === defaultPolicy),
+    )
     onChange(next.length ? (Object.fromEntries(next) as Json) : undefined)
   }
   const isUnlimited = isUnlimitedByDefault && !value
@@ -125,7 +127,7 @@ export function ConcurrencyFields(props: ConcurrencyFieldsProps) {
         <SelectField
           label="When the limit is reached"
           value={typeof given.on_full === "string" ? given.on_full : defaultPolicy}
-          onText={(on_full) => set({ on_full: on_full === defaultPolicy ? undefined : on_full })}
+          onText={(on_full) => set({ on_full })}
           options={[
             ["reject", "Skip the new run"],
             ["queue", "Queue the new run"],

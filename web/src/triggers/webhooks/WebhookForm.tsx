@@ -4,7 +4,7 @@ import { useRef, useState } from "react"
 import { apiPath, type Problem, send } from "../../api"
 import { ProblemNote } from "../../components/basics"
 import { MultiChoiceField } from "../../components/fields/ChoiceFields"
-import { TextField } from "../../components/fields/SimpleFields"
+import { CheckField, TextField } from "../../components/fields/SimpleFields"
 import { Form } from "../../components/Form"
 import { useQuery } from "../../live"
 import { nameOf } from "../../session"
@@ -49,6 +49,7 @@ function Content({
   const [problems, setProblems] = useState<ReadonlyMap<string, string>>(new Map())
   const newSecret = useRef({ name: "", value: "" }) // The name is reused if the user saves again after an error.
   const definition: WebhookDefinition = { workflow: workflow ?? "", ...saved?.definition, ...edits }
+  const hasSignedGet = !!definition.signature && methodsOf(definition).includes("GET")
   const problemAt = (field: string) => problems.get(field)
   const problemIn = (field: string) => [...problems].find(([path]) => path.split(".")[0] === field)?.[1]
   const set = (changes: Partial<WebhookDefinition>) => {
@@ -69,7 +70,11 @@ function Content({
   const save = async () => {
     setProblems(new Map())
     try {
-      const body = { ...definition, secret: await saveSecret() }
+      const body = {
+        ...definition,
+        secret: await saveSecret(),
+        unsigned_get: hasSignedGet && definition.unsigned_get,
+      }
       await send(
         "PUT",
         `${apiPath("webhooks", name)}?if_revision=${isGone ? 0 : (saved?.revision ?? 0)}`,
@@ -126,6 +131,14 @@ function Content({
                 onValue={(value) => (newSecret.current.value = value)}
                 canRotate={!!saved?.definition.signature}
                 problem={problemIn("secret")}
+              />
+            )}
+            {hasSignedGet && (
+              <CheckField
+                label="Accept GET requests without a signature"
+                value={!!definition.unsigned_get}
+                onChange={(unsigned_get) => set({ unsigned_get })}
+                hint="Lets the workflow respond to a provider's verification challenge."
               />
             )}
           </fieldset>

@@ -43,10 +43,14 @@ function signingOf(scheme: CustomSignature, method: string): Signing | undefined
   const { header, hmac, encoding, prefix = "", text = "{body}", timestamp_prefix = "" } = scheme
   if (!hmac) return { setup: [], headers: [`${escape(header)}: $SECRET`] }
   if (scheme.secret_encoding || /\{(url|form|header:[^}]*)\}/.test(text)) return undefined
-  const signed = escape(text)
-    .replaceAll("{body}", "${BODY}")
-    .replaceAll("{timestamp}", "${TIME}")
-    .replaceAll("{method}", method)
+  const values: Record<string, string> = {
+    "{body}": "${BODY}",
+    "{timestamp}": "${TIME}",
+    "{method}": method,
+    "{{": "{",
+    "}}": "}",
+  }
+  const signed = escape(text).replace(/\{\{|\}\}|\{\w+\}/g, (token) => values[token] ?? token)
   const digest = `openssl dgst -${shellQuote(hmac)} -hmac "$SECRET"`
   const encode = encoding === "base64" ? "-binary | openssl base64 -A" : "| sed 's/.* //'"
   const setup = [`SIGNATURE=$(printf %s "${signed}" | ${digest} ${encode})`]

@@ -37,6 +37,7 @@ export interface WebhookDefinition {
   cors_origins?: string[]
   signature?: string | CustomSignature
   secret?: string | string[]
+  unsigned_get?: boolean
   deduplicate_by?: string
   retry_failed?: boolean
   status?: number
@@ -82,7 +83,6 @@ export interface WebhookTest {
   url: string
   request: HttpRequest | null
   inputs: Record<string, Json> | null
-  error?: string | null
 }
 
 export const methodsOf = ({ methods }: Pick<WebhookDefinition, "methods">) => methods ?? ["POST"]

@@ -142,7 +142,11 @@ function DeliveryDialog({ webhook, id, onClose }: { webhook: string; id: string;
               ))}
             {tab === "inputs" &&
               (inputs ? (
-                <TextBlock title="Workflow inputs" value={inputs} />
+                <TextBlock
+                  title="Workflow inputs"
+                  value={inputs}
+                  hint="The result of the webhook's current input mapping."
+                />
               ) : (
                 <p>No workflow inputs are available for this delivery.</p>
               ))}

@@ -99,7 +99,10 @@ function Settings({ definition }: { definition: WebhookDefinition }) {
         </a>
       </Fact>
       <Fact name="Methods">{methodsOf(definition).join(", ")}</Fact>
-      <Fact name="Signature">{describeSignature(definition)}</Fact>
+      <Fact name="Signature">
+        {describeSignature(definition)}
+        {definition.unsigned_get && ", except for GET"}
+      </Fact>
       {secrets.length > 0 && <Fact name="Signing secret">{secrets.join(", ")}</Fact>}
       <Fact name="Inputs">
         {inputs ? Object.keys(inputs).join(", ") || "None" : <code>inputs.request</code>}
