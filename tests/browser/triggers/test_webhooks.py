@@ -121,7 +121,7 @@ def run_example(page: Page, secret: str = "") -> str:
 
 
 def test_a_signed_webhook_is_created_with_a_generated_secret(page: Page, client: SyncClient) -> None:
-    client.secrets.set("hook_on_push", "in use elsewhere")
+    client.set_secret("hook_on_push", "in use elsewhere")
     page.get_by_role("link", name="Create webhook").click()
     page.get_by_label("Name", exact=True).fill("on-push")
     page.get_by_label("Workflow", exact=True).select_option("echo")
@@ -148,7 +148,7 @@ def test_a_signed_webhook_is_created_with_a_generated_secret(page: Page, client:
 
 def test_the_example_request_is_accepted_for_each_simple_scheme(page: Page, client: SyncClient) -> None:
     secret = "it's a $ecret"
-    client.secrets.set("shared", secret)
+    client.set_secret("shared", secret)
     custom = {"header": "X-Sig", "hmac": "sha512", "text": '{method} "$`!{{{timestamp}}}\\{body}'}
     schemes = [
         *("stripe", "slack", "shopify", "bitbucket"),
@@ -168,7 +168,7 @@ def test_the_example_request_is_accepted_for_each_simple_scheme(page: Page, clie
 
 
 def test_editing_preserves_hidden_fields_and_concurrent_changes(page: Page, client: SyncClient) -> None:
-    client.secrets.set("old_key", "old")
+    client.set_secret("old_key", "old value")
     settings = {
         "signature": {"header": "X-Sig", "hmac": "sha1", "prefix": "v="},
         "secret": "old_key",
@@ -184,7 +184,7 @@ def test_editing_preserves_hidden_fields_and_concurrent_changes(page: Page, clie
     page.get_by_role("link", name="Executions").first.click()  # The edits survive navigation.
     page.go_back()
     page.get_by_label("Signing secret").select_option("")
-    page.get_by_label("Secret value").fill("new")
+    page.get_by_label("Secret value").fill("new value")
     page.get_by_label("Previous secret").select_option("old_key")
     client.webhooks.put("edited", {"workflow": "echo", **settings, "priority": 7})
     expect(page.get_by_text("changed this webhook while you were editing it")).to_be_visible()
@@ -197,7 +197,7 @@ def test_editing_preserves_hidden_fields_and_concurrent_changes(page: Page, clie
         "concurrency": {"max": 3, "key": "'shop'"},
         "priority": 7,
     }
-    assert json.loads(run_example(page, "new"))["execution_id"]
+    assert json.loads(run_example(page, "new value"))["execution_id"]
 
 
 def test_the_form_asks_for_a_mapping_of_required_inputs(page: Page, client: SyncClient) -> None:

@@ -12,7 +12,7 @@ export function TextBlock({ title, value, hint }: { title: string; value: Json; 
   const text = typeof value === "string" ? value : JSON.stringify(value, null, 2)
   return (
     <div className="text-block">
-      <h3>{title}</h3>
+      <span className="strong">{title}</span>
       <div className="command to-copy">
         <pre role="group" aria-label={title} tabIndex={0}>
           {text}
