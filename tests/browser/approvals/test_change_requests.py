@@ -16,7 +16,7 @@ from tests.browser.support.users import RULES, TenantUsers, logged_in_users, pay
 Page = playwright.Page
 expect = playwright.expect
 pytestmark = pytest.mark.timeout(300)
-NOT_YET = "This is not done yet: it waits for the agreement of 1 of role:viewer."
+NOT_YET = "This change needs approval from 1 of role:viewer."
 
 
 @pytest.fixture
@@ -40,8 +40,8 @@ def waiting(page: Page) -> playwright.Locator:
 def delete_payout(page: Page) -> None:
     """Request the deletion of `payout`, and open the change request."""
     page.goto("/#/workflows/payout")
-    page.get_by_role("button", name="Delete this workflow").click()
-    page.get_by_role("button", name="Delete it").click()
+    page.get_by_role("button", name="Delete workflow").click()
+    page.get_by_role("dialog").get_by_role("button", name="Delete workflow").click()
     expect(page.get_by_role("dialog")).to_contain_text(NOT_YET)
     page.keyboard.press("Enter")  # the link has the focus
     state(page, "waiting")
@@ -52,12 +52,12 @@ def test_a_new_version_waits_for_an_approver_who_sees_the_diff(people: TenantUse
     expect(waiting(fay)).to_have_count(0)
     art.goto("/#/editor/payout")
     art.locator(".react-flow__node", has_text="amount").click()
-    art.get_by_label("expression *").fill("1000")
+    art.get_by_label("Expression *").fill("1000")
     art.get_by_role("button", name="Save…").click()
     art.get_by_role("button", name="Save", exact=True).click()
     expect(art.get_by_role("dialog")).to_contain_text(NOT_YET)
     expect(art.get_by_text("Saved as version")).to_have_count(0)
-    expect(art.get_by_text("kept at the cluster")).to_be_visible()  # the draft stays and needs no approval
+    expect(art.get_by_text("Draft synced")).to_be_visible()  # the draft stays and needs no approval
     art.get_by_role("link", name="Request rq-1").click()
     state(art, "waiting")
     expect(art.get_by_role("button", name="Approve…")).to_have_count(0)

@@ -85,7 +85,7 @@ def page(window: Page) -> Iterator[Page]:
     window.unroute_all()
     window.set_viewport_size(WIDE)
     window.goto("/#/nothing")
-    window.get_by_text("There is nothing here").wait_for()
+    window.get_by_text("Page not found").wait_for()
     window.remove_listener("pageerror", failed)
     assert not found
 
@@ -356,7 +356,7 @@ def test_steps_paused_at_breakpoints_are_shown_and_continued_and_a_workflow_offe
     assert sorted(each.body["total"] for each in shop.sink.of("held")) == [10, 20, 30]
 
     page.goto("/#/workflows/~held")
-    page.get_by_role("button", name="Try on recent executions").click()
+    page.get_by_role("button", name="Replay recent executions").click()
     page.get_by_label("Changed workflow file").fill("my order.json")
     command = f"thaiyyal-node debug replay --workflow '~held' --last 1000 --with 'my order.json' --node {shop.address}"
     expect(page.locator("dialog .command")).to_have_text(command)

@@ -109,7 +109,7 @@ def visit(window: Page) -> Iterator[Visit]:
     window.on("pageerror", failed)
     yield opened
     window.goto("/#/nothing")
-    window.get_by_text("There is nothing here").wait_for()
+    window.get_by_text("Page not found").wait_for()
     window.remove_listener("response", answered)
     window.remove_listener("pageerror", failed)
     assert not found

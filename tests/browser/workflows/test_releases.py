@@ -93,9 +93,9 @@ def test_a_release_of_a_failing_version_is_shown_to_roll_back(people: TenantUser
 
     page.goto("/#/editor/order?version=2")
     dialog = open_save_dialog(page)
-    expect(dialog).to_contain_text("Version 2 was turned back")
+    expect(dialog).to_contain_text("based on version 2, which was rolled back")
     press(dialog, "Save")
-    expect(page.get_by_text("which was turned back; version 1 stays live")).to_be_visible()
+    expect(page.get_by_text("which was rolled back. Version 1 stays live")).to_be_visible()
 
 
 def test_a_release_is_paused_resumed_and_rolled_back_once_by_authorized_users(people: TenantUsers) -> None:
@@ -164,7 +164,7 @@ def test_a_label_is_made_started_and_named_by_a_schedule(people: TenantUsers) ->
     press(page, "Start")
     expect(fact(page, "Version")).to_have_text("2staging")
 
-    page.goto("/#/schedules?new=1")
+    page.goto("/#/triggers?new=1")
     page.get_by_label("Name", exact=True).fill("nightly")
     page.get_by_label("Workflow", exact=True).select_option("order")
     version.select_option("staging")
@@ -218,7 +218,7 @@ def test_the_editor_lists_broken_callers_starts_a_release_and_stages_saves_durin
     dialog = open_save_dialog(page)
     expect(dialog).to_contain_text("This breaks 1 caller:shop@1, step call")
     press(dialog, "Save")  # blocked until the checkbox is ticked
-    dialog.get_by_label("Step by step").check()
+    dialog.get_by_label("Gradually").check()
     press(dialog, "Save")
     expect(dialog).to_have_accessible_name("Release order")
     dialog.get_by_label("Proceed anyway").check()
@@ -226,12 +226,12 @@ def test_the_editor_lists_broken_callers_starts_a_release_and_stages_saves_durin
     expect(part(page, "Labels")).to_contain_text("version 1 (version 2 at 5 %)")
 
     page.goto("/#/editor/order")
-    page.get_by_text("How many run at once").click()
+    page.get_by_text("Concurrency, rate limit and placement").click()
     press(panel(page), "Add to Node labels")
     page.keyboard.type("code")
     page.get_by_role("textbox", name="Value of code").fill("42")
-    expect(open_save_dialog(page)).to_contain_text("Version 2 is being released, so this one is held")
-    press(dialog, "Save both")
+    expect(open_save_dialog(page)).to_contain_text("Version 2 is being released, so this version will be staged")
+    press(dialog, "Merge and save")
     expect(page.locator(".top")).to_contain_text("version 3staged")
     saved = people.client.get_workflow("order@3").payload
     assert (saved["policy"], len(saved["nodes"])) == ({"labels": {"code": "42"}}, 2)
@@ -252,22 +252,22 @@ def test_a_layout_change_keeps_the_version_number_and_merges_without_a_staged_ve
     value(art).fill("5")
     choose(ann, "b")
     ann.keyboard.press("Control+ArrowDown")
-    expect(open_save_dialog(ann)).to_contain_text("the same as version 1, which keeps its number")
+    expect(open_save_dialog(ann)).to_contain_text("the same as in version 1, so saving only updates")
     press(ann, "Save")
-    expect(ann.get_by_text("stays version 1")).to_be_visible()
+    expect(ann.get_by_text("still version 1")).to_be_visible()
     expected = people.client.get_workflow("order").payload
     assert expected != numbers(a=1, b=2)
     expected["nodes"][0]["data"]["value"] = 5
 
     art.reload()
-    expect(open_save_dialog(art)).to_contain_text("Version 1 was redrawn since you began")
-    expect(art.get_by_label("Merge it with version 2")).not_to_be_checked()
-    press(art, "Save both")
+    expect(open_save_dialog(art)).to_contain_text("The layout of version 1 changed while you were editing")
+    expect(art.get_by_label("Merge with version 2")).not_to_be_checked()
+    press(art, "Merge and save")
     expect(art.locator(".top")).to_contain_text("version 3live")
     assert people.client.get_workflow("order").payload == expected
 
     art.goto("/#/editor/order?version=2")  # the staged version, which version 3 skipped
-    press(open_save_dialog(art), "Save both")
+    press(open_save_dialog(art), "Merge and save")
     expect(art.locator(".top")).to_contain_text("version 4")
     nodes = people.client.get_workflow("order@4").payload["nodes"]
     assert {node["id"]: node["data"]["value"] for node in nodes} == {"a": 5, "b": 2, "held": 3}
@@ -347,5 +347,5 @@ def test_the_editor_offers_no_label_options_until_the_cluster_supports_labels(pe
     page.route("**/labels", lambda route: route.fulfill(status=409, json={"code": "conflict"}))
     choose(page, "a")
     page.keyboard.press("Control+ArrowDown")
-    expect(open_save_dialog(page)).to_contain_text("It becomes version 2")
+    expect(open_save_dialog(page)).to_contain_text("Saving creates version 2")
     expect(page.get_by_role("dialog").get_by_role("radio")).to_have_count(0)
