@@ -28,7 +28,10 @@ FIRST_FOUND = {
     "ask": "approval",
     "api": "http",
     "email": "send mail",
-    "webhook": "wait signal",
+    "respond": "respond",
+    "response": "respond",
+    "reply": "respond",
+    "webhook": "respond",
     "aproval": "approval",
     "remove duplicates": "unique",
 }
@@ -48,7 +51,10 @@ def test_steps_are_found_by_purpose_and_describe_what_they_do(editor: Page) -> N
         finder(editor).fill(wanted)
         expect(offered.first).to_have_accessible_name(name)
     finder(editor).fill("cron")
-    expect(editor.get_by_role("link", name="Create a trigger")).to_be_visible()
+    expect(editor.get_by_role("link", name="Create schedule")).to_be_visible()
+    finder(editor).fill("webhook")
+    expect(editor.get_by_role("link", name="Create webhook")).to_be_visible()
+    expect(offered.filter(has_text="wait signal")).to_have_count(1)
 
     finder(editor).fill("loop")
     expect(offered.first).to_contain_text("once for each element")
@@ -85,10 +91,10 @@ def test_a_python_step_has_a_form_also_as_a_task(editor: Page) -> None:
             panel.get_by_role("button", name="Remove").first.click()
             finder(editor).fill("task")
             editor.keyboard.press("Enter")
-            panel.get_by_label("step *").select_option("print_label")
-        panel.get_by_label("name", exact=True).fill(result[-4:-1])
-        panel.get_by_label("copies *").fill("{{ 1 + 1 }}")
-        panel.get_by_label("size", exact=True).select_option("A7")
+            panel.get_by_label("Step *").select_option("print_label")
+        panel.get_by_label("Name", exact=True).fill(result[-4:-1])
+        panel.get_by_label("Copies *").fill("{{ 1 + 1 }}")
+        panel.get_by_label("Size", exact=True).select_option("A7")
         panel.get_by_text("Other fields", exact=True).click()
         panel.get_by_role("button", name="Add to other fields").click()
         panel.get_by_label("Name 1 in other fields").fill("note")
@@ -98,16 +104,16 @@ def test_a_python_step_has_a_form_also_as_a_task(editor: Page) -> None:
 
 
 def test_the_args_of_a_task_follow_its_function_and_flag_invalid_values(editor: Page) -> None:
-    me, args = Mouse(editor), editor.get_by_role("group", name="args")
+    me, args = Mouse(editor), editor.get_by_role("group", name="Args")
     me.add("task", "task", "mail")
-    me.pick("step *", "print_label")
-    me.write("copies *", "two")
-    expect(args).to_contain_text("This is no number")
-    me.pick("step *", "send_mail")
+    me.pick("Step *", "print_label")
+    me.write("Copies *", "two")
+    expect(args).to_contain_text("Enter a number")
+    me.pick("Step *", "send_mail")
     expect(args).to_contain_text("needs template")
     expect(editor.get_by_text("This step does not accept these fields.")).to_be_visible()
     me.press("Remove row 1")
-    me.write("template *", "{{ 6 * 7 }} off")
+    me.write("Template *", "{{ 6 * 7 }} off")
     expect(args).to_contain_text("42 off")
     me.press("Run")
     expect(step_on(editor, "mail")).to_contain_text('"template":"42 off"')
@@ -116,17 +122,17 @@ def test_the_args_of_a_task_follow_its_function_and_flag_invalid_values(editor: 
 def test_escalation_targets_are_set_in_a_form_and_receive_the_approval(editor: Page) -> None:
     me, escalate = Mouse(editor), editor.get_by_role("group", name="escalate")
     me.add("approval", "approval", "boss")
-    editor.get_by_text("link, escalate").click()
+    editor.get_by_text("Link, Escalate").click()
     escalate.get_by_role("checkbox").check()
     expect(editor.locator(".verdict")).to_contain_text("boss escalate.to: is missing")
-    me.write("to *", "ann\ngroup:leads")
-    me.write("after *", "soon")
+    me.write("To *", "ann\ngroup:leads")
+    me.write("After *", "soon")
     expect(escalate).to_contain_text("must be a duration")
-    me.write("after *", "1s")
-    expect(editor.get_by_role("button", name="Add a step behind remind")).to_be_visible()
+    me.write("After *", "1s")
+    expect(editor.get_by_role("button", name="Add step after remind")).to_be_visible()
     me.press("Run")
-    me.press("Decide…")
-    expect(editor.get_by_text(re.compile("It went to ann.*leads, too"))).to_be_visible()
+    me.press("Review…")
+    expect(editor.get_by_text(re.compile("Escalated to ann.*leads"))).to_be_visible()
 
 
 def test_a_node_without_options_begins_with_examples_that_run_by_one_click(

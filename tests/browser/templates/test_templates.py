@@ -123,7 +123,7 @@ def test_a_template_is_found_tested_used_and_run_by_keyboard(page, client):
     expect(page.get_by_role("list", name="Samples")).to_contain_text("Sample big passed")
     keys.press("Create workflow")
     keys.press("Open workflow", "link")
-    expect(page.get_by_role("group", name="Its template")).to_contain_text("built-in/order")
+    expect(page.get_by_role("group", name="Source template")).to_contain_text("built-in/order")
     keys.press("Start…")
     keys.press("Start")
     expect(page.locator(".top .status")).to_have_text("completed")
@@ -196,7 +196,7 @@ def test_the_wizard_makes_the_connection_the_secret_the_called_workflow_and_the_
 
 def test_a_template_with_a_signed_webhook_gets_its_secret_and_ends_with_a_working_url(page, client, tmp_path):
     template = greeting()
-    template["template.json"]["schedule"] = {"when": {"hook": True, "signed": "github"}}
+    template["template.json"] = {"title": "Push", "schedule": {"when": {"hook": True, "signed": "github"}}}
     client.catalogues.add("hooks", "hooks", files=catalogue_files(tmp_path, **{"on-push": template}))
     page.goto("/#/templates/hooks/on-push")
     press(page, "Use template")
@@ -225,23 +225,23 @@ def test_an_update_prompts_on_conflict_keeps_local_changes_and_can_be_undone(pag
     client.catalogues.refresh("team", files=catalogue_files(tmp_path, greeting=template))
 
     page.goto("/#/workflows/greet")
-    origin, dialog = page.get_by_role("group", name="Its template"), page.get_by_role("dialog")
-    expect(origin).to_contain_text("There is a version 2.0")
+    origin, dialog = page.get_by_role("group", name="Source template"), page.get_by_role("dialog")
+    expect(origin).to_contain_text("Version 2.0 is available")
     mouse.press("Update…")
-    expect(dialog.get_by_role("region", name="You have changed")).to_contain_text("colour")
+    expect(dialog.get_by_role("region", name="Your changes")).to_contain_text("colour")
     expect(dialog.get_by_role("button", name="Update")).to_be_disabled()
     dialog.get_by_role("group", name="words.data.values.unit").get_by_label("Template").check()
     expect(dialog.get_by_role("list", name="Samples")).to_have_text("Sample ann passes")
-    expect(dialog.get_by_role("region", name="The update changes")).to_contain_text(re.compile("unit.*lb.*g"))
+    expect(dialog.get_by_role("region", name="Result of the update")).to_contain_text(re.compile("unit.*lb.*g"))
     check_page(page)
     mouse.press("Update")
     expect(page.get_by_role("region", name="Changes")).to_contain_text("Version 2 → 3")
     merged = values_of(client.get_workflow("greet").payload, "words")
     assert merged == {"word": "Hello", "mark": "!", "unit": "g", "colour": "red", "size": 3}
 
-    mouse.press("Undo the update…")
+    mouse.press("Undo update…")
     mouse.press("Roll back to version 2")
-    expect(origin).to_contain_text("There is a version 2.0")
+    expect(origin).to_contain_text("Version 2.0 is available")
     assert client.get_workflow("greet").payload == mine
     mouse.press("Update…")
     dialog.get_by_label("Yours").check()
@@ -259,7 +259,7 @@ def test_a_withdrawal_and_a_rejected_refresh_are_reported_and_the_editor_keeps_t
     origin = client.get_workflow("wave").payload["_template"]
     page.goto("/#/editor/wave")
     step_on(page, "line").click()
-    Mouse(page).write("Id", "sentence")
+    Mouse(page).write("ID", "sentence")
     page.keyboard.press("Enter")
     expect(step_on(page, "sentence")).to_be_visible()
     press(page, "Save…")
@@ -270,7 +270,7 @@ def test_a_withdrawal_and_a_rejected_refresh_are_reported_and_the_editor_keeps_t
     why = template["template.json"]["withdrawn"] = f"It greets twice {MARKUP}"
     files = catalogue_files(tmp_path, greeting=template)
     client.catalogues.refresh("old", files=files)
-    expect(page.get_by_role("group", name="Its template")).to_contain_text(f"It is withdrawn: {why}")
+    expect(page.get_by_role("group", name="Source template")).to_contain_text(f"The template was withdrawn: {why}")
     page.goto("/#/workflows")
     expect(page.get_by_role("row", name="wave")).to_contain_text(why)
     with pytest.raises(ApiError):
@@ -315,14 +315,14 @@ def test_a_dropped_file_of_n8n_is_imported_and_its_report_leads_to_the_steps(pag
     page.locator(".canvas").evaluate(DROP, ["other.json", '{"jobs": {}}'])
     expect(page.get_by_text("not a workflow of a supported engine")).to_be_visible()
     page.locator(".canvas").evaluate(DROP, ["flows.json", json.dumps(flows)])
-    report = page.get_by_role("region", name="Report of the import")
+    report = page.get_by_role("region", name="Import report")
     expect(report.get_by_role("status")).to_contain_text("1 not carried over")
-    workflows = report.get_by_label("Workflow of the import")
+    workflows = report.get_by_label("Imported workflow")
     main = workflows.input_value()
     press(report, post["name"])
     expect(workflows).not_to_have_value(main)
     expect(panel(page).get_by_label("Type", exact=True)).to_have_value("fail")
-    expect(panel(page).get_by_role("region", name="The original")).to_contain_text("sold out")
+    expect(panel(page).get_by_role("region", name="Original source")).to_contain_text("sold out")
     check_page(page)
     with page.expect_download() as download:
         press(report, "Download all")

@@ -77,6 +77,7 @@ def test_the_python_steps_of_a_template_are_installed_as_reviewed(
     assert [post(running, path, reviewed)[0] for _ in range(2)] == [OK, OK]
     assert [each.name for each in client.packages.list()].count("template-built-in-digest") == 1
     assert client.templates.get("digest")["ready"]
+    assert client.templates.test("digest")["passed"]
     client.templates.use("digest")
     assert client.run(workflow_id="digest", inputs={"text": "Rain falls. Rice grows."}).status == "completed"
 

@@ -42,7 +42,11 @@ export function InstallButton({ title, verb = "Install", install, onInstalled }:
       </button>
       {problem && (
         <div className="install-problem">
-          <ProblemNote problem={problem} />
+          {problem.code === "package_invalid" ? (
+<div className="note bad" role="alert">
+<strong>Could not install {title}.</strong> {problem.advice}
+<details><summary>Details</summary>{problem.message}</details>
+</div>) : <ProblemNote problem={problem} />}
         </div>
       )}
     </>

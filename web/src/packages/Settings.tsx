@@ -5,7 +5,6 @@
 
 import { useId, useState } from "react"
 import type { Json } from "../api"
-import { words } from "../format"
 import { textOf } from "../json"
 import { renderInlineCode } from "../components/inlineCode"
 import { SingleChoiceField } from "../components/fields/ChoiceFields"
@@ -13,6 +12,7 @@ import { JsonField, LinesField, NumberInput } from "../components/fields/Fields"
 import { CollapsibleFields } from "../components/fields/CollapsibleFields"
 import { TextField } from "../components/fields/SimpleFields"
 import { TextArea } from "../components/fields/TextArea"
+import { fieldLabel } from "../pages/editor/fields/fieldLabel"
 import { type Schema, typesOf, type Values } from "./api"
 import { SecretField } from "./SecretField"
 import "./packages.css"
@@ -76,7 +76,7 @@ export function Settings({ schema, values, onChange, problemAt, secrets }: Setti
         <CollapsibleFields
           title={
             <>
-              More options <small className="folded">{folded.map(labelOf).join(", ")}</small>
+              More options <small className="folded">{folded.map(fieldLabel).join(", ")}</small>
             </>
           }
           isWrong={folded.some(problemAt)}
@@ -87,14 +87,6 @@ export function Settings({ schema, values, onChange, problemAt, secrets }: Setti
     </>
   )
 }
-
-const ACRONYMS = /\b(api|ca|http|id|imap|json|sasl|smtp|sql|ssl|tls|ttl|url)(s?)\b/g
-
-/** Turn a field's key into a label, such as "Base URL" for `base_url`. */
-export const labelOf = (name: string) =>
-  words(name.replace(/_s$/, " in seconds"))
-    .replace(ACRONYMS, (_, acronym: string, plural: string) => acronym.toUpperCase() + plural)
-    .replace(/^./, (first) => first.toUpperCase())
 
 interface SettingProps {
   name: string
@@ -121,7 +113,7 @@ export function Setting({
   const id = useId()
   const { description = "", default: preset } = schema
   const type = typesOf(schema).join()
-  const label = `${title ?? labelOf(name)}${required ? " *" : ""}`
+  const label = `${title ?? fieldLabel(name)}${required ? " *" : ""}`
   const placeholder = textOf(preset)
   const field = { required, value, onChange, hint: description.replaceAll("`", "") }
   const text = { label, required, hint: renderInlineCode(description) }

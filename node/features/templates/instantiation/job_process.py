@@ -74,6 +74,7 @@ def _prepare_sample_run(job: TemplateJob, template: Template, answers: Tree) -> 
     made = with_workflow_id(
         fill_template(template, validate_answers(parameters_of(template), answers)), template.name
     )
+    _drop_reservations_of_packaged_steps(job, made.workflow)
     return PreparedSampleRun(_json(made.workflow), name, _json(template.samples[name]))
 
 

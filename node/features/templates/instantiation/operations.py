@@ -243,7 +243,7 @@ async def _run_job(
         name=source.entry.name,
         files=source.files,
         answers=msgspec.json.encode(answers),
-        packages=[] if kind is PreparedSampleRun else list((await call.node.catalog.shelf()).values()),
+        packages=list((await call.node.catalog.shelf()).values()),
         loaded=[each["name"] for each in call.node.step_types()],
         **more,
     )

@@ -13,8 +13,8 @@ export default function Templates() {
   const [, first, second] = useRoute().parts
   if (!first) return <Gallery />
   return second ? (
-    <TemplatePage catalogue={first} name={second} />
+    <TemplatePage key={`${first}/${second}`} catalogue={first} name={second} />
   ) : (
-    <TemplatePage catalogue="-" name={first} />
+    <TemplatePage key={first} catalogue="-" name={first} />
   )
 }

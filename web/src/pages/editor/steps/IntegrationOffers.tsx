@@ -16,8 +16,8 @@ export const IntegrationOffers = ({ integrations, onInstalled }: IntegrationOffe
           <b>
             <one.Icon size={14} aria-hidden="true" /> {one.title}
           </b>
-          <InstallIntegrationButton integration={one} onInstalled={onInstalled} />
           <small className="hint">{one.summary}</small>
+          <InstallIntegrationButton integration={one} onInstalled={onInstalled} />
         </li>
       ))}
     </ul>

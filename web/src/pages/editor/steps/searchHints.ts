@@ -17,18 +17,16 @@ const hint = (words: string, how: string, link?: SearchHint["link"]): SearchHint
   link,
 })
 
-const NEW_TRIGGER = { title: "Create a trigger", target: href(["triggers"], { new: "1" }) }
-
 const HINTS = [
   hint(
     "webhook, web hook, hook, trigger, endpoint, incoming",
-    "To start this workflow from a webhook, save it and add a trigger.",
-    NEW_TRIGGER,
+    "To start this workflow from a webhook, save it and select Add trigger.",
+    { title: "Create webhook", target: href(["triggers"], { new: "webhook" }) },
   ),
   hint(
     "cron, schedule, trigger, nightly, daily, weekly, hourly, interval, recurring, periodic",
-    "To run this workflow on a schedule, save it and add a trigger.",
-    NEW_TRIGGER,
+    "To run this workflow on a schedule, save it and select Add trigger.",
+    { title: "Create schedule", target: href(["triggers"], { new: "1" }) },
   ),
   hint(
     "sms, telegram, discord, whatsapp",

@@ -8,7 +8,6 @@ import { updateAllowlist, type Connection } from "../../../connections/api"
 import { SavedConnectionTestResults, useConnectionTest } from "../../../connections/ConnectionTestResults"
 import { ago, brief, formatTime } from "../../../format"
 import { useNow, useQuery } from "../../../live"
-import { labelOf } from "../../../packages/Settings"
 import {
   runWithToast,
   renderInlineCode,
@@ -22,6 +21,7 @@ import { Form } from "../../../components/Form"
 import { CheckField, TextField } from "../../../components/fields/SimpleFields"
 import { go, href } from "../../../route"
 import { IfPermitted, usePermission } from "../../../session"
+import { fieldLabel } from "../../editor/fields/fieldLabel"
 
 export function ConnectionPage({ name }: { name: string }) {
   const { data: connection, error } = useQuery<Connection>(apiPath("connections", name))
@@ -88,7 +88,7 @@ export function ConnectionPage({ name }: { name: string }) {
             <tbody>
               {[...Object.keys(fields), ...secrets].map((field) => (
                 <tr key={field}>
-                  <th scope="row">{labelOf(field)}</th>
+                  <th scope="row">{fieldLabel(field)}</th>
                   <td>{secrets.includes(field) ? <em>Set (hidden)</em> : brief(fields[field], 200)}</td>
                 </tr>
               ))}
