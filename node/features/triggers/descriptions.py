@@ -10,12 +10,17 @@ from node.coordinator.interface.state import State
 from node.features.triggers.rows import BACKFILLS, Key, Schedule
 
 
+def _kind_of(schedule: Schedule | None) -> str:
+    """Return the word for a trigger. Its plural is the name of its command."""
+    return "webhook" if schedule is not None and schedule.hook else "schedule"
+
+
 def trigger_text(name: str, schedule: Schedule | None) -> TriggerText:
     """Return the title of a schedule, and the way to raise its concurrency limit."""
-    kind = "webhook" if schedule is not None and schedule.hook else "schedule"
+    kind = _kind_of(schedule)
     return TriggerText(
         f"{kind} {name}",
-        f"raise concurrency.max in the {kind}'s definition: thaiyyal-node schedules set {shlex.quote(name)} FILE",
+        f"raise concurrency.max in the {kind}'s definition: thaiyyal-node {kind}s set {shlex.quote(name)} FILE",
     )
 
 
@@ -29,7 +34,7 @@ def paused_trigger(key: Key, schedule: Schedule, paused: PauseInfo) -> PausedTri
         name,
         schedule.workflow,
         f"{trigger_text(name, schedule).title} was paused {cause}",
-        f"thaiyyal-node schedules resume {shlex.quote(name)}",
+        f"thaiyyal-node {_kind_of(schedule)}s resume {shlex.quote(name)}",
         is_automatic,
     )
 
@@ -40,7 +45,9 @@ def trigger_owners(state: State, key: Key, schedule: Schedule) -> list[TriggerOw
     title, backfills = trigger_text(name, schedule).title, BACKFILLS.of(state)
     owners = []
     if not schedule.event:  # An event starts a run on behalf of its sender.
-        advice = f"save it again as another user: thaiyyal-node schedules set {shlex.quote(name)} FILE"
+        advice = (
+            f"save it again as another user: thaiyyal-node {_kind_of(schedule)}s set {shlex.quote(name)} FILE"
+        )
         owners.append(TriggerOwner(tenant, schedule.workflow, schedule.changed_by, title, advice))
     for id in backfills.running:
         if id[:2] == key:

@@ -35,6 +35,10 @@ from tests.waiting import eventually
 _numbers = count()
 ECHO = {"type": "expression", "data": {"expression": "inputs"}}
 APPROVAL = {"type": "approval", "data": {"title": "Pay?"}}
+BRANCHES = [
+    {"source": "s0", "target": "s1", "sourceHandle": "true"},
+    {"source": "s0", "target": "s2", "sourceHandle": "false"},
+]
 JSON = {"Content-Type": "application/json"}
 
 
@@ -311,11 +315,8 @@ def test_a_workflow_answers_an_unsigned_challenge_and_other_deliveries_do_not_wa
         respond(body={"response_token": token}),
         APPROVAL,
     )
-    edges = [
-        {"source": "s0", "target": f"s{at}", "sourceHandle": port} for at, port in ((1, "true"), (2, "false"))
-    ]
     settings = {
-        "workflow": workflow(cluster, *steps, edges=edges),
+        "workflow": workflow(cluster, *steps, edges=BRANCHES),
         "methods": ["GET", "POST"],
         "signature": "github",
     }
@@ -336,6 +337,16 @@ def test_a_workflow_answers_an_unsigned_challenge_and_other_deliveries_do_not_wa
         )  # Waiting for the skipped step would time the test out.
         signed = call(to.url, b"{}", github_signature(b"{}") | same_id)
     assert (signed.status, signed.json()["repeated"]) == (202, False)
+
+
+def test_a_failure_is_reported_only_if_it_prevents_a_respond_step(cluster: Cluster) -> None:
+    fails = {"type": "fail", "data": {}}
+    assert call(webhook(cluster, fails, respond()).url, {}).status == 502
+    steps = {"type": "condition", "data": {"condition": "false"}}, respond(), fails
+    to, key = webhook(cluster, workflow=workflow(cluster, *steps, edges=BRANCHES)), {"Idempotency-Key": "k"}
+    id = call(to.url, {}, key).json()["execution_id"]
+    eventually(lambda: status_of(cluster, id) == "failed")
+    assert call(to.url, {}, key).status == 202
 
 
 def test_a_value_cannot_inject_a_header_and_html_cannot_run_scripts(cluster: Cluster) -> None:

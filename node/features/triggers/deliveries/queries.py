@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.interface.authorization import workflow_of
+from node.coordinator.interface.executions import Program
 from node.coordinator.interface.state import PHASE_MASK, Execution, Gate, SegmentPhase
 from node.coordinator.interface.views import RetryOperation
 from node.errors import Conflict, Forbidden, NotFound, TooLarge
@@ -275,15 +276,18 @@ class AwaitDeliveryOutcome(Query[DeliveryOutcome], frozen=True, tag=12):
         x, plan = await leader.executions.live_or_ended(self.execution_id)
         if responded := [step for step in x.outputs if step in plan.responders]:
             return DeliveryOutcome(x.status, response=x.outputs[responded[0]])
+        if not self.until_end and _has_skipped_all_responses(leader, x, plan):
+            return DeliveryOutcome("running")  # The response must not depend on how soon the execution fails.
         if x.status:
             result = next((x.outputs[step] for step in plan.terminals if step in x.outputs), None)
             return DeliveryOutcome(x.status, result=result if self.until_end else None)
-        return DeliveryOutcome("running", is_pending=self.until_end or _may_still_respond(leader, x, plan))
+        is_held = x.gate == Gate.BUDGET or x.paused is not None  # That lasts much longer than a sender waits.
+        return DeliveryOutcome("running", is_pending=not is_held)
 
 
-def _may_still_respond(leader: Coordinator, x: Execution, plan: ControlPlan) -> bool:
-    if x.gate == Gate.BUDGET or x.paused is not None:  # That lasts much longer than a sender waits.
-        return False
-    program = leader.state.definitions[x.plan].program
+def _has_skipped_all_responses(leader: Coordinator, x: Execution, plan: ControlPlan) -> bool:
+    """Return whether no `respond` step can run any more, given that none has a result."""
+    definition = leader.state.definitions.get(x.plan)
+    program = definition.program if definition is not None else Program(plan)
     phases = (x.phases[program.local[program.segment_of(step)]] & PHASE_MASK for step in plan.responders)
-    return any(phase not in (SegmentPhase.DONE, SegmentPhase.SKIPPED) for phase in phases)
+    return all(phase in (SegmentPhase.DONE, SegmentPhase.SKIPPED) for phase in phases)
