@@ -60,9 +60,9 @@ def save(hand: Mouse, id: str) -> None:
     expect(hand.page.get_by_role("link", name="Edit")).to_be_visible()
 
 
-def begin_schedule(hand: Mouse, name: str, workflow: str) -> None:
-    hand.press("Schedules", "link")
-    hand.use(hand.page.get_by_role("link", name="New", exact=True))
+def begin_trigger(hand: Mouse, kind: str, name: str, workflow: str) -> None:
+    hand.use(hand.page.get_by_role("navigation").get_by_role("link", name="Triggers"))
+    hand.press(f"Create {kind}", "link")
     hand.write("Name", name)
     hand.pick("Workflow", workflow)
 
@@ -80,8 +80,8 @@ def post_to(hand: Mouse, url: str, **body: str) -> None:
 
 
 def open_approval(hand: Mouse, title: str) -> None:
-    """Open the approval from the Decisions page."""
-    hand.use(hand.page.get_by_role("navigation").get_by_role("link", name="Decisions"))
+    """Open the approval from the Approvals page."""
+    hand.use(hand.page.get_by_role("navigation").get_by_role("link", name="Approvals"))
     hand.use(hand.page.get_by_role("link", name=title))
     expect(hand.page.get_by_role("heading", name=title)).to_be_visible()
 
@@ -107,15 +107,12 @@ def test_a_shop_webhook_with_a_check_and_an_approval(editor: Page, service: Ledg
     expect(last_run(editor)).to_have_text("completed")
     save(hand, "shop-refund")
 
-    begin_schedule(hand, "from-the-shop", "shop-refund")
-    hand.press("Web hook")
-    hand.write("customer *", "{{ schedule.event.body.customer }}")
-    hand.write("amount *", "{{ schedule.event.body.amount }}")
-    hand.press("Make it")
-    editor.context.grant_permissions(["clipboard-read", "clipboard-write"])
-    hand.press("Copy the address of the web hook")
-    expect(editor.get_by_text("Copied")).to_be_visible()
-    address = editor.evaluate("navigator.clipboard.readText()")
+    begin_trigger(hand, "webhook", "from-the-shop", "shop-refund")
+    hand.pick("Input mapping", "Map request fields to inputs")
+    hand.write("customer *", "{{ request.body.customer }}")
+    hand.write("amount *", "{{ request.body.amount }}")
+    hand.press("Create")
+    address = editor.get_by_role("group", name="Webhook URL", exact=True).inner_text()
     order = json.dumps({"customer": "Bob", "amount": 450}).encode()
     request = urllib.request.Request(address, order, {"Content-Type": "application/json"})
     urllib.request.urlopen(request, timeout=30).close()
@@ -155,11 +152,11 @@ def test_a_nightly_report_from_a_csv(editor: Page, studio: Scene, tmp_path: Path
         expect(result_of(editor, "report")).to_contain_text("Köln,12.75")
         save(hand, "sales-report")
 
-        begin_schedule(hand, "each-night", "sales-report")
+        begin_trigger(hand, "schedule", "each-night", "sales-report")
         hand.write("Cron expression", "0 2 * * *")
-        hand.press("Make it")
+        hand.press("Create")
         hand.press("Run now…")
-        hand.press("Run it")
+        hand.press("Start run")
         with studio.cluster.client() as client:
             assert client.schedules.get("each-night").definition["when"]["cron"] == "0 2 * * *"
             [line] = eventually(lambda: client.schedules.log("each-night")[0], what="its run")

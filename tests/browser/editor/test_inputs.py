@@ -49,13 +49,13 @@ def test_inputs_are_declared_renamed_prompted_for_and_reach_the_run(editor: Page
 
     page.get_by_role("button", name="Run with other inputs").click()
     expect(field(page, "first name")).to_have_value("Ann")
-    expect(field(page, "Size of the shirt")).to_contain_text("default (M)")
+    expect(field(page, "Size of the shirt")).to_contain_text("Default (M)")
     field(page, "day").fill("2026-02-28")
     field(page, "Time zone").select_option("Europe/Berlin")
     field(page, "at *").fill("2026-03-29T02:30")
     expect(field(page, "at *")).to_have_accessible_description(re.compile("skip 02:30"))
     field(page, "at *").fill("2026-10-25T02:30")
-    field(page, "Clocks show this time twice on that day").select_option(index=1)
+    field(page, "This time occurs twice on that day").select_option(index=1)
     with page.expect_request("**/v1/executions") as started:
         page.get_by_role("dialog").get_by_role("button", name="Run", exact=True).click()
     assert started.value.post_data_json["workflow"]["policy"] == {"concurrency": {"max": 1}}

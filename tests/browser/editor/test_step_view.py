@@ -140,7 +140,7 @@ def test_rows_are_shown_as_a_bounded_table_or_as_json(editor: Page) -> None:
     expect(pane(editor, "Input").get_by_role("table")).to_have_count(0)
 
 
-def test_personal_data_stays_masked_in_tables(editor: Page) -> None:
+def test_rows_with_personal_data_stay_masked_in_input_and_output(editor: Page) -> None:
     people = formula("people", '[{email: "xyzzy" + "@example.org"}]') | {"class": "personal"}
     rows = formula("rows", "[{id: 1, email: input[0].email}]")
     open_chain(editor, people, rows, formula("use", "1"))
@@ -148,7 +148,7 @@ def test_personal_data_stays_masked_in_tables(editor: Page) -> None:
     expect(last_run(editor)).to_have_text("completed")
     for step, name in ("rows", "Output"), ("use", "Input"):
         choose(editor, step)
-        expect(pane(editor, name).locator(".mask").first).to_be_visible()
+        expect(pane(editor, name).locator(".mask").first).to_have_text("[personal]")
         expect(panel(editor)).not_to_contain_text("xyzzy@")
 
 

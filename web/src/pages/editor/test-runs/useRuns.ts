@@ -62,7 +62,8 @@ async function findExternalOrigin(execution: Execution, isTestRun: boolean, sign
       return id
     }
   }
-  const isOwn = first.tags.from === "editor" || (first === execution ? isTestRun : first.tags.trial === "*")
+  const beganAsTestRun = first === execution ? isTestRun : first.tags.trial === "*"
+  const isOwn = first.tags.from === "editor" || beganAsTestRun
   return isOwn && !first.origin ? undefined : first.id
 }
 
