@@ -46,6 +46,7 @@ nav: # An entry without a title uses the first heading of its page.
       - Triggers:
           - guides/schedules.md
           - guides/webhooks.md
+          - guides/cloudevents.md
           - guides/message-triggers.md
       - Integrations:
           - guides/integrations.md
@@ -195,6 +196,7 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/language/waits.md
           - reference/language/shared-state.md
           - reference/language/http-requests.md
+          - reference/language/respond-step.md
           - reference/language/parse-and-format.md
           - reference/language/analytics-step.md
           - reference/language/facts.md
@@ -225,6 +227,7 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/importers.md
       - Triggers, approvals and integrations:
           - reference/schedules.md
+          - reference/webhooks.md
           - reference/webhook-signatures.md
           - reference/triggers.md
           - reference/approvals.md
