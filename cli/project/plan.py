@@ -39,6 +39,7 @@ from node.features.triggers.definition import definition_of, with_interval_start
 from node.features.triggers.recurrence.errors import WhenInvalid
 from node.features.triggers.recurrence.rules import check_has_future_time
 from node.features.triggers.run_requests import render_inputs, schedule_variables
+from node.features.triggers.webhooks.definition import from_schedule
 from node.features.triggers.webhooks.settings import secret_names
 from node.language import codec
 from node.language.definition import LoadError
@@ -318,6 +319,8 @@ class _ProjectPlanner:
             and old.trigger.package != package.pin
         )
         problems = [each for key, id in workflows.items() for each in self._unknown_workflow(key, id)]
+        if file.content.kind == "webhook" and old is not None and "hook" not in old.definition["when"]:
+            problems.append(("workflow", f"a trigger of another kind is named {name}; rename this file"))
         if old is None or old.definition != wanted or has_new_code:
             if body.calendar and body.calendar not in self._calendars:
                 problems.append(("calendar", f"there is no calendar {body.calendar}; add it to calendars/"))
@@ -326,7 +329,8 @@ class _ProjectPlanner:
             problems = problems or await self._start_problems(name, file.content, options)
             revision = old.revision if old else 0
             send = partial(self._client.schedules.put, name, file.content.body, if_revision=revision)
-            _set_change(item, old.definition if old else None, wanted, send)
+            shown = from_schedule if file.content.kind == "webhook" else dict
+            _set_change(item, shown(old.definition) if old else None, shown(wanted), send)
             item.obstacles = await self._schedule_obstacles(name, file, old)
         if not self._reject(item.title, [file.describe(*each) for each in problems]):
             self._plan.after.append(item)

@@ -65,6 +65,10 @@ _ADVICE: Final = (
     ),
     (r"(?:after: )?there is no schedule '.+'", "List the schedules: thaiyyal-node schedules list"),
     (r"there is no webhook '.+'", "List the webhooks: thaiyyal-node webhooks list"),
+    (
+        r"'.+' is not among the last \d+ deliveries of '(.+)'",
+        "List them: thaiyyal-node webhooks deliveries {0}",
+    ),
     (r"there is no calendar '.+'", "List the calendars: thaiyyal-node schedules calendars list"),
 )
 

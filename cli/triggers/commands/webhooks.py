@@ -8,6 +8,7 @@ You can create a webhook without a file, and then export it as one:
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -37,13 +38,15 @@ from cli.triggers.arguments import (
 from cli.triggers.schedule_output import pause_text
 from cli.ui.hints import repeat_command_with
 from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result, status_text
-from node.features.triggers.webhooks.settings import METHODS
+from node.features.triggers.webhooks.settings import METHODS, with_default_secret
 from thaiyyal.api.triggers.webhooks import Webhook, WebhookDelivery
 from thaiyyal.api.workflows.names import format_pinned_name
 from thaiyyal.client import ApiError, Client
 
 SECTION = "Build"
 ORDER = 25
+
+_SECRET_VALUE = re.compile(r"(whsec|shpss)_.+|[0-9a-fA-F]{32,}")
 
 command = CommandGroup()
 
@@ -121,6 +124,11 @@ def set_command(
       thaiyyal-node webhooks set paid paid.json
     """
     definition = {key: value for key, value in options.items() if value or type(value) is int}
+    if _SECRET_VALUE.fullmatch(definition.get("secret", "")):
+        raise click.UsageError(
+            "--secret takes the name of a secret, not its value. Store the value with "
+            f"`thaiyyal-node secrets set {with_default_secret({'signed': ''}, name)['secret']}`, and omit --secret"
+        )
     source = None
     if file is not None:
         if definition or pairs is not None:
@@ -171,9 +179,11 @@ async def _unchanged_revision(
         if refusal.code != "not_found":
             raise
         return if_revision
-    lost = (
-        old.definition.keys() - definition.keys() - {"version", *(["secret"] * ("signature" in definition))}
-    )
+    lost = old.definition.keys() - definition.keys() - {"version"}
+    if "signature" in definition:
+        lost.discard("secret")
+    if old.definition.get("methods") == ["POST"]:
+        lost.discard("methods")
     if lost:
         raise exits.Stop(
             f"these options would remove settings of {name}: {', '.join(sorted(lost))}. Give them again, or edit the "
@@ -202,9 +212,12 @@ def _print_status(webhook: Webhook, problem: str) -> None:
         f"{webhook.name} starts {_workflow_of(webhook)} on {_methods_of(webhook)} (revision {webhook.revision})"
     )
     if webhook.paused is not None:
-        note(f"{pause_text(webhook.paused)}; {webhook.backlog} deliveries are in the backlog")
+        note(f"{pause_text(webhook.paused)}; deliveries in the backlog: {webhook.backlog}")
     if problem:
-        note(f"the workflow cannot start: {problem}")
+        hint = (
+            "; map them with --input NAME='{{ request.body.FIELD }}'" if "required inputs" in problem else ""
+        )
+        note(f"the workflow cannot start: {problem}{hint}")
 
 
 @command.command("list")

@@ -130,13 +130,16 @@ def render_inputs(inputs: bytes, schedule: dict[str, Any]) -> bytes | None:
         return None
     scope = ExpressionScope(_names(schedule))
     scope.work_left = WORK_MAX
+    what = "the inputs of the schedule"
     try:
         template = compile_template(codec.decode(inputs))  # Can fail if a newer release saved it.
         if template is None:
             return inputs
+        if any("request" in expression.names for expression in template.expressions):
+            what = "the input mapping"
         return codec.encode(template.fill(scope))
     except (ExpressionError, codec.CodecError) as error:
-        text = f"the inputs of the schedule cannot be evaluated: {error}"
+        text = f"{what} cannot be evaluated: {error}"
         if ("'event'" in text or "'request'" in text) and "event" not in schedule:
             text += (
                 "; only a run started by an event or a delivery has one. To replay a delivery, use "

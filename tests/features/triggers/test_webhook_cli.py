@@ -53,6 +53,10 @@ def test_options_do_not_silently_remove_settings_and_a_file_round_trips(
     tenant: Tenant, tmp_path: Path
 ) -> None:
     url, _ = webhooks(tenant, "set", "paid", "--workflow", "order", "--deduplicate-by", "body.id")
+    webhooks(tenant, "set", "plain", "--workflow", "order", "--method", "POST")
+    webhooks(tenant, "set", "plain", "--workflow", "order", "--status", "200")
+    secret = ("--signature", "stripe", "--secret", "whsec_abc123")
+    assert "abc123" not in webhooks(tenant, "set", "plain", "--workflow", "order", *secret, status=2)[1]
     assert webhooks(tenant, "set", "paid", "--workflow", "order", status=1)[1] == transcribed(
         "deduplicate_by"
     )

@@ -177,6 +177,7 @@ def test_the_routes_of_webhooks_leave_other_triggers_alone(cluster: Cluster) -> 
         ("deduplicate_by", "body."),
         ("deduplicate_by", "'constant'"),
         ("deduplicate_by", "update_id"),
+        ("deduplicate_by", "{{ body.id }}"),
         ("deduplicate_by", "body.id + string(now())"),
         ("inputs", {"id": "{{ body.id }}"}),
     ],

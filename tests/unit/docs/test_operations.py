@@ -93,6 +93,7 @@ def test_every_class_of_settings_has_a_table() -> None:
         "RunnerLimits": "node/worker/resource_limits/limiter.py",
         "ScalingLimits": "node/worker/autoscaling/scaler.py",
         "SimulatedLimits": "node/features/optimizer/simulation/workflow_model.py",
+        "WebhookSettings": "node/features/triggers/webhooks/settings.py",
     }
     classes = set().union(*map(grouped, CLASSES.values()))
     tabled = {(cls.__name__, inspect.getsourcefile(cls)) for cls in classes}

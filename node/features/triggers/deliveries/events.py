@@ -151,7 +151,7 @@ async def _start_by_events(
     results = [next(started) if isinstance(each, StartRequest) else each for each in requests]
     outcomes = []
     for (one, event), result in zip(found, results, strict=True):
-        check_stored(result)
+        check_stored("schedule", result)
         if isinstance(result, ExecutionView):
             outcome = EventOutcome(one.name, result.id, repeated=result.deduplicated)
         elif is_duplicate(result):

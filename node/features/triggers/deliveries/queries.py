@@ -161,6 +161,7 @@ class GetDelivery(Query[Value], frozen=True, tag=11):
 _QUOTING_ERROR_PREFIXES: Final = (
     "the inputs of the schedule",
     "concurrency.key",
+    "the input mapping",
     "deduplicate_by",
     "policy key",
     "the body",

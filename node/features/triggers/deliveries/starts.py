@@ -41,25 +41,25 @@ PAUSED_RETRY_S: Final = 60
 """The `Retry-After` of a paused schedule. Only a person can resume it, so an immediate retry is pointless."""
 
 
-def paused_error(why: str) -> ApiError:
-    """Return the 503 of a paused schedule. The sender does not learn who paused it, or for what reason."""
+def paused_error(kind: str, why: str) -> ApiError:
+    """Return the 503 of a paused schedule or webhook. The sender does not learn who paused it, or for what reason."""
     return ApiError(
         "unavailable",
-        f"the schedule is paused, and {why}",
+        f"the {kind} is paused, and {why}",
         headers={"Retry-After": str(PAUSED_RETRY_S)},
-        what_to_do="Send it again after an operator has run `thaiyyal-node schedules resume NAME`.",
+        what_to_do=f"Send it again after an operator has run `thaiyyal-node {kind}s resume NAME`.",
     )
 
 
-def check_stored(result: ExecutionView | ThaiyyalError) -> None:
+def check_stored(kind: str, result: ExecutionView | ThaiyyalError) -> None:
     """Raise an error with status 503 if a paused schedule did not store a delivery or event."""
     if not isinstance(result, Conflict | Overloaded) or not result.message.startswith(PAUSED_PREFIX):
         return
     if isinstance(result, Overloaded):
-        raise paused_error("its backlog is full")
+        raise paused_error(kind, "its backlog is full")
     # Below feature level 20, the leader skips the delivery and logs that. An ApiError would be logged a second time.
     text = (
-        "the schedule is paused, and cannot store a backlog until all nodes are upgraded; send it again later"
+        f"the {kind} is paused, and cannot store a backlog until all nodes are upgraded; send it again later"
     )
     raise Unavailable(text, retry_after_s=PAUSED_RETRY_S)
 

@@ -96,7 +96,7 @@ class WebhookRun:
         """Start the execution, and return the response. Raises an error only if the delivery is not accepted."""
         if self._webhook.is_paused and self._settings.answer:
             # Many of these senders repeat a delivery after a 202, without an ID. Each stored copy would run.
-            raise paused_error("cannot respond with the result of its workflow")
+            raise paused_error("webhook", "cannot respond with the result of its workflow")
         request = await self._start_request()
         sent: DeliveryResponse | None = _DISCONNECTED
         try:
@@ -163,7 +163,7 @@ class WebhookRun:
             [result] = await engine.start(
                 [request]
             )  # Start without waiting, so that the delivery is not lost.
-        check_stored(result)
+        check_stored("webhook", result)
         if isinstance(result, Conflict):  # The run was skipped and logged, so the sender must not retry.
             return self._accepted(AcceptedDelivery(self._delivery_id, None, False)), self._immediate
         if is_duplicate(result):
@@ -184,7 +184,7 @@ class WebhookRun:
 
     async def _retry(self, execution_id: str) -> None:
         if self._webhook.is_paused:
-            raise paused_error("does not retry failed executions")
+            raise paused_error("webhook", "does not retry failed executions")
         await self._call.call_leader(RetryDelivery(self._by.tenant, self._name, execution_id))
 
     async def _await_outcome(self, execution_id: str) -> DeliveryOutcome:

@@ -97,9 +97,12 @@ async def put_webhook(call: Call, body: WebhookBody, *, if_revision: IfRevision 
     call.check_level(LEVEL_0_23, "webhooks")
     try:
         view = await save_schedule(call, to_schedule(body), if_revision, only_webhook=True)
-    except (ApiError, RequestInvalid) as error:
+    except (ApiError, NotFound, RequestInvalid) as error:
         error.message = with_webhook_path(error.message)
-        error.problems = tuple(replace(each, path=with_webhook_path(each.path)) for each in error.problems)
+        if not isinstance(error, NotFound):
+            error.problems = tuple(
+                replace(each, path=with_webhook_path(each.path)) for each in error.problems
+            )
         raise
     return WebhookResponse.of(view, webhook_url(call, view))
 
@@ -209,7 +212,7 @@ def _request_and_inputs(
 )
 async def resend_delivery(call: Call, body: ResendBody) -> AnyReply:
     """Start a new execution with the request of a recent delivery, even a rejected one. All writes are repeated."""
-    await _webhook(call)
+    await _deliveries(call, call.parameters["id"])  # Raises `NotFound` for an unknown webhook or delivery.
     return await start_manual_run(call, body.key, call.parameters["id"])
 
 

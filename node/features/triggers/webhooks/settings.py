@@ -99,6 +99,10 @@ def _checked_expression(text: Any) -> str:
     if type(text) is not str or not 0 < len(text) <= EXPRESSION_CHARS_MAX:
         problem = f"must be an expression of up to {EXPRESSION_CHARS_MAX} characters, such as body.id"
         raise WhenInvalid("when.deduplicate_by", problem)
+    if text.lstrip().startswith("{{"):
+        raise WhenInvalid(
+            "when.deduplicate_by", "is an expression, so write it without {{ }}, such as body.id"
+        )
     try:
         expression = compile_expression(text)
     except ExpressionError as error:

@@ -60,7 +60,7 @@ def response_headers(headers: Mapping[str, Value]) -> dict[str, str]:
         if not _HEADER_VALUE.fullmatch(text):
             raise ValueError(
                 f"{name} contains a line break or another character that is not printable ASCII; "
-                "encode the value, for example with urlEncode()"
+                "encode the value, for example with encodeUrl()"
             )
         if name.lower() == "content-type" and is_script_type(text):
             raise ValueError(f"a webhook cannot serve scripts; choose another {name}")
