@@ -158,6 +158,7 @@ def test_the_example_request_is_accepted_for_each_simple_scheme(page: Page, clie
     ]
     cases = [{"signature": scheme, "secret": "shared"} for scheme in schemes]
     cases += [{"methods": ["GET"]}, {"methods": ["DELETE"]}, cases[-1] | {"methods": ["GET"]}]
+    cases.append({"workflow": "order", "inputs": {"order_id": "{{ request.body.order.id }}"}})
     for number, settings in enumerate(cases):
         open_webhook(page, client, f"scheme-{number}", **settings)
         response = run_example(page, secret)
@@ -179,7 +180,7 @@ def test_editing_preserves_hidden_fields_and_concurrent_changes(page: Page, clie
     }
     open_webhook(page, client, "edited", **settings)
     page.get_by_role("link", name="Edit").click()
-    page.get_by_label("PUT").check()
+    page.get_by_role("checkbox", name="PUT").check()
     page.get_by_label("Concurrency limit").fill("3")
     page.get_by_role("link", name="Executions").first.click()  # The edits survive navigation.
     page.go_back()

@@ -26,7 +26,14 @@ export function CurlExample({ url, definition = {} }: { url: string; definition?
     <TextBlock
       title="Example request"
       value={command}
-      hint={definition.signature && renderInlineCode(hint)}
+      hint={renderInlineCode(
+        [
+          definition.signature && hint,
+          command.includes('"example"') && "Replace the example values with ones that the workflow accepts.",
+        ]
+          .filter(Boolean)
+          .join(" "),
+      )}
     />
   )
 }

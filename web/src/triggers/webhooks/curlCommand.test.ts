@@ -3,10 +3,21 @@ import { curlCommand } from "./curlCommand"
 
 const URL = "https://flows.example/v1/hooks/abc"
 
-test("the example prefers POST, and sends a query instead of a body with GET", () => {
+test("the example prefers POST, and sends no body with GET", () => {
   expect(curlCommand(URL, { methods: ["GET", "POST"] }).command).toContain(`curl -X POST ${URL} `)
   expect(curlCommand(URL, { methods: ["PUT"] }).command).toContain(`curl -X PUT ${URL} `)
-  expect(curlCommand(URL, { methods: ["GET"] }).command).toBe(`curl '${URL}?message=Hello'`)
+  expect(curlCommand(URL, { methods: ["GET"] }).command).toBe(`curl ${URL}`)
+})
+
+test("the example has the fields that the webhook reads", () => {
+  const inputs = {
+    all: "{{ request.body.order }}",
+    id: "{{ request.body.order.id }}",
+    page: "{{ request.query.page }}",
+  }
+  const { command } = curlCommand(URL, { inputs, deduplicate_by: "body.update_id" })
+  expect(command).toContain(`'${URL}?page=example'`)
+  expect(command).toContain(`-d '{"order":{"id":"example"},"update_id":"example"}'`)
 })
 
 test("shell syntax in the settings stays literal", () => {

@@ -3,9 +3,27 @@
 import { shellQuote } from "../../format"
 import { type CustomSignature, methodsOf, type WebhookDefinition } from "./types"
 
-export type CallSettings = Pick<WebhookDefinition, "methods" | "signature">
+export type CallSettings = Pick<WebhookDefinition, "methods" | "signature" | "inputs" | "deduplicate_by">
 
-const BODY = '{"message": "Hello"}'
+interface Fields {
+  [name: string]: Fields | string
+}
+
+/** Return placeholder values for the fields of the body or query that the webhook's settings read, if there are any. */
+function exampleFields({ inputs, deduplicate_by }: CallSettings, part: "body" | "query"): Fields | undefined {
+  const found: Fields = Object.create(null)
+  const expressions = `${JSON.stringify(inputs ?? {})} ${deduplicate_by ?? ""}`
+  for (const [, path] of expressions.matchAll(new RegExp(String.raw`\b${part}((?:\.\w+\b(?!\())+)`, "g"))) {
+    const names = path.slice(1).split(".")
+    let parent = found
+    for (const name of names.slice(0, -1)) {
+      if (typeof parent[name] !== "object") parent[name] = Object.create(null)
+      parent = parent[name] as Fields
+    }
+    parent[names.at(-1)!] ??= "example"
+  }
+  return Object.keys(found).length ? found : undefined
+}
 
 /** The presets that can be expressed as a custom scheme. */
 const PRESET_SCHEMES: Record<string, CustomSignature> = {
@@ -71,15 +89,18 @@ export function curlCommand(url: string, settings: CallSettings): { command: str
   const methods = methodsOf(settings)
   const method = methods.includes("POST") ? "POST" : methods[0]
   const hasBody = method !== "GET"
+  const body = hasBody ? JSON.stringify(exampleFields(settings, "body") ?? { message: "Hello" }) : ""
+  const query = Object.keys(exampleFields(settings, "query") ?? {}).map((name) => `${name}=example`)
+  const target = shellQuote(query.length ? `${url}?${query.join("&")}` : url)
   const scheme =
     typeof settings.signature === "string" ? PRESET_SCHEMES[settings.signature] : settings.signature
   const signing = scheme && signingOf(scheme, method)
-  const setup = signing?.setup.length ? [`BODY=${shellQuote(hasBody ? BODY : "")}`, ...signing.setup] : []
+  const setup = signing?.setup.length ? [`BODY=${shellQuote(body)}`, ...signing.setup] : []
   const parts = [
-    hasBody ? `curl -X ${method} ${shellQuote(url)}` : `curl ${shellQuote(`${url}?message=Hello`)}`,
+    hasBody ? `curl -X ${method} ${target}` : `curl ${target}`,
     ...(signing?.headers ?? []).map((line) => `-H "${line}"`),
     ...(hasBody
-      ? ["-H 'Content-Type: application/json'", `-d ${setup.length ? '"$BODY"' : shellQuote(BODY)}`]
+      ? ["-H 'Content-Type: application/json'", `-d ${setup.length ? '"$BODY"' : shellQuote(body)}`]
       : []),
   ]
   return { command: [...setup, parts.join(" \\\n  ")].join("\n"), isSigned: !!signing }
