@@ -76,7 +76,9 @@ class Mouse:
 
     def back_to(self, id: str) -> None:
         """Select a neighbour of the selected step."""
-        self.use(self.page.get_by_role("region", name="Next steps").get_by_role("button", name=id, exact=True))
+        self.use(
+            self.page.get_by_role("region", name="Next steps").get_by_role("button", name=id, exact=True)
+        )
         expect(panel(self.page).get_by_role("heading", name=id, exact=True)).to_be_visible()
 
 
