@@ -210,7 +210,10 @@ def describe_when(text: bytes) -> str:
             f" from {subscription.connection}" if subscription.connection else ""
         )
     when = definition.body.when
-    if "hook" in when:
-        return "when its webhook is called"
+    if definition.webhook is not None:
+        methods = definition.webhook.methods
+        return "when its webhook is called" + (
+            f" with {' or '.join(methods)}" if methods != ("POST",) else ""
+        )
     source = f" from {when['source']}" if "source" in when else ""
     return f"on each event {when['event']}{source}"
