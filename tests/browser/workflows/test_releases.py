@@ -95,7 +95,7 @@ def test_a_release_of_a_failing_version_is_shown_to_roll_back(people: TenantUser
     dialog = open_save_dialog(page)
     expect(dialog).to_contain_text("based on version 2, which was rolled back")
     press(dialog, "Save")
-    expect(page.get_by_text("which was rolled back. Version 1 stays live")).to_be_visible()
+    expect(page.get_by_text("which was rolled back. Version 1 is still live")).to_be_visible()
 
 
 def test_a_release_is_paused_resumed_and_rolled_back_once_by_authorized_users(people: TenantUsers) -> None:
@@ -230,7 +230,9 @@ def test_the_editor_lists_broken_callers_starts_a_release_and_stages_saves_durin
     press(panel(page), "Add to Node labels")
     page.keyboard.type("code")
     page.get_by_role("textbox", name="Value of code").fill("42")
-    expect(open_save_dialog(page)).to_contain_text("Version 2 is being released, so this version will be staged")
+    expect(open_save_dialog(page)).to_contain_text(
+        "Version 2 is being released, so this version will be staged"
+    )
     press(dialog, "Merge and save")
     expect(page.locator(".top")).to_contain_text("version 3staged")
     saved = people.client.get_workflow("order@3").payload
