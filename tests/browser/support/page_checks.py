@@ -13,18 +13,19 @@ FAULTS = """async (place) => {
         document.documentElement.dataset.theme = theme
         const options = { resultTypes: ["violations"], preload: false, ...only }
         for (const { id, impact, nodes } of (await axe.run(context, options)).violations)
-            if (["serious", "critical"].includes(impact)) faults.push(`${theme}, ${id}: ${nodes[0].html}`)
+            faults.push(`${theme}, ${impact}, ${id}: ${nodes[0].html}`)
     }
     return faults
 }"""
 
 
 def check_page(page: Any, place: str = "main") -> None:
-    """Check the page for injected HTML, serious axe-core violations, and overflow at phone width.
+    """Check the page for injected HTML, axe-core violations of any impact, and overflow at phone width.
 
     In the dark theme, only the colours are checked.
     """
-    assert page.evaluate(FAULTS, place) == []
+    faults = page.evaluate(FAULTS, place)
+    assert faults == [], faults
     page.set_viewport_size(WIDE | {"width": 390})
     beyond = page.locator(place).evaluate("(one) => one.scrollWidth - one.clientWidth")
     page.set_viewport_size(WIDE)
