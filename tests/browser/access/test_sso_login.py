@@ -224,7 +224,9 @@ def test_an_approved_token_is_created_when_its_form_is_submitted_again(
         expect(form).to_contain_text("submit it again within a day")
         expect(form.get_by_label("Name")).to_have_value("deploy")
         form.get_by_role("link", name="Request rq-").click()
-        expect(guest.locator("main")).to_contain_text("After it is approved, you must resubmit the same request")
+        expect(guest.locator("main")).to_contain_text(
+            "After it is approved, you must resubmit the same request"
+        )
 
         ann.goto(guest.url)
         ann.get_by_role("button", name="Approve…").click()

@@ -243,7 +243,9 @@ def test_the_editor_stores_classification_tags_but_no_values_and_graphs_show_the
     expect(page.get_by_role("dialog")).to_have_count(0)
     assert IBAN not in json.dumps(admin.get("/v1/workflows/refund"))
     page.goto("/#/workflows/refund?against=1")
-    expect(page.get_by_role("group", name="Data classification changes").get_by_role("listitem")).to_contain_text(
+    expect(
+        page.get_by_role("group", name="Data classification changes").get_by_role("listitem")
+    ).to_contain_text(
         ["pay: not set → none", "inputs.email → inputs.mail", "iban: payment → health, payment"]
     )
 
