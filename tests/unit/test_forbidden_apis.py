@@ -58,8 +58,9 @@ def test_the_node_starts_processes_through_one_launcher() -> None:
     found = files_containing(python(), *calls, *forks, *pools, "create_subprocess_", "subprocess_exec(")
     assert {name for name in found if not name.startswith("cli/")} == {
         "node/helper_process.py",
-        # These block on other programs: git, and the commands that the operator configured.
+        # These block on other programs: git, uv, and the commands that the operator configured.
         "node/build.py",
+        "node/features/integrations/sources/package_index.py",
         "node/features/secrets/command_store.py",
         "node/identity/master_keys.py",
         # These scripts run with only the standard library.
