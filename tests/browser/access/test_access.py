@@ -139,7 +139,7 @@ def test_a_permission_check_names_the_deciding_policy(people: TenantUsers) -> No
 def test_menu_and_buttons_follow_temporary_grants_and_policies(people: TenantUsers) -> None:
     fay = people.page("fay")
     fay.goto("/#/workflows/payout")
-    start = fay.get_by_role("button", name="Start…")
+    start = fay.get_by_role("button", name="Start")
     menu = fay.get_by_role("navigation", name="Pages")
     expect(fay.get_by_role("heading", name="payout")).to_be_visible()
     expect(start).to_have_count(0)
@@ -163,7 +163,7 @@ def test_a_denial_names_its_policy_and_a_helpful_command(people: TenantUsers) ->
     people.client.access.put_rules(f"{RULES}{closed}")
     art = people.page("art")
     art.goto("/#/workflows/payout")
-    art.get_by_role("button", name="Start…").click()
+    art.get_by_role("button", name="Start").click()
     art.get_by_role("dialog").get_by_role("button", name="Start").click()
     refusal = art.get_by_role("dialog").get_by_role("alert")
     expect(refusal).to_contain_text("closed")
