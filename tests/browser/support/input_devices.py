@@ -68,7 +68,7 @@ class Mouse:
         self.page.keyboard.type(sought)
         self.page.keyboard.press("Enter")
         expect(panel(self.page).get_by_label("Type", exact=True)).to_have_value(type)
-        expect(step_on(self.page, type)).to_be_in_viewport()
+        expect(step_on(self.page, type.replace(".", "_"))).to_be_in_viewport()
         expect(panel(self.page).locator(":focus")).to_have_count(1)
         self.write("ID", id)
         self.page.keyboard.press("Enter")

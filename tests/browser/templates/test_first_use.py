@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-import os
 import re
 from pathlib import Path
 
 import pytest
 from playwright.sync_api import expect
 
-from node.identity.master_keys import new_key_text
-from tests.browser.conftest import WAIT_MS, login
 from tests.browser.support.editor_actions import press
+from tests.browser.support.empty_cluster import empty_console
 from tests.browser.support.input_devices import Mouse
-from tests.browser.support.login_link import log_in
 from tests.packages.wheel_folders import offline_index, wheels_of
-from tests.support.nodes.cluster_process import running_cluster
 from tests.support.servers.postgres import POSTGRES, Postgres, postgres
 
 pytestmark = pytest.mark.timeout(300)
@@ -26,23 +22,11 @@ TEMPLATES = Path(__file__).parents[3] / "templates"
 @pytest.fixture
 def page(browser, tmp_path):
     """A page of a new node that has a master key. Its package index is a folder with the PostgreSQL driver."""
-    key = tmp_path / "master.key"
-    key.write_text(new_key_text(os.urandom(32)))
     with (
         offline_index(wheels_of("postgres", tmp_path)),
-        running_cluster(
-            tmp_path, voters=1, options=("--slots", "1", "--master-key-file", str(key))
-        ) as cluster,
-        browser.new_context(
-            base_url=cluster.leader().address, viewport={"width": 1400, "height": 900}
-        ) as context,
+        empty_console(browser, tmp_path, route="templates") as page,
     ):
-        context.set_default_timeout(WAIT_MS)
-        page, errors = context.new_page(), []
-        page.on("pageerror", lambda error: errors.append(str(error)))
-        log_in(page, login(cluster.leader().address), "templates")
         yield page
-    assert not errors
 
 
 @pytest.fixture

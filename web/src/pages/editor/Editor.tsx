@@ -153,7 +153,7 @@ function EditorContent(start: EditorOptions) {
       <div className="split">
         <StepPalette types={types} onAdd={steps.add} />
         <section className="stage" aria-label="Canvas" {...(!steps.isGathering && stepView.canvasHandlers)}>
-          <EditorCanvas editing={editing} steps={steps} look={running.look} />
+          <EditorCanvas editing={editing} steps={steps} look={running.look} onSave={() => setDialog("save")} />
           {withContexts(
             <>
               <ImportReport steps={steps} />

@@ -26,11 +26,13 @@ interface EditorCanvasProps {
   steps: CanvasActions
   /** Returns a step's state in the last run. The function's identity changes only when that state changes. */
   look: (step: string) => StepRunDisplay | undefined
+  /** Opens the dialog that saves the workflow. */
+  onSave: () => void
 }
 
 const NO_ELEMENTS: FlowElements = { nodes: [], edges: [] }
 
-export function EditorCanvas({ editing, steps, look }: EditorCanvasProps) {
+export function EditorCanvas({ editing, steps, look, onSave }: EditorCanvasProps) {
   const { graph, types, verdict } = editing
   const { canvas, offered } = steps
   const { screenToFlowPosition } = useReactFlow()
@@ -86,7 +88,7 @@ export function EditorCanvas({ editing, steps, look }: EditorCanvasProps) {
           <button onClick={() => steps.setGathering(false)}>Done selecting</button>
         ) : (
           <IfPermitted may="workflows:write">
-            <TriggerButtons editing={editing} triggers={triggers} />
+            <TriggerButtons editing={editing} triggers={triggers} onSave={onSave} />
           </IfPermitted>
         )}
       </div>

@@ -2,7 +2,6 @@
 
 import { Radio, Zap } from "lucide-react"
 import { lazy, Suspense, useState } from "react"
-import { flushSync } from "react-dom"
 import { Dialog, showToast } from "../../../components/basics"
 import type { TriggerBoxes } from "../../../graph/useTriggerBoxes"
 import type { EditorState } from "../editorContext"
@@ -10,9 +9,13 @@ import { pinnedValues, pinSizeError, type SampleValues, withPinned } from "../te
 
 const ListenDialog = lazy(() => import("../../../triggers/ListenDialog"))
 
-const SAVE_BUTTON = ".editor .top .actions > .primary:last-child"
+interface TriggerButtonsProps {
+  editing: EditorState
+  triggers: TriggerBoxes
+  onSave: () => void
+}
 
-export function TriggerButtons({ editing, triggers }: { editing: EditorState; triggers: TriggerBoxes }) {
+export function TriggerButtons({ editing, triggers, onSave }: TriggerButtonsProps) {
   const { editHistory, graph, verdict, change } = editing
   const [dialog, setDialog] = useState<"unsaved" | "listen">()
   const close = () => setDialog(undefined)
@@ -22,8 +25,8 @@ export function TriggerButtons({ editing, triggers }: { editing: EditorState; tr
       ? "Fix the validation errors before you save."
       : ""
   const openSave = () => {
-    flushSync(close)
-    document.querySelector<HTMLElement>(SAVE_BUTTON)!.click()
+    close()
+    onSave()
   }
   const storeSample = (captured: SampleValues) => {
     const inputs = { ...pinnedValues(graph.rest, "inputs"), ...captured }
