@@ -10,6 +10,7 @@ import pytest
 
 from tests.browser.conftest import Scene, login
 from tests.browser.support.login_link import log_in
+from tests.browser.support.scene import WEBHOOK, create_webhook
 from tests.support.nodes.node_process import run_cli
 from tests.support.servers.nginx import NGINX
 from tests.waiting import eventually
@@ -38,9 +39,9 @@ def test_a_user_logs_in_with_a_token_and_sees_only_what_it_permits(stranger: Pag
     expect(stranger.get_by_text("This token is not valid")).to_be_visible()
     field.fill(token.text)
     stranger.get_by_role("button", name="Log in").click()
-    stranger.get_by_role("link", name="Workflows").click()
+    stranger.get_by_role("link", name="Workflows", exact=True).click()
     stranger.get_by_role("link", name="checkout", exact=True).click()
-    expect(stranger.get_by_role("heading", name="Latest executions")).to_be_visible()
+    expect(stranger.get_by_role("heading", name="Recent executions")).to_be_visible()
     expect(stranger.get_by_role("button", name="Start…")).to_have_count(0)
     expect(stranger.get_by_role("link", name="Cluster")).to_have_count(0)
     stranger.evaluate("sessionStorage.setItem('thaiyyal.tenant', 'acme')")  # left by another login
@@ -48,14 +49,14 @@ def test_a_user_logs_in_with_a_token_and_sees_only_what_it_permits(stranger: Pag
     expect(stranger.get_by_text("the caller has no role in tenant acme")).to_be_visible()
     field.fill(token.text)
     stranger.get_by_role("button", name="Log in").click()
-    expect(stranger.get_by_role("heading", name="Latest executions")).to_be_visible()
+    expect(stranger.get_by_role("heading", name="Recent executions")).to_be_visible()
 
 
 def test_the_cli_login_link_also_works_in_an_open_console(stranger: Page, scene: Scene) -> None:
     stranger.goto("/")
     expect(stranger.get_by_text("thaiyyal-node console")).to_be_visible()
-    log_in(stranger, login(scene.address))  # no page load: only the URL fragment changes
-    expect(stranger.get_by_role("heading", name="Executions")).to_be_visible()
+    log_in(stranger, login(scene.address), route=None)  # no page load: only the URL fragment changes
+    expect(stranger.get_by_role("heading", name="Home")).to_be_visible()
     assert "token" not in stranger.url
 
 
@@ -90,7 +91,7 @@ def test_a_login_link_needs_confirmation_and_logout_leaves_nothing(stranger: Pag
 
 def test_a_workflow_is_started_from_its_form_and_turns_green(page: Page) -> None:
     page.goto("/")
-    page.get_by_role("link", name="Workflows").click()
+    page.get_by_role("link", name="Workflows", exact=True).click()
     page.get_by_role("link", name="checkout", exact=True).click()
     page.get_by_role("button", name="Start…").click()
     page.get_by_label("customer").fill("Ann")
@@ -108,17 +109,17 @@ def test_a_step_that_failed_says_why_and_is_redriven_with_another_input(page: Pa
     page.get_by_label("customer").fill("Bo")
     page.get_by_label("card").fill("4242 01/20")
     page.get_by_role("button", name="Start", exact=True).click()
-    why = page.get_by_label("Why it waits")
+    why = page.get_by_label("Wait reasons")
     expect(why).to_contain_text("charge failed permanently")
     execution = page.url
-    why.get_by_role("link", name="Look at the dead letter").click()
+    why.get_by_role("link", name="View dead letter").click()
     page.locator(".letters .extent .row").click()
     expect(page.locator(".panel")).to_contain_text("the card 4242 01/20 has expired")
     page.get_by_role("button", name="Edit and redrive…").click()
     field = page.get_by_label("Input", exact=True)
     field.fill(field.input_value().replace("01/20", "01/29"))
     page.get_by_role("button", name="Redrive", exact=True).last.click()
-    expect(page.get_by_text("It is tried again with this input")).to_be_visible()
+    expect(page.get_by_text("Dead letter redriven with the new input")).to_be_visible()
     page.goto(execution)
     status(page, "completed")
 
@@ -162,7 +163,7 @@ def test_inputs_accept_multiline_text_and_common_file_encodings(page: Page, scen
         expect(letter).to_have_value("5 € für alle")
         expect(page.get_by_text("it was read as Windows-1252")).to_be_visible()
         drop(letter, "picture.png", b"\x89PNG\r\n\x1a\n\0\0\0")
-        expect(page.get_by_text("picture.png was not taken: it is no text")).to_be_visible()
+        expect(page.get_by_text("Could not load picture.png: it is not a text file")).to_be_visible()
         letter.evaluate(
             """(field) => {
                 const files = new DataTransfer()
@@ -170,15 +171,15 @@ def test_inputs_accept_multiline_text_and_common_file_encodings(page: Page, scen
                 field.dispatchEvent(new DragEvent("drop", { dataTransfer: files, bubbles: true }))
             }"""
         )
-        expect(page.get_by_text("film.mp4 was not taken: it has 70.0 MiB")).to_be_visible()
+        expect(page.get_by_text("Could not load film.mp4: its size is 70.0 MiB")).to_be_visible()
         with page.expect_file_chooser() as chooser:
-            page.get_by_role("button", name="From a file").first.click()
+            page.get_by_role("button", name="Load from file").first.click()
         chooser.value.set_files({"name": "big.txt", "mimeType": "text/plain", "buffer": BIG.encode()})
         expect(page.get_by_text("big.txt, 351.6 KiB")).to_be_visible()
         more = page.get_by_label("more")
         drop(more, "more.json", b'{"a": [1, ')
         page.get_by_role("button", name="Start", exact=True).click()
-        expect(page.get_by_text("This is no JSON yet")).to_be_visible()  # this blocks the start
+        expect(page.get_by_text("Invalid JSON")).to_be_visible()  # this blocks the start
         drop(more, "more.json", b'{"a": [1, "\xc3\xbc"]}')
         page.get_by_role("button", name="Start", exact=True).click()
         status(page, "completed")
@@ -206,19 +207,19 @@ def test_a_workflow_is_built_validated_run_and_saved(page: Page) -> None:
     canvas = page.locator(".react-flow__pane")
     for name, place in (("number", {"x": 60, "y": 200}), ("expression", {"x": 420, "y": 200})):
         page.get_by_role("button", name=name, exact=True).drag_to(canvas, target_position=place)
-    page.get_by_label("expression *").fill("input * ")
+    page.get_by_label("Expression *").fill("input * ")
     expect(page.locator(".step.faulty")).to_contain_text("expression")
-    page.get_by_label("expression *").fill("input * 2 + 1")
+    page.get_by_label("Expression *").fill("input * 2 + 1")
     expect(page.locator(".verdict")).to_contain_text("no edge leads to 'expression'")
     source = page.locator(".react-flow__node", has_text="number").locator(".source").first
     source.drag_to(page.locator(".react-flow__node", has_text="expression").locator(".target"))
     expect(page.locator(".react-flow__edge")).to_have_count(1)
-    expect(page.locator(".verdict")).to_have_text("It runs")
+    expect(page.locator(".verdict")).to_have_text("No validation errors")
     page.locator(".react-flow__node", has_text="number").click()
-    page.get_by_label("value *").fill("20")
+    page.get_by_label("Value *").fill("20")
 
     page.get_by_role("button", name="Save…").click()
-    page.get_by_label("Id", exact=True).last.fill("drawn")
+    page.get_by_label("Workflow ID").fill("drawn")
     page.get_by_role("button", name="Save", exact=True).click()
     page.get_by_role("button", name="Start…").click()
     page.get_by_role("button", name="Start", exact=True).click()
@@ -229,25 +230,25 @@ def test_a_workflow_is_built_validated_run_and_saved(page: Page) -> None:
 
 def test_settings_of_a_step_mean_what_was_typed(page: Page, scene: Scene) -> None:
     settings = {
-        "approvers": ("ann\ngroup:bosses\n", ["ann", "group:bosses"]),
-        "timeout": ("90", 90),  # seconds; the text "90" would be milliseconds
-        "name": ("approval:{{ inputs.customer }}", "approval:{{ inputs.customer }}"),
+        "Approvers": ("ann\ngroup:bosses\n", ["ann", "group:bosses"]),
+        "Timeout": ("90", 90),  # seconds; the text "90" would be milliseconds
+        "Name": ("approval:{{ inputs.customer }}", "approval:{{ inputs.customer }}"),
     }
     page.goto("/#/editor/checkout")
     page.locator(".react-flow__node", has_text="manager").click()
-    page.locator("summary", has_text="More").click()
+    page.locator("summary", has_text="More options").click()
     for name, (typed, _) in settings.items():
         page.get_by_label("Properties").get_by_label(name, exact=True).fill("")
         page.get_by_label("Properties").get_by_label(name, exact=True).press_sequentially(typed)
     page.get_by_role("link", name="Executions").first.click()  # edits survive navigation
     page.go_back()
-    expect(page.get_by_text("not saved")).to_be_visible()
+    expect(page.get_by_text("Unsaved changes")).to_be_visible()
     page.get_by_role("button", name="Save…").click()
-    page.get_by_label("Id", exact=True).last.fill("checkout-by-ann")
+    page.get_by_label("Workflow ID").fill("checkout-by-ann")
     with page.expect_request("**/v1/workflows") as saved:
         page.get_by_role("button", name="Save", exact=True).click()
     [manager] = [node for node in saved.value.post_data_json["workflow"]["nodes"] if node["id"] == "manager"]
-    assert manager["data"] == {name: meant for name, (_, meant) in settings.items()}
+    assert manager["data"] == {name.lower(): meant for name, (_, meant) in settings.items()}
 
 
 BY_HAND = """\
@@ -270,18 +271,18 @@ def test_a_yaml_file_is_opened_and_warnings_appear_beside_its_steps(page: Page) 
     page.goto("/#/workflows")
     for name, text in (("broken.yaml", "nodes: [\n"), ("order.yaml", BY_HAND)):
         with page.expect_file_chooser() as chooser:
-            page.get_by_role("button", name="Open a file").click()
+            page.get_by_role("button", name="Import…").click()
         file = {"name": name, "mimeType": "application/yaml", "buffer": text.encode()}
         chooser.value.set_files(file)  # type: ignore[arg-type]
         if name == "broken.yaml":
-            expect(page.get_by_text("broken.yaml was not opened: line")).to_be_visible()
+            expect(page.get_by_text("Could not open broken.yaml: line")).to_be_visible()
             page.get_by_role("link", name="Workflows").first.click()
     doubt = re.compile("its input now comes from the first edge that is taken")
-    expect(page.locator(".verdict")).to_have_text(re.compile("It runs, but look at this"))
+    expect(page.locator(".verdict")).to_have_text(re.compile(r"No validation errors\. Warnings:"))
     expect(page.locator(".verdict")).to_have_text(doubt)
     expect(page.locator(".step.doubtful")).to_have_text(re.compile("both"))
     page.get_by_role("button", name="Save…").click()
-    page.get_by_label("Id", exact=True).last.fill("by-hand")
+    page.get_by_label("Workflow ID").fill("by-hand")
     page.get_by_role("button", name="Save", exact=True).click()
     expect(page.get_by_role("heading", name="Versions")).to_be_visible()
     expect(page.locator(".verdict")).to_have_text(doubt)
@@ -309,13 +310,13 @@ def test_login_start_approve_and_cancel_work_behind_a_default_nginx(stranger: Pa
     link = run_cli("console", node=scene.cluster.alive()[0]).stdout.strip()
     assert link.startswith(f"{scene.proxy}/")
     log_in(stranger, link)
-    for decision, ending in (("Approve", "completed"), ("Cancel it", "cancelled")):
+    for decision, ending in (("Approve", "completed"), ("Cancel execution", "cancelled")):
         stranger.get_by_role("link", name="Workflows").first.click()
         stranger.get_by_role("link", name="asks", exact=True).click()
         stranger.get_by_role("button", name="Start…").click()
         stranger.get_by_role("button", name="Start", exact=True).click()
         status(stranger, "waiting")
-        stranger.get_by_role("button", name="Decide…" if ending == "completed" else "Stop…").click()
+        stranger.get_by_role("button", name="Review…" if ending == "completed" else "Stop…").click()
         stranger.get_by_role("textbox").fill(f"{decision}, says the boss")
         stranger.get_by_role("button", name=decision).click()
         status(stranger, ending)
@@ -324,7 +325,7 @@ def test_login_start_approve_and_cancel_work_behind_a_default_nginx(stranger: Pa
             result = stranger.get_by_label("result", exact=True)
             expect(result).to_contain_text(getpass.getuser())
             expect(result).to_contain_text("Approve, says the boss")
-    stranger.get_by_role("button", name="Copy the id").click()
+    stranger.get_by_role("button", name="Copy execution ID").click()
     expect(stranger.get_by_text("Copied")).to_be_visible()  # plain HTTP, so no Clipboard API
 
 
@@ -337,8 +338,8 @@ def test_an_approval_shows_its_approvers_and_a_signal_shows_whether_it_was_consu
         later = client.start(workflow=ASKS | {"nodes": [ASKS["nodes"][0], pays]})
     log_in(stranger, f"/#/login?token={carol.text}")
     stranger.goto(f"/#/executions/{scene.stuck['signal'][-10:]}")  # the short id from lists
-    stranger.get_by_role("button", name="Decide…").click()
-    expect(stranger.get_by_text("You cannot answer it")).to_contain_text("its approvers are ann")
+    stranger.get_by_role("button", name="Review…").click()
+    expect(stranger.get_by_text("You cannot respond")).to_contain_text("its approvers are ann")
     expect(stranger.get_by_role("button", name="Approve")).to_have_count(0)
     stranger.go_back()
     stranger.get_by_role("button", name="Signal…").click()
@@ -351,7 +352,7 @@ def test_an_approval_shows_its_approvers_and_a_signal_shows_whether_it_was_consu
     stranger.get_by_label("Name").fill("paid")
     stranger.get_by_label("Payload").fill("in cash")
     stranger.get_by_role("button", name="Send").click()
-    said = "No step waits for paid: it is kept until one does; what waits now is approval:boss."
+    said = "Signal paid is stored until a step waits for it. Steps are currently waiting for: approval:boss."
     expect(stranger.get_by_text(said)).to_be_visible()
 
 
@@ -362,20 +363,20 @@ def test_a_quorum_approval_shows_who_has_approved_and_how_many_are_missing(
     with scene.cluster.client() as client:
         tokens = [client.access.create_token(name, role="operator") for name in ("dora", "emil")]
         asked = client.start(workflow=ASKS | {"nodes": [boss, ASKS["nodes"][1]]})
-    why = stranger.get_by_label("Why it waits")
+    why = stranger.get_by_label("Wait reasons")
     for token, missing in zip(tokens, (2, 1), strict=True):
         log_in(stranger, f"/#/login?token={token.text}")
         stranger.get_by_role("heading", name="Executions").wait_for()
         stranger.goto(f"/#/executions/{asked.id}")
-        stranger.get_by_role("button", name="Decide…").click()
+        stranger.get_by_role("button", name="Review…").click()
         stranger.get_by_role("button", name="Approve").click()
         expect(why).to_contain_text(f"approved, and {missing} more must")
     why.get_by_role("button", name="boss").click()
-    expect(stranger.get_by_label("Step boss")).to_contain_text("dora, emil agreed, 1 more must")
+    expect(stranger.get_by_label("Step boss")).to_contain_text("2 of 3 approvals (dora, emil)")
 
 
 REASONS = {
-    "signal": r"manager waiting for an answer since .*Decide…",
+    "signal": r"manager waiting for approval since .*Review…",
     "no_worker": r"render no live worker serves queue gpu with gpu=yes",
     "breaker": r"carrier breaker open for host 127\.0\.0\.1:",
     "rate": r"send .*rate",
@@ -385,19 +386,19 @@ REASONS = {
 @pytest.mark.parametrize("code", REASONS)
 def test_it_says_why_an_execution_is_stuck(page: Page, scene: Scene, code: str) -> None:
     page.goto(f"/#/executions/{scene.stuck[code]}")
-    expect(page.get_by_label("Why it waits")).to_have_text(re.compile(REASONS[code]))
+    expect(page.get_by_label("Wait reasons")).to_have_text(re.compile(REASONS[code]))
 
 
 def test_lists_update_live_and_work_by_keyboard(page: Page, scene: Scene) -> None:
     page.goto("/#/executions?tag=seen:live")
-    expect(page.get_by_text("Nothing matches these filters")).to_be_visible()
+    expect(page.get_by_text("No executions match these filters")).to_be_visible()
     with scene.cluster.client() as client:
         started = client.start(workflow_id="checkout", inputs={"customer": "Cleo"}, tags={"seen": "live"})
     row = page.locator(".executions .extent .row")
     expect(row).to_contain_text("completed")
     for key in "j", "x":
         page.keyboard.press(key)
-    expect(page.get_by_role("toolbar")).to_contain_text("1 marked")
+    expect(page.get_by_role("toolbar")).to_contain_text("1 selected")
     page.keyboard.press("Enter")
     expect(page).to_have_url(re.compile(started.id))
     expect(page.locator(".executions")).to_have_count(0)  # the next keys must reach the new page
@@ -417,11 +418,46 @@ def test_lists_update_live_and_work_by_keyboard(page: Page, scene: Scene) -> Non
     expect(page.locator("main h1")).to_have_text("shipping")
 
 
+@pytest.fixture(scope="module")
+def webhook(scene: Scene) -> None:
+    with scene.cluster.client() as client:
+        create_webhook(client, scene.address)
+
+
+PAGES = {
+    "home": ".attention",
+    "executions": ".extent .row",
+    "executions/{signal}?step=manager": ".panel",
+    "workflows": ".extent .row",
+    "workflows/checkout?against=1": ".step",
+    "editor/checkout": ".step",
+    "triggers": f"a:text-is('{WEBHOOK}')",
+    f"triggers/{WEBHOOK}": ".deliveries .is-failed",
+    "integrations": ".cards li",
+    "secrets": ":text('No secrets yet')",
+    "dead-letters": ".extent .row",
+    "cluster": ".card",
+    "audit": ".extent .row",
+}
+"""The path of each page, and a selector that matches once its data has loaded."""
+PAGES |= dict.fromkeys(("queues", "approvals", "analytics", "cost"), "h1")
+PAGES |= {f"access?tab={tab}": "h1" for tab in ("tokens", "roles", "rules", "question")}
+
+
+def open_page(page: Page, scene: Scene, path: str) -> None:
+    page.goto("about:blank")  # so that the previous page cannot match
+    page.goto(f"/#/{path.format(**scene.stuck)}")
+    main = page.locator("main")
+    expect(main.locator("h1").first).to_be_visible()
+    expect(main.locator(PAGES[path]).first).to_be_visible()
+    expect(main.get_by_text("Loading…")).to_have_count(0)
+
+
+@pytest.mark.usefixtures("webhook")
 def test_every_page_fits_a_phone(page: Page, scene: Scene) -> None:
     page.set_viewport_size({"width": 390, "height": 800})
     for path in PAGES:
-        page.goto(f"/#/{path.format(**scene.stuck)}")
-        expect(page.locator("main h1").first).to_be_visible()
+        open_page(page, scene, path)
         too_wide = page.evaluate("document.documentElement.scrollWidth - innerWidth")
         assert too_wide <= 0, path
         cut_off = page.locator(".row.head > *").evaluate_all(
@@ -437,36 +473,22 @@ def test_every_page_fits_a_phone(page: Page, scene: Scene) -> None:
     assert page.locator("dialog").evaluate("(dialog) => dialog.scrollWidth - dialog.clientWidth") <= 0
 
 
-PAGES = (
-    "executions",
-    "executions/{signal}?step=manager",
-    "workflows",
-    "workflows/checkout?against=1",
-    "editor/checkout",
-)
-PAGES += ("queues", "dead-letters", "decisions", "cluster", "audit", "analytics", "cost")
-PAGES += tuple(f"access?tab={tab}" for tab in ("tokens", "roles", "rules", "question"))
-
-
+@pytest.mark.usefixtures("webhook")
 @pytest.mark.parametrize("theme", ["light", "dark"])
 def test_no_page_has_serious_accessibility_violations(page: Page, scene: Scene, theme: str) -> None:
-    """Run axe-core on every page."""
+    """Run axe-core on every page. A violation of any impact fails the test."""
     page.emulate_media(color_scheme=theme, reduced_motion="reduce")
     found = []
 
     def look(place: str) -> None:
         for violation in axe.Axe().run(page).response["violations"]:
-            if violation["impact"] in ("serious", "critical"):
-                nodes = [
-                    f"{node['html'][:160]} {node['failureSummary'][:300]}" for node in violation["nodes"][:3]
-                ]
-                found.append((place, violation["id"], nodes))
+            nodes = [
+                f"{node['html'][:160]} {node['failureSummary'][:300]}" for node in violation["nodes"][:3]
+            ]
+            found.append((place, violation["id"], nodes))
 
     for path in PAGES:
-        page.goto("about:blank")
-        page.goto(f"/#/{path.format(**scene.stuck)}")
-        expect(page.locator("main h1").first).to_be_visible()
-        page.wait_for_load_state("load")
+        open_page(page, scene, path)
         look(path)
     page.goto("/#/workflows/checkout")
     page.get_by_role("button", name="Start…").click()

@@ -33,7 +33,9 @@ def test_an_id_that_was_typed_is_run_shown_copied_and_forked_with_all_its_digits
     page.goto("/#/editor")
     open_file(page, "id-typed.json", json.dumps(TYPED).encode())
     page.get_by_role("button", name="Run", exact=True).click()
-    page.get_by_role("dialog").get_by_label("Inputs").fill(f'{{"id": {ID}, "round": 1{"0" * 21}}}')
+    page.get_by_role("dialog").get_by_label("Inputs", exact=True).fill(
+        f'{{"id": {ID}, "round": 1{"0" * 21}}}'
+    )
     page.get_by_role("dialog").get_by_role("button", name="Run", exact=True).click()
     page.get_by_label("Last run").get_by_role("link").click()
     expect(page.locator("header.top .status")).to_have_text("completed")
@@ -53,10 +55,10 @@ def test_an_id_that_was_typed_is_run_shown_copied_and_forked_with_all_its_digits
     page.locator(".step", has_text="set").click()
     expect(page.get_by_label("output", exact=True)).to_contain_text(ID)
     page.get_by_role("tab", name="Compare").click()
-    page.get_by_label("With").fill(re.sub("[?].*", "", first).rpartition("/")[2])
+    page.get_by_label("Compare with", exact=True).fill(re.sub("[?].*", "", first).rpartition("/")[2])
     page.get_by_role("button", name="Compare", exact=True).click()
-    expect(page.get_by_text("Every step went the same way, with the same values")).to_be_visible()
-    page.get_by_label("all steps").check()
+    expect(page.get_by_text("All steps have the same status and result")).to_be_visible()
+    page.get_by_label("Show all steps").check()
     expect(page.get_by_role("cell", name=f'{{"id":{ID}}}')).to_have_count(2)
 
 
@@ -90,13 +92,13 @@ def test_numbers_of_a_definition_are_edited_copied_and_saved_as_they_are(page: P
         client.register_workflow(TYPED | {"nodes": [node, number]}, workflow_id="exact")
     page.goto("/#/editor/exact")
     page.locator('.react-flow__node[data-id="n"]').click()
-    expect(page.get_by_label("value *")).to_have_text(ID)
+    expect(page.get_by_label("Value *")).to_have_text(ID)
     page.locator('.react-flow__node[data-id="call"]').click()
     expect(page.get_by_label("Value of order")).to_have_text(ID)
     page.keyboard.press("Control+c")
     page.keyboard.press("Control+v")
     expect(page.locator(".react-flow__node")).to_have_count(3)
-    page.get_by_label("Id", exact=True).fill("renamed")
+    page.get_by_label("ID", exact=True).fill("renamed")
     page.keyboard.press("Tab")
     page.get_by_role("button", name="Save…").click()
     with page.expect_request("**/v1/workflows") as saved:
@@ -116,7 +118,7 @@ def test_language_version_1_warns_about_a_number_that_would_be_rounded(page: Pag
     page.get_by_role("button", name="Start…").click()
     page.get_by_label("Inputs").fill(f'{{"id": {ID}}}')
     expect(
-        page.get_by_text(f"{ID} has more digits than a number keeps: steps get {int(float(ID))}.")
+        page.get_by_text(f"{ID} has too many digits, and will be rounded to {int(float(ID))}.")
     ).to_be_visible()
 
 
@@ -132,5 +134,5 @@ def test_the_editor_opens_every_file_that_validate_accepts(page: Page, name: str
     page.goto("/#/editor")
     open_file(page, name, FILES[name].replace("\n", "\r\n").encode(encoding))
     page.locator(".react-flow__node").click()
-    expect(page.get_by_label("expression *")).to_have_text("1 + 1")
-    expect(page.locator(".verdict")).to_have_text("It runs")
+    expect(page.get_by_label("Expression *")).to_have_text("1 + 1")
+    expect(page.locator(".verdict")).to_have_text("No validation errors")

@@ -81,7 +81,7 @@ def test_a_picture_is_fetched_sent_on_stored_and_saved_from_the_console_byte_for
 
         other = client.wait(client.start(workflow=workflow).id, timeout_s=WAIT_MS / 1000)
         page.goto(f"/#/executions/{done.id}?tab=compare&with={other.id}")
-        page.get_by_label("all steps").check()
+        page.get_by_label("Show all steps").check()
         row = page.get_by_role("row", name=re.compile("^logo"))
         expect(row.get_by_role("img", name="logo.png")).to_have_count(2)
         assert saved(page, "logo.png", within=row) == picture
@@ -125,7 +125,7 @@ def test_files_are_chosen_in_the_start_form_and_arrive_with_name_and_type(page: 
             page.get_by_label("picture").set_input_files(file)  # type: ignore[arg-type]
             expect(page.get_by_text(f"{name}, ")).to_be_visible()
             if name == "wrong.png":
-                page.get_by_role("button", name="Take wrong.png").click()
+                page.get_by_role("button", name="Remove wrong.png").click()
         page.get_by_label("film").evaluate(
             """(field) => {
                 const files = new DataTransfer()
@@ -134,7 +134,9 @@ def test_files_are_chosen_in_the_start_form_and_arrive_with_name_and_type(page: 
             }"""
         )
         expect(
-            page.get_by_text("long.mp4 was not taken: it has 70.0 MiB, and a value may have 64.0 MiB.")
+            page.get_by_text(
+                "Could not load long.mp4: its size is 70.0 MiB, and the limit for a value is 64.0 MiB."
+            )
         ).to_be_visible()
         page.get_by_label("film").set_input_files(
             {"name": "a film.mp4", "mimeType": "video/mp4", "buffer": film}
@@ -162,7 +164,7 @@ def test_a_signal_can_be_a_file(page: Page, scene: Scene) -> None:
     with scene.cluster.client() as client:
         asked = client.start(workflow={"language": 2, "nodes": [wait]})
         page.goto(f"/#/executions/{asked.id}")
-        page.get_by_role("button", name="Send it…").click()
+        page.get_by_role("button", name="Send signal…").click()
         page.get_by_label("Payload").evaluate(DROP_PDF)
         expect(page.get_by_text("small.pdf, 8 B")).to_be_visible()
         page.get_by_role("button", name="Send", exact=True).click()

@@ -31,7 +31,7 @@ def many(scene: Scene) -> None:
 def test_a_long_list_goes_on_where_somebody_scrolls(page: Page, path: str) -> None:
     page.goto(f"/#/{path}")
     count = page.locator(".count")
-    expect(count).to_contain_text("scroll for more")
+    expect(count).to_contain_text("Scroll to load more")
     rows = page.locator("[data-rows]")
     for _ in range(30):
         rows.evaluate("(rows) => rows.scrollTo(0, rows.scrollHeight)")
@@ -56,6 +56,6 @@ def test_the_last_of_many_workflows_is_found_by_its_name(page: Page) -> None:
     expect(page.locator("main h1")).to_have_text(LAST)
     page.get_by_role("link", name="Edit").click()
     page.get_by_role("button", name="Save…").click()
-    expect(page.get_by_text(f"It becomes version 2 of {LAST}")).to_be_visible()
-    page.get_by_label("Id", exact=True).last.fill(LAST.replace("99", "98"))
-    expect(page.get_by_text(f"It becomes version 2 of {LAST.replace('99', '98')}")).to_be_visible()
+    expect(page.get_by_text(f"Saving creates version 2 of {LAST}")).to_be_visible()
+    page.get_by_label("Workflow ID").fill(LAST.replace("99", "98"))
+    expect(page.get_by_text(f"Saving creates version 2 of {LAST.replace('99', '98')}")).to_be_visible()

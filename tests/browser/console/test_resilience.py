@@ -38,8 +38,8 @@ def test_edits_survive_a_step_rename_navigation_and_a_concurrent_save(page: Page
         client.register_workflow(ONE, workflow_id="kept")
         page.goto("/#/editor/kept")
         page.locator(".react-flow__node").click()
-        page.get_by_label("Id", exact=True).fill("two")
-        expression = page.get_by_label("expression *")
+        page.get_by_label("ID", exact=True).fill("two")
+        expression = page.get_by_label("Expression *")
         expression.click()  # commits the new id; the field must stay editable
         page.keyboard.press("End")
         page.keyboard.type(" + 1")
@@ -47,10 +47,10 @@ def test_edits_survive_a_step_rename_navigation_and_a_concurrent_save(page: Page
         page.get_by_role("link", name="Executions").first.click()
         client.register_workflow(ONE | {"name": "by somebody else"}, workflow_id="kept")
     page.go_back()
-    expect(page.get_by_text("not saved")).to_be_visible()
+    expect(page.get_by_text("Unsaved changes")).to_be_visible()
     page.locator(".react-flow__node", has_text="two").click()
     expression.press("Control+s")
-    expect(page.get_by_text("Version 2 is newer than the one that you have changed")).to_be_visible()
+    expect(page.get_by_text("Version 2 is newer than the version that you edited")).to_be_visible()
 
 
 def test_pages_opened_while_the_node_was_unreachable_recover_when_it_responds(
@@ -61,10 +61,10 @@ def test_pages_opened_while_the_node_was_unreachable_recover_when_it_responds(
     for path in "step-types", "workflows:validate":
         stranger.route(f"**/v1/{path}", lambda route: route.abort())
     stranger.goto("/#/editor")
-    expect(stranger.locator(".verdict")).to_contain_text("The node does not answer")
+    expect(stranger.locator(".verdict")).to_contain_text("The node is not responding")
     stranger.unroute_all()
     stranger.get_by_role("button", name="number", exact=True).click()
-    expect(stranger.locator(".verdict")).to_have_text("It runs")
+    expect(stranger.locator(".verdict")).to_have_text("No validation errors")
 
 
 def test_a_fork_whose_response_was_lost_happens_once(stranger: Page, scene: Scene) -> None:
@@ -89,7 +89,7 @@ def test_a_fork_whose_response_was_lost_happens_once(stranger: Page, scene: Scen
     stranger.get_by_role("button", name="Fork…").click()
     fork = stranger.get_by_role("button", name="Fork", exact=True)
     fork.click()
-    expect(stranger.get_by_role("alert")).to_contain_text("may have done it")
+    expect(stranger.get_by_role("alert")).to_contain_text("The request may have succeeded")
     fork.click()
     expect(stranger.get_by_text("Forked from")).to_be_visible()
     assert made[0] == made[1]
@@ -100,7 +100,7 @@ def test_a_step_inside_a_loop_is_skipped_in_its_iteration(page: Page, scene: Sce
         waits = client.start(workflow=EACH)
     page.goto(f"/#/executions/{waits.id}?step=asked")
     page.get_by_role("button", name="Skip…").click()
-    page.get_by_role("button", name="Skip it").click()
+    page.get_by_role("button", name="Skip step").click()
     expect(page.locator("header.top .status")).to_have_text("completed")
 
 

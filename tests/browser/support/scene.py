@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import json
+import urllib.error
+import urllib.parse
+import urllib.request
 from collections.abc import Mapping
 from datetime import datetime, timedelta
 from typing import Any
@@ -248,6 +252,31 @@ def create_schedules(client: SyncClient) -> None:
         return all(backfill.status == "done" for backfill in client.schedules.backfills("daily-report"))
 
     eventually(is_done, what="a report of each day")
+
+
+WEBHOOK = "return-requested"
+
+
+def create_webhook(client: SyncClient, address: str) -> None:
+    """Create a webhook with four deliveries. One of them is rejected, because it lacks a required input."""
+    definition = {"workflow": "returns", "inputs": {"days": "{{ request.body.days }}"}}
+    public_url = client.webhooks.put(WEBHOOK, definition).url
+    assert public_url is not None
+    url = (
+        address + urllib.parse.urlsplit(public_url).path
+    )  # only the browser can resolve the public host name
+
+    def deliver(body: Json) -> int:
+        request = urllib.request.Request(url, json.dumps(body).encode(), {"Content-Type": "application/json"})
+        try:
+            response = urllib.request.urlopen(request, timeout=30)
+        except urllib.error.HTTPError as error:
+            response = error
+        with response:
+            return int(response.status)
+
+    bodies: list[Json] = [{"days": 3}, {"days": 12}, {"order": "A-1042"}, {"days": 21}]
+    assert [deliver(body) for body in bodies] == [202, 202, 422, 202]
 
 
 RULES = """\
