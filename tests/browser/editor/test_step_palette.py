@@ -88,7 +88,7 @@ def test_a_python_step_has_a_form_also_as_a_task(editor: Page) -> None:
     expect(panel).to_contain_text("One for each box.")
     for result in "2 of A7 for Ann!", "2 of A7 for Bob!":
         if "Bob" in result:
-            panel.get_by_role("button", name="Remove").first.click()
+            panel.get_by_role("button", name="Delete print_label").first.click()
             finder(editor).fill("task")
             editor.keyboard.press("Enter")
             panel.get_by_label("Step *").select_option("print_label")

@@ -259,6 +259,7 @@ def test_a_trigger_without_positions_has_a_setting_for_identical_messages(page, 
     client.schedules.put("knocks", {"workflow": "door", "when": {"acme.knocks": {}, "prefetch": 1}})
     for shown, chosen, saved in (("", "true", True), ("true", "false", False), ("false", "", None)):
         page.goto("/#/triggers/knocks?edit=1")
+        page.reload()  # so that the form shows what was stored
         field = page.get_by_label("Messages without IDs can be identical")
         expect(field).to_have_value(shown)
         field.select_option(chosen)

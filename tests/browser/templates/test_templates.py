@@ -231,11 +231,13 @@ def test_an_update_prompts_on_conflict_keeps_local_changes_and_can_be_undone(pag
     expect(dialog.get_by_role("region", name="Your changes")).to_contain_text("colour")
     expect(dialog.get_by_role("button", name="Update")).to_be_disabled()
     dialog.get_by_role("group", name="words.data.values.unit").get_by_label("Template").check()
-    expect(dialog.get_by_role("list", name="Samples")).to_have_text("Sample ann passes")
-    expect(dialog.get_by_role("region", name="Result of the update")).to_contain_text(re.compile("unit.*lb.*g"))
+    expect(dialog.get_by_role("list", name="Samples")).to_have_text("Sample ann passed")
+    expect(dialog.get_by_role("region", name="Result of the update")).to_contain_text(
+        re.compile("unit.*lb.*g")
+    )
     check_page(page)
     mouse.press("Update")
-    expect(page.get_by_role("region", name="Changes")).to_contain_text("Version 2 → 3")
+    expect(page.get_by_role("region", name="Changes", exact=True)).to_contain_text("Version 2 → 3")
     merged = values_of(client.get_workflow("greet").payload, "words")
     assert merged == {"word": "Hello", "mark": "!", "unit": "g", "colour": "red", "size": 3}
 
@@ -270,7 +272,9 @@ def test_a_withdrawal_and_a_rejected_refresh_are_reported_and_the_editor_keeps_t
     why = template["template.json"]["withdrawn"] = f"It greets twice {MARKUP}"
     files = catalogue_files(tmp_path, greeting=template)
     client.catalogues.refresh("old", files=files)
-    expect(page.get_by_role("group", name="Source template")).to_contain_text(f"The template was withdrawn: {why}")
+    expect(page.get_by_role("group", name="Source template")).to_contain_text(
+        f"The template was withdrawn: {why}"
+    )
     page.goto("/#/workflows")
     expect(page.get_by_role("row", name="wave")).to_contain_text(why)
     with pytest.raises(ApiError):
@@ -324,6 +328,7 @@ def test_a_dropped_file_of_n8n_is_imported_and_its_report_leads_to_the_steps(pag
     expect(panel(page).get_by_label("Type", exact=True)).to_have_value("fail")
     expect(panel(page).get_by_role("region", name="Original source")).to_contain_text("sold out")
     check_page(page)
+    page.keyboard.press("Escape")  # closes the step view, which covers the report
     with page.expect_download() as download:
         press(report, "Download all")
     with zipfile.ZipFile(download.value.path()) as archive:

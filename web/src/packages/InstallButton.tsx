@@ -43,10 +43,16 @@ export function InstallButton({ title, verb = "Install", install, onInstalled }:
       {problem && (
         <div className="install-problem">
           {problem.code === "package_invalid" ? (
-<div className="note bad" role="alert">
-<strong>Could not install {title}.</strong> {problem.advice}
-<details><summary>Details</summary>{problem.message}</details>
-</div>) : <ProblemNote problem={problem} />}
+            <div className="note bad" role="alert">
+              <strong>Could not install {title}.</strong> {problem.advice}
+              <details>
+                <summary>Details</summary>
+                {problem.message}
+              </details>
+            </div>
+          ) : (
+            <ProblemNote problem={problem} />
+          )}
         </div>
       )}
     </>

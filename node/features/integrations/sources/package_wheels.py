@@ -13,7 +13,7 @@ from packaging.requirements import InvalidRequirement, Requirement
 from packaging.utils import canonicalize_name
 from packaging.version import Version
 
-from node.coordinator.state.resources.packages import Wheel
+from node.coordinator.interface.resources import Wheel
 from node.disk import sha256_of
 from node.features.integrations.packages.machines import MachineKind
 from node.features.integrations.packages.wheel_files import InspectedWheel, find_package_wheel, read_wheel

@@ -19,7 +19,7 @@ const hint = (words: string, how: string, link?: SearchHint["link"]): SearchHint
 
 const HINTS = [
   hint(
-    "webhook, web hook, hook, trigger, endpoint, incoming",
+    "webhook, hook, trigger, endpoint, incoming",
     "To start this workflow from a webhook, save it and select Add trigger.",
     { title: "Create webhook", target: href(["triggers"], { new: "webhook" }) },
   ),
