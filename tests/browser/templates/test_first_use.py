@@ -90,6 +90,8 @@ def test_the_python_steps_of_a_template_are_reviewed_installed_and_run(page):
     missing = page.get_by_role("list", name="Missing requirements")
     missing.get_by_text("View digest.py").click()
     expect(missing.get_by_text("def pick_sentences")).to_be_visible()
+    expect(page.get_by_role("button", name="Install Python steps")).to_be_in_viewport(ratio=1)
+    assert missing.evaluate("(list) => list.scrollWidth <= list.clientWidth")
     press(page, "Install Python steps")
     expect(missing).to_have_count(0)
     create_and_open(page)

@@ -55,7 +55,7 @@ function Connections() {
         <input
           type="search"
           data-filter=""
-          placeholder="Search by name, type or host"
+          placeholder="Name, type or host"
           aria-label="Search connections"
           value={text}
           onChange={({ target }) => updateQueryParams({ text: target.value })}
