@@ -61,7 +61,7 @@ def failure_from_problem(problem: Mapping[str, Any]) -> GraphqlFailure:
 def invalid_document(*errors: GraphQLError) -> DocumentRejectedError:
     """Return the rejection for errors that graphql-core found in a document."""
     advice = (
-        "Correct the document. `thaiyyal-node graphql --schema` and the console's API page show the "
+        "Correct the document. `thaiyyal-node graphql --schema` and the console's GraphQL explorer show the "
         "available fields."
     )
     return DocumentRejectedError(
