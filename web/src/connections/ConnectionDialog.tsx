@@ -119,7 +119,7 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
                 touch("name")
               }}
               problem={fieldErrors.get("name")}
-              hint="Steps refer to the connection by this name. Use letters, digits and . _ -"
+              hint="Steps refer to the connection by this name. Use letters, digits, periods, underscores and hyphens."
               required
               pattern="[A-Za-z0-9][A-Za-z0-9._\-]{0,99}"
             />

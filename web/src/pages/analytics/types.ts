@@ -227,5 +227,5 @@ export interface TableSchema {
 /** Input attributes that validate the name of a saved query or dashboard. */
 export const NAME_VALIDATION = {
   pattern: "[A-Za-z0-9][A-Za-z0-9._\\-]{0,99}",
-  title: "Use letters, digits and . _ -",
+  title: "Use letters, digits, periods, underscores and hyphens",
 }

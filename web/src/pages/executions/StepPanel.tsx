@@ -228,7 +228,9 @@ function InputsAndOutput({
   const placeholder =
     !values &&
     (!isPresent || (isInRounds && timeTravel.isLoading)) &&
-    (timeTravel.isLoading ? "Loading…" : "Not available. See the message below the slider.")
+    (timeTravel.isLoading
+      ? "Loading…"
+      : "Not available at this event. The reason is shown below the time travel slider.")
   const isOutdated = timeTravel.isSlow && !!values
   return (
     <div className={isOutdated ? "outdated" : ""} aria-busy={timeTravel.isLoading}>

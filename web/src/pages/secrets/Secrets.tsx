@@ -54,8 +54,8 @@ export default function Secrets() {
           <input
             type="search"
             data-filter=""
-            placeholder="Find by name"
-            aria-label="Find by name"
+            placeholder="Filter by name"
+            aria-label="Filter by name"
             value={text}
             onChange={({ target }) => updateQueryParams({ text: target.value })}
           />

@@ -39,7 +39,7 @@ export default function TemplateNotice({
         <LayoutTemplate size={13} aria-hidden="true" /> Created from template{" "}
         {state === "gone" ? fullName(origin) : <a href={templateHref(origin)}>{fullName(origin)}</a>}
         {origin.version && ` ${origin.version}`}.{" "}
-        {state === "gone" && "The template is no longer in any catalog."}
+        {state === "gone" && "The template is no longer in any catalogue."}
         {state === "newer" && (
           <strong>
             {newest?.version && newest.version !== origin.version

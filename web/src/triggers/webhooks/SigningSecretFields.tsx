@@ -66,7 +66,7 @@ export function SigningSecretFields(props: SigningSecretFieldsProps) {
           value={previous}
           onText={(name) => onNames([current, name, ...older])}
           options={[["", "None"], ...stored]}
-          hint={`Also accepted, while you rotate the secret.${older.length ? ` So are: ${older.join(", ")}.` : ""}`}
+          hint={`Also accepted, while you rotate the secret.${older.length ? ` Other accepted secrets: ${older.join(", ")}.` : ""}`}
         />
       )}
     </>

@@ -34,7 +34,8 @@ export function schemaOfStep(schemas: Schemas, level: number, node: WorkflowNode
 /** Show the `client` of an `http` step as a connection field, below the URL. */
 function withConnectionField(schema: Schema): Schema {
   const { url, client, ...others } = schema.properties ?? {}
-  const description = "A connection with the address and the login; the url is then a path below it."
+  const description =
+    "Provides the base URL and credentials. The step's URL is then a path below the base URL."
   return {
     ...schema,
     properties: {
@@ -53,7 +54,10 @@ function withInputParameter(schema: Schema, hasInput: boolean, given: unknown): 
     const sentences = [
       field.description,
       field["x-file"] && "A file.",
-      field["x-input"] && (hasInput ? "Not used: an edge brings it." : "Or let an edge bring it."),
+      field["x-input"] &&
+        (hasInput
+          ? "Not used, because the previous step provides this value."
+          : "You can also connect a step that provides this value."),
     ]
     // A text field could never hold a list, so let the user choose the kind of value.
     const types = typesOf(field.anyOf?.[0] ?? field)

@@ -157,10 +157,10 @@ export function TriggerFields({ when, saved, onWhen, problemAt }: TriggerFieldsP
             isStructure
           />
           <SelectField
-            label="Package version"
+            label="Integration version"
             {...text("version")}
             options={[
-              ["", "Newest at the time of saving"],
+              ["", "Latest version at the time of saving"],
               ...providers.map(({ version }): [string, string] => [version, version]),
             ]}
           />

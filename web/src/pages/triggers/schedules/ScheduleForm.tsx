@@ -264,8 +264,8 @@ export function ScheduleForm(props: TriggerFormProps) {
                   onText={setPositions}
                   options={[
                     ["", "Select…"],
-                    ["keep", "Keep: the messages are the same"],
-                    ["forget", "Reset: read from the start position"],
+                    ["keep", "Keep the positions (it reads the same messages)"],
+                    ["forget", "Reset to the start position"],
                   ]}
                   required
                 />
