@@ -48,6 +48,7 @@ export function ImportReport({ steps: { lastImport, showAll } }: { steps: Canvas
     setImport({ ...found, workflows })
     change("", () => (step ? withSelection(next, { steps: [step] }) : next))
     showAll()
+    if (step) choose(step)
   }
   const download = () => {
     const texts = ids.map((id) => [`${id}.json`, `${JSON.stringify(workflows[id], null, 2)}\n`])
