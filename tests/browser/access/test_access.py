@@ -28,9 +28,9 @@ def test_a_token_is_shown_once_works_for_login_and_can_be_revoked(
 ) -> None:
     page = people.page("ann")
     page.goto("/#/access")
-    page.get_by_role("button", name="New token…").click()
+    page.get_by_role("button", name="Create token…").click()
     page.get_by_label("Name").fill("<i>ci</i>")
-    page.get_by_role("button", name="Create token").click()
+    page.get_by_role("button", name="Create token", exact=True).click()
     text = page.get_by_role("dialog").locator(".command").inner_text()
     page.get_by_role("button", name="Close").click()
     row = page.locator(".tokens .extent .row", has_text="<i>ci</i>")

@@ -190,7 +190,7 @@ def test_who_needs_a_fresh_login_keeps_the_old_one_and_what_they_have_typed(
 
     expect(note).to_be_visible()
     guest.get_by_role("tab", name="API tokens").click()
-    guest.get_by_role("button", name="New token…").click()
+    guest.get_by_role("button", name="Create token…").click()
     form = guest.get_by_role("dialog")
     form.get_by_label("Name").fill("typed before")
     form.get_by_role("button", name="Create token").click()
@@ -216,7 +216,7 @@ def test_an_approved_token_is_created_when_its_form_is_submitted_again(
             page.goto("/#/access")
             page.evaluate("sessionStorage.setItem('thaiyyal.tenant', 'vault')")
             log_in(page, company[1], name)
-        guest.get_by_role("button", name="New token…").click()
+        guest.get_by_role("button", name="Create token…").click()
         form = guest.get_by_role("dialog")
         form.get_by_label("Name").fill("deploy")
         form.get_by_label("Role").select_option("author")

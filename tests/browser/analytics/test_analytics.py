@@ -248,7 +248,7 @@ def test_a_dashboard_and_an_slo_are_created_edited_and_deleted_by_keyboard(
 ) -> None:
     page = visit("tab=dashboards&dashboard=none")
     keys = Keys(page)
-    keys.press("New dashboard")
+    keys.press("Create dashboard")
     keys.write("Name", "own")
     keys.write("Panel title", "Twice")
     keys.write("SQL", "select nothing")
@@ -270,7 +270,7 @@ def test_a_dashboard_and_an_slo_are_created_edited_and_deleted_by_keyboard(
 
     page.goto("/#/analytics?tab=goals&workflow=order")
     expect(page.get_by_role("article", name="order").locator(".status")).to_have_text("burning")
-    keys.press("New SLO")
+    keys.press("Create SLO")
     expect(page.get_by_text("An SLO with this name already exists")).to_be_visible()
     for label, text in {"Target (%)": "87.5", "Time limit": "10", "Name": "mild"}.items():
         keys.write(label, text)

@@ -237,9 +237,9 @@ def test_the_copied_curl_command_runs_in_a_shell_and_contains_no_token(
 
 def test_a_token_can_be_made_for_documents_only(page: playwright.Page) -> None:
     page.goto("/#/access")
-    press(page, "New token…")
+    press(page, "Create token…")
     page.get_by_label("Name").fill("wallboard")
-    page.get_by_label("Documents only").check()
+    page.get_by_label("Trusted GraphQL documents only").check()
     press(page, "Create token")
     text = page.get_by_role("dialog").locator(".command").inner_text()
     press(page, "Close")

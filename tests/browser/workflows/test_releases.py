@@ -151,7 +151,7 @@ def test_a_label_is_made_started_and_named_by_a_schedule(people: TenantUsers) ->
     page = at(people, "art", "workflows/order")
     version = page.get_by_label("Version", exact=True)
     for name in "typo", "staging":
-        press(page, "New label…")
+        press(page, "Create label…")
         page.get_by_label("Name").fill(name)
         version.select_option("2")
         press(page, "Create label")

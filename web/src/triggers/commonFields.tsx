@@ -21,7 +21,7 @@ export const NameField = ({ onText, ...field }: NameFieldProps) => (
     label="Name"
     {...field}
     onText={(name) => onText(name.trim())}
-    hint="Use letters, digits and . _ ~ -"
+    hint="Use letters, digits, periods, underscores, hyphens and tildes."
     required
     pattern="[A-Za-z0-9._~\-]{1,100}"
   />

@@ -56,7 +56,7 @@ export default function AccessPage() {
           )}
           {tab === "tokens" && (
             <button className="primary" onClick={() => setDialog("token")}>
-              <Plus size={14} aria-hidden="true" /> New token…
+              <Plus size={14} aria-hidden="true" /> Create token…
             </button>
           )}
         </div>

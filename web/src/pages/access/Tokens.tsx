@@ -198,7 +198,7 @@ export function TokenDialog({ onClose }: { onClose: () => void }) {
           )}
           <SelectField label="Expires after" value={ttl} onText={setTtl} options={TTLS} />
           <CheckField
-            label="Documents only"
+            label="Trusted GraphQL documents only"
             value={isDocumentsOnly}
             onChange={setDocumentsOnly}
             hint={DOCUMENTS_ONLY}

@@ -63,7 +63,7 @@ export function SloDialog({ known, taken, onSaved, onClose, ...props }: SloDialo
     return "Saved"
   }
   return (
-    <Dialog title={known ? `Edit SLO ${known.name}` : "New SLO"} onClose={onClose}>
+    <Dialog title={known ? `Edit SLO ${known.name}` : "Create SLO"} onClose={onClose}>
       <Form work={work} onDone={onClose}>
         <TextField label="Workflow" required value={workflow} onText={setWorkflow} options={ids} />
         <TextField
@@ -104,7 +104,7 @@ export function SloDialog({ known, taken, onSaved, onClose, ...props }: SloDialo
             onText={setName}
             placeholder={workflow}
             pattern="[A-Za-z0-9._~:\-]{1,200}"
-            title="Use letters, digits and . _ ~ : -"
+            title="Use letters, digits, periods, underscores, hyphens, colons and tildes"
             hint="Defaults to the name of the workflow."
           />
         )}

@@ -37,7 +37,7 @@ export function Slos() {
         <p className="hint">At a burn rate of 1, the error budget lasts exactly as long as the SLO window.</p>
         <IfPermitted may="workflows:write">
           <button className="primary" onClick={() => setEdited("new")}>
-            <Plus size={14} aria-hidden="true" /> New SLO
+            <Plus size={14} aria-hidden="true" /> Create SLO
           </button>
         </IfPermitted>
       </div>

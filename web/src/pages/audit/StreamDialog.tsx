@@ -23,7 +23,7 @@ export function StreamDialog({ onSaved, onClose }: { onSaved: () => void; onClos
     return "Stream created"
   }
   return (
-    <Dialog title="New audit stream" onClose={onClose}>
+    <Dialog title="Create audit stream" onClose={onClose}>
       <Form work={create} onDone={onClose}>
         <TextField
           label="Name"

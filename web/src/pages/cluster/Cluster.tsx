@@ -73,7 +73,7 @@ export default function ClusterPage() {
         <div className="overview">
           <dl className="facts">
             <div className="fact big">
-              <dt>Survives the loss of</dt>
+              <dt>Fault tolerance</dt>
               <dd>
                 {cluster.losses_survived} {cluster.losses_survived === 1 ? "voter" : "voters"}
               </dd>

@@ -63,7 +63,7 @@ export function BudgetDialog({ known, taken, onSaved, onClose, ...props }: Budge
     return "Saved"
   }
   return (
-    <Dialog title={known ? `Edit budget ${id}` : "New budget"} onClose={onClose}>
+    <Dialog title={known ? `Edit budget ${id}` : "Create budget"} onClose={onClose}>
       <Form work={work} onDone={onClose}>
         {!known && (
           <>

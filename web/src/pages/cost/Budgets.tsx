@@ -52,7 +52,7 @@ export function Budgets() {
         )}
         {maySet && (
           <button className="primary" onClick={() => setEdited("new")}>
-            <Plus size={14} aria-hidden="true" /> New budget
+            <Plus size={14} aria-hidden="true" /> Create budget
           </button>
         )}
       </div>

@@ -86,7 +86,7 @@ export function StepPanel(props: StepPanelProps) {
         {main && <StatusMark status={main.status} />} <span className="hint">{node?.type}</span>
         {canFork && (
           <button onClick={() => setForking(true)}>
-            <GitFork size={13} aria-hidden="true" /> Rerun from here…
+            <GitFork size={13} aria-hidden="true" /> Fork from this step…
           </button>
         )}
         {breakpoint && <ContinueButton execution={execution.id} breakpoint={breakpoint} />}

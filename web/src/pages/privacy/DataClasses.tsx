@@ -88,7 +88,7 @@ export function DataClassDialog({ before, onClose }: { before?: DataClass; onClo
     return done
   }
   return (
-    <Dialog title={before ? `Edit data class ${name}` : "New data class"} onClose={onClose}>
+    <Dialog title={before ? `Edit data class ${name}` : "Create data class"} onClose={onClose}>
       <Form work={work} onDone={onClose}>
         {!before && (
           <TextField

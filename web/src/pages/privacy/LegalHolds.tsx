@@ -144,7 +144,7 @@ export function LegalHoldDialog({ subject = "", onClose }: { subject?: string; o
     return `Legal hold ${name} created`
   }
   return (
-    <Dialog title="New legal hold" onClose={onClose}>
+    <Dialog title="Create legal hold" onClose={onClose}>
       <Form work={hold} onDone={onClose}>
         <p>
           Data under a legal hold cannot be erased or purged, and does not expire, until you release the hold.

@@ -29,7 +29,7 @@ export default function PrivacyPage() {
         <h1>Privacy</h1>
         {(tab === "holds" || tab === "classes") && (
           <button className="primary" onClick={() => setDialog(tab)}>
-            <Plus size={14} aria-hidden="true" /> New {tab === "holds" ? "legal hold" : "data class"}…
+            <Plus size={14} aria-hidden="true" /> Create {tab === "holds" ? "legal hold" : "data class"}…
           </button>
         )}
       </header>

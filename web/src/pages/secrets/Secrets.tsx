@@ -69,7 +69,7 @@ export default function Secrets() {
         </Empty>
       ) : data && !rows.length ? (
         <Empty title="No matching secrets">
-          <button onClick={() => updateQueryParams({ text: undefined })}>Clear filter</button>
+          <button onClick={() => updateQueryParams({ text: undefined })}>Clear filters</button>
         </Empty>
       ) : (
         <Table

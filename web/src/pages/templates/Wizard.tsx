@@ -133,7 +133,11 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
             value={id}
             onText={(text) => setId(text.trim())}
             readOnly={!!inherited}
-            hint={inherited ? "The parent workflow refers to this ID." : "Use letters, digits and . _ - : ~"}
+            hint={
+              inherited
+                ? "The parent workflow refers to this ID."
+                : "Use letters, digits, periods, underscores, hyphens, colons and tildes."
+            }
             problem={
               existing && !isReplaced
                 ? `The workflow ${id} already exists. Enter another ID, or replace it.`

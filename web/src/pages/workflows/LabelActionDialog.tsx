@@ -222,7 +222,7 @@ function LabelDialog(props: LabelActionDialogProps) {
     return `${label} points to version ${version}`
   }
   return (
-    <Dialog title={props.label ? `Move label ${label}` : "New label"} onClose={onClose}>
+    <Dialog title={props.label ? `Move label ${label}` : "Create label"} onClose={onClose}>
       <Form work={put} onDone={onClose}>
         {!props.label && (
           <TextField

@@ -56,7 +56,9 @@ export function LabelList({
       <header>
         <h2>Labels</h2>
         <IfPermitted may="workflows:write">
-          <button onClick={() => openAction({ verb: "label", label: "", version: shown })}>New label…</button>
+          <button onClick={() => openAction({ verb: "label", label: "", version: shown })}>
+            Create label…
+          </button>
         </IfPermitted>
       </header>
       {!labelOf(known) && (

@@ -96,7 +96,7 @@ function WorkflowsPage() {
       {!rows.length && !isLoading && !(text && hasMore) && !error ? (
         <Empty title={text ? "No workflows match this filter" : "No workflows yet"}>
           {text ? (
-            <button onClick={() => setText("")}>Clear filter</button>
+            <button onClick={() => setText("")}>Clear filters</button>
           ) : (
             <>
               <p>A workflow is a graph of steps that the cluster runs for you.</p>

@@ -271,9 +271,7 @@ function MergePreview({ open, ...sides }: { before: Definition; after: Definitio
     [sides.before, sides.after],
   )
   const changed = useMemo(() => diffDefinitions(before, after), [before, after])
-  const title = open
-    ? `Result of the update (${pluralize(open, "unresolved conflict")})`
-    : "Result of the update"
+  const title = open ? `Merged workflow (${pluralize(open, "unresolved conflict")})` : "Merged workflow"
   return (
     <>
       <div className="canvas draft-picture" role="group" aria-label="Updated graph">

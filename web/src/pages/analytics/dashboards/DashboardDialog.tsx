@@ -64,7 +64,7 @@ export function DashboardDialog({ known, taken, queries, onSaved, onClose }: Das
   const move = (from: number, to: number) =>
     to >= 0 && to < panels.length && setPanels(panels.with(from, panels[to]).with(to, panels[from]))
   return (
-    <Dialog wide title={known ? `Edit dashboard ${known.name}` : "New dashboard"} onClose={onClose}>
+    <Dialog wide title={known ? `Edit dashboard ${known.name}` : "Create dashboard"} onClose={onClose}>
       <Form work={work} onDone={onClose}>
         <div className="side-by-side">
           {!known && <TextField label="Name" required {...NAME_VALIDATION} value={name} onText={setName} />}

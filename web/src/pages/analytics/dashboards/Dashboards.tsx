@@ -55,7 +55,7 @@ export function Dashboards() {
               </>
             )}
             <button className="primary" onClick={() => setDialog("new")}>
-              <Plus size={14} aria-hidden="true" /> New dashboard
+              <Plus size={14} aria-hidden="true" /> Create dashboard
             </button>
           </div>
         </IfPermitted>

@@ -33,7 +33,7 @@ export function ConnectionPage({ name }: { name: string }) {
     return (
       <Empty title={`Connection ${name} not found`}>
         <a className="button" href={href(["connections"])}>
-          Show all connections
+          View all connections
         </a>
       </Empty>
     )

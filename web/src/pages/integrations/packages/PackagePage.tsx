@@ -47,7 +47,7 @@ export function PackagePage({ name }: { name: string }) {
     return (
       <Empty title={`${appearanceOf(name).title} ${requestedVersion ?? ""} is not installed`}>
         <a className="button" href={href(["integrations"])}>
-          Show all integrations
+          View all integrations
         </a>
       </Empty>
     )

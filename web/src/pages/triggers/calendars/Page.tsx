@@ -280,7 +280,7 @@ function EditDialog({ known, onClose }: { known: Calendar | undefined; onClose: 
               id="calendar"
               required
               pattern={NAME_PATTERN}
-              title="Use letters, digits and . _ ~ -"
+              title="Use letters, digits, periods, underscores, hyphens and tildes"
               value={name}
               onChange={({ target }) => setName(target.value)}
             />
