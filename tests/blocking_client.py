@@ -28,6 +28,7 @@ CLASS_NAMES = {
     "ApprovalCalls": "SyncApprovals",
     "BreakpointCalls": "SyncBreakpoints",
     "CalendarCalls": "SyncCalendars",
+    "WebhookCalls": "SyncWebhooks",
     "CatalogueCalls": "SyncCatalogues",
     "ConnectionCalls": "SyncConnections",
     "DeadLetterCalls": "SyncDeadLetters",

@@ -63,7 +63,7 @@ if TYPE_CHECKING:
     from thaiyyal._blocking.templates_calls import SyncTemplates
     from thaiyyal._blocking.templates_catalogues import SyncCatalogues
     from thaiyyal._blocking.triggers_schedules import SyncCalendars, SyncSchedules
-    from thaiyyal._blocking.triggers_webhooks import SyncWebhook
+    from thaiyyal._blocking.triggers_webhooks import SyncWebhooks
     from thaiyyal._blocking.workflows_migrations import SyncMigrations
     from thaiyyal._blocking.workflows_releases import SyncReleases
 
@@ -115,7 +115,7 @@ class SyncClient(BlockingClient):
     schedules: cached_property[SyncSchedules] = sync_sub_api(
         "triggers_schedules", "SyncSchedules", "schedules"
     )
-    webhooks: cached_property[SyncWebhook] = sync_sub_api("triggers_webhooks", "SyncWebhook", "webhooks")
+    webhooks: cached_property[SyncWebhooks] = sync_sub_api("triggers_webhooks", "SyncWebhooks", "webhooks")
     calendars: cached_property[SyncCalendars] = sync_sub_api(
         "triggers_schedules", "SyncCalendars", "calendars"
     )

@@ -11,7 +11,7 @@ from thaiyyal.api.triggers.webhooks import Webhook, WebhookCalls, WebhookDeliver
 from thaiyyal.models import Execution
 
 
-class SyncWebhook(BlockingCalls):
+class SyncWebhooks(BlockingCalls):
     """The blocking version of `WebhookCalls`. Callbacks run in the thread of the client."""
 
     _calls: WebhookCalls

@@ -123,7 +123,7 @@ def set_command(
       thaiyyal-node webhooks set paid --workflow order --method POST
       thaiyyal-node webhooks set paid paid.json
     """
-    definition = {key: value for key, value in options.items() if value or type(value) is int}
+    definition: dict[str, Any] = {key: value for key, value in options.items() if value or type(value) is int}
     if _SECRET_VALUE.fullmatch(definition.get("secret", "")):
         raise click.UsageError(
             "--secret takes the name of a secret, not its value. Store the value with "

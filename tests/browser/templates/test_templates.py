@@ -232,9 +232,7 @@ def test_an_update_prompts_on_conflict_keeps_local_changes_and_can_be_undone(pag
     expect(dialog.get_by_role("button", name="Update")).to_be_disabled()
     dialog.get_by_role("group", name="words.data.values.unit").get_by_label("Template").check()
     expect(dialog.get_by_role("list", name="Samples")).to_have_text("Sample ann passed")
-    expect(dialog.get_by_role("region", name="Merged workflow")).to_contain_text(
-        re.compile("unit.*lb.*g")
-    )
+    expect(dialog.get_by_role("region", name="Merged workflow")).to_contain_text(re.compile("unit.*lb.*g"))
     check_page(page)
     mouse.press("Update")
     expect(page.get_by_role("region", name="Changes", exact=True)).to_contain_text("Version 2 → 3")

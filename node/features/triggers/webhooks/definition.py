@@ -7,6 +7,7 @@ states every schedule default explicitly. A definition that is read and saved ag
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from typing import Annotated, Any, Final
 
 from msgspec import UNSET, Meta, Raw, Struct, UnsetType
@@ -102,7 +103,7 @@ def to_schedule(body: WebhookBody) -> ScheduleBody:
     return schedule if concurrency == schedule.concurrency else replace(schedule, concurrency=concurrency)
 
 
-def from_schedule(schedule: dict[str, Any]) -> dict[str, Any]:
+def from_schedule(schedule: Mapping[str, Any]) -> dict[str, Any]:
     """Return the JSON definition of a webhook, given that of its schedule."""
     fields = {"inputs": {}, **schedule, "status": ACCEPTED, **schedule["when"]}
     fields["concurrency"] = {"max": 1, **schedule.get("concurrency", {})}
