@@ -1,6 +1,7 @@
 """A build hook that records the commit and the console's packages in the wheel and the sdist.
 
 `thaiyyal-node self version` and `sbom` read them. A wheel that is built from an sdist reuses the files of the sdist.
+The hook also adds the manual's pages to the wheel, because `force-include` in pyproject.toml cannot omit the images.
 """
 
 from __future__ import annotations
@@ -34,6 +35,11 @@ class BuildFile(BuildHookInterface):  # type: ignore[misc]  # hatchling is a bui
                 file = Path(self._directory.name, Path(place).name)
                 file.write_text(json.dumps(content) + "\n")
                 build_data["force_include"][str(file)] = place
+        if self.target_name == "wheel":
+            for page in sorted(Path(self.root).glob("docs/**/*.md")):
+                build_data["force_include"][str(page)] = (
+                    f"node/features/console/{page.relative_to(self.root).as_posix()}"
+                )
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
         """Delete the temporary files, which are now in the archive."""

@@ -14,5 +14,7 @@ export default defineConfig({
     chunkSizeWarningLimit: 900,
     modulePreload: false, // other scripts are fetched when their pages are opened
   },
-  server: { proxy: { "/v1": { target: node, changeOrigin: true, headers: { origin: node } } } },
+  server: {
+    proxy: { "^/(v1|assets/manual)": { target: node, changeOrigin: true, headers: { origin: node } } },
+  },
 })

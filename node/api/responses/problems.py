@@ -277,7 +277,7 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
         503,
         "This node lacks the master key",
         "Start it with the key that the others have (`--master-key-file`); until then ask one of them. `thaiyyal-node "
-        "encryption status` names the keys.",
+        "cluster encryption status` names the keys.",
     ),
     "outcome_unknown": ProblemKind(503, "The request may or may not have taken effect", _SAME_KEY),
     "too_slow": ProblemKind(

@@ -6,5 +6,6 @@ tests/features/console compares with `web/` (ADR 0015).
 
     api.py       the routes; read this first
     files.py     the files in memory, each with its media type, ETag and compressed form
+    manual.py    the manual's pages and their search index
     sources.py   the hash of the sources
 """

@@ -14,6 +14,7 @@ from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.coordinator.interface.views import Engine, ForwardingEngine
+from node.features.console import manual
 from node.features.console.files import StaticFile, read_files
 
 TAG: Final = "node"
@@ -68,14 +69,18 @@ def _service_index(call: Call) -> Reply:
 @Route("GET /assets/{name}", "getConsoleFile", Permission.OPEN, {200: ""}, problems=(404,))
 async def asset(call: Call) -> AnyReply:
     """Get a static file of the web console."""
-    found = read_files().get(call.parameters["name"] or "/")
+    name = call.parameters["name"]
+    if name.startswith(manual.PREFIX):  # These names contain no hash, so browsers must revalidate them.
+        files, cache = await asyncio.to_thread(manual.read_manual), "no-cache"
+    else:
+        files, cache = read_files(), _CACHE_FOREVER
+    found = files.get(name or "/")
     if found is None:
-        name = call.parameters["name"][:100]
         raise ApiError(
             "not_found",
-            f"console file {name!r} not found; reload the page, which may be from another version",
+            f"console file {name[:100]!r} not found; reload the page, which may be from another version",
         )
-    return _file_reply(call, found, _FILE_HEADERS, cache=_CACHE_FOREVER)
+    return _file_reply(call, found, _FILE_HEADERS, cache=cache)
 
 
 @Route(

@@ -16,6 +16,8 @@ _TYPES: Final = {
     ".html": "text/html; charset=utf-8",
     ".js": "text/javascript; charset=utf-8",
     ".css": "text/css; charset=utf-8",
+    ".json": "application/json",
+    ".md": "text/markdown; charset=utf-8",
     ".svg": "image/svg+xml",
     ".woff2": "font/woff2",
 }
@@ -44,8 +46,10 @@ def read_files(folder: Path = STATIC) -> Mapping[str, StaticFile]:
 
 
 def _read(path: Path) -> StaticFile:
-    content = path.read_bytes()
-    compressed = gzip.compress(content, 6, mtime=0) if path.suffix != ".woff2" else b""
-    return StaticFile(
-        content, compressed, _TYPES[path.suffix], f'"{hashlib.sha256(content).hexdigest()[:20]}"'
-    )
+    return static_file(path.read_bytes(), path.suffix)
+
+
+def static_file(content: bytes, suffix: str) -> StaticFile:
+    """Prepare content for serving. The file name suffix determines its media type."""
+    compressed = gzip.compress(content, 6, mtime=0) if suffix != ".woff2" else b""
+    return StaticFile(content, compressed, _TYPES[suffix], f'"{hashlib.sha256(content).hexdigest()[:20]}"')

@@ -278,9 +278,26 @@ def test_the_palette_finds_pages_actions_and_manual_pages_by_their_usual_names(v
         expect(titles.first).to_have_text(first)
     field.fill("openbao")
     field.press("Enter")
-    expect(page.get_by_role("dialog").last).to_contain_text("docs/security/secrets.md")
-    page.keyboard.press("Escape")
-    expect(field).to_be_focused()
+    expect(page).to_have_url(re.compile("#/manual/security/secrets$"))
+
+
+def test_a_manual_page_opens_from_the_palette_and_its_links_lead_to_other_pages(visit: Visit) -> None:
+    page = visit("guest")
+    page.keyboard.press("Control+k")
+    page.get_by_role("combobox", name="Go to").fill("hotkeys")
+    page.get_by_role("option", name="Web console reference").click()
+    expect(page.locator("main h1")).to_have_text("Web console reference")
+    expect(page.locator("main")).not_to_contain_text("<!--")
+    check_page(page)
+    page.get_by_role("link", name="language version 1").click()
+    expect(page).to_have_url(re.compile(r"#/manual/reference/language/expressions\?section=data-types$"))
+    expect(page.get_by_role("heading", name="Data types", exact=True)).to_be_in_viewport()
+    expect(page.locator("main h1")).not_to_be_in_viewport()
+    page.goto("/#/manual/nowhere")
+    expect(page.get_by_text("Manual page not found")).to_be_visible()
+    menu(page).get_by_role("link", name="Manual").click()
+    expect(page.get_by_role("heading", name="Browse the manual")).to_be_visible()
+    check_page(page)
 
 
 def test_the_actions_of_the_palette_open_their_forms(visit: Visit) -> None:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import gzip
+import json
 import re
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -11,6 +13,7 @@ from yarl import URL
 
 from node.coordinator.engine import ReplicaFreshness
 from node.features.console.files import STATIC, read_files
+from node.features.console.manual import read_manual
 from node.features.console.sources import RECORD, WEB, sources_hash
 from tests.support.nodes.api_server import Served
 from tests.waiting import until
@@ -120,6 +123,33 @@ async def test_only_files_of_the_build_are_served(served: Served, name: str) -> 
     url = URL(f"{served.address}/assets/{name}", encoded=True)  # Otherwise the client normalizes the path.
     async with served.http.get(url) as answer:
         assert answer.status == 404
+
+
+async def test_the_manual_and_its_index_are_served_and_revalidated(served: Served) -> None:
+    async with served.http.get("/assets/manual.json") as answer:
+        assert "guides/webhooks.md" in [page["path"] for page in await answer.json()]
+    async with served.http.get("/assets/manual.guides.webhooks.md") as answer:
+        assert answer.headers["Content-Type"] == "text/markdown; charset=utf-8"
+        assert answer.headers["Cache-Control"] == "no-cache"
+        assert (await answer.text()).startswith("# ")
+    for name in ("manual.nowhere.md", "manual.hooks.py", "manual.%2f..%2fREADME.md"):
+        async with served.http.get(URL(f"{served.address}/assets/{name}", encoded=True)) as answer:
+            assert answer.status == 404
+
+
+def test_the_index_has_the_title_first_sentence_and_keywords_of_a_page(tmp_path: Path) -> None:
+    (tmp_path / "guides").mkdir()
+    (tmp_path / "guides" / "wait.md").write_text(
+        "# The `wait` step\n\nIt *pauses* an\n[execution](a.md). More.\n\n<!-- keywords: sleep, delay -->\n"
+    )
+    assert json.loads(read_manual(tmp_path)["manual.json"].content) == [
+        {
+            "path": "guides/wait.md",
+            "title": "The wait step",
+            "summary": "It pauses an execution.",
+            "keywords": "sleep, delay",
+        }
+    ]
 
 
 async def test_the_page_is_notified_of_state_changes(served: Served) -> None:

@@ -2,13 +2,13 @@
 
 import { useEffect, useMemo, useState } from "react"
 import type { Workflow } from "../../api"
+import { useQuery } from "../../live"
 import { PAGES } from "../../pages"
 import { href } from "../../route"
 import { useSession } from "../../session"
 import { Dialog } from "../basics"
 import { listOf, useAllRows } from "../pagination"
 import { ACTIONS } from "./actions"
-import { ManualDialog, type ManualPage, useManual } from "./manual"
 import { search, type Searchable } from "./search"
 
 const WORKFLOWS = listOf<Workflow>("workflows")
@@ -17,7 +17,16 @@ const EXECUTION_ID = /^(?=.*\d)[0-9a-f]{6,26}$/
 interface Result {
   title: string
   about: string
-  target: string | ManualPage
+  target: string
+  summary?: string
+}
+
+interface ManualPage {
+  /** The path of the Markdown file below `docs/`. */
+  path: string
+  title: string
+  summary: string
+  keywords: string
 }
 
 type Entry = Result & Searchable
@@ -25,7 +34,7 @@ type Entry = Result & Searchable
 /** Return the results for the text, and whether all sources have loaded. */
 function useResults(text: string): [Result[], boolean] {
   const { rows: workflows, isWhole } = useAllRows("/v1/workflows", WORKFLOWS)
-  const manual = useManual()
+  const { data: manual, error } = useQuery<ManualPage[]>("/assets/manual.json", { live: false })
   const { permissions } = useSession().who
   const results = useMemo(() => {
     const isPermitted = ({ may }: { may: string }) => permissions.includes(may)
@@ -43,7 +52,7 @@ function useResults(text: string): [Result[], boolean] {
         ...page,
         kind: "manual",
         about: "Manual",
-        target: page,
+        target: href(["manual", ...page.path.replace(/\.md$/, "").split("/")]),
       })),
     ]
     const found: Result[] = search(entries, text)
@@ -52,17 +61,15 @@ function useResults(text: string): [Result[], boolean] {
       found.unshift({ title: id, about: "Execution", target: href(["executions", id]) })
     return found
   }, [workflows, isWhole, manual, permissions, text])
-  return [results, isWhole && !!manual]
+  return [results, isWhole && !!(manual || error)]
 }
 
 export function Palette({ onClose }: { onClose: () => void }) {
   const [text, setText] = useState("")
   const [chosen, setChosen] = useState(0)
   const [isAwaited, setAwaited] = useState(false) // Enter was pressed before there was a result.
-  const [manualPage, setManualPage] = useState<ManualPage>()
   const [results, isComplete] = useResults(text)
   const open = ({ target }: Result) => {
-    if (typeof target !== "string") return setManualPage(target)
     location.hash = target
     onClose()
   }
@@ -107,6 +114,7 @@ export function Palette({ onClose }: { onClose: () => void }) {
               key={index}
               id={`result-${index}`}
               role="option"
+              title={result.summary}
               aria-selected={index === chosen}
               onMouseMove={() => setChosen(index)}
               onClick={() => open(result)}
@@ -122,7 +130,6 @@ export function Palette({ onClose }: { onClose: () => void }) {
         In lists: <kbd>/</kbd> filter, <kbd>j</kbd> <kbd>k</kbd> move, <kbd>x</kbd> select, <kbd>Enter</kbd>{" "}
         open
       </p>
-      {manualPage && <ManualDialog page={manualPage} onClose={() => setManualPage(undefined)} />}
     </Dialog>
   )
 }

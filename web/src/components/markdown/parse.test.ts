@@ -1,5 +1,5 @@
 import { expect, test } from "vitest"
-import { parseBlocks, parseSpans } from "./markdown"
+import { parseBlocks, parseSpans } from "./parse"
 
 const README = [
   ...[
@@ -18,15 +18,26 @@ const README = [
   ...["1. first", "", "| a | b |", "| --- | --- |", "| `x` | y \\| z |"],
 ]
 
+const paragraph = (text: string) => ({ kind: "paragraph", text })
+
 test.each(["\n", "\r\n"])("headings, code, lists and tables are recognized with any line ending", (end) => {
   expect(parseBlocks(README.join(end))).toEqual([
-    { kind: "heading", text: "Title" },
+    { kind: "heading", text: "Title", level: 1 },
     { kind: "paragraph", text: "Two lines of text." },
     { kind: "code", text: "# no heading\n" },
-    { kind: "list", isNumbered: false, items: ["one more", "two"] },
-    { kind: "list", isNumbered: true, items: ["first"] },
+    { kind: "list", items: [[paragraph("one more")], [paragraph("two")]] },
+    { kind: "list", start: 1, items: [[paragraph("first")]] },
     { kind: "table", head: ["a", "b"], rows: [["`x`", "y | z"]] },
   ])
+})
+
+test("indented blocks belong to their list item, up to a depth that cannot overflow the stack", () => {
+  const inner = { kind: "list", items: [[paragraph("b")]] }
+  expect(parseBlocks("- a\n  - b\n\n  c\n\nd")).toEqual([
+    { kind: "list", items: [[paragraph("a"), inner, paragraph("c")]] },
+    paragraph("d"),
+  ])
+  expect(parseBlocks("- ".repeat(50_000))).toHaveLength(1)
 })
 
 test("code that is not closed goes to the end", () => {
