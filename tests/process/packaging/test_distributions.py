@@ -71,8 +71,8 @@ def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def assert_it_works(program: tuple[str | Path, ...], folder: Path, *options: str) -> None:
-    """Assert that this installation runs a workflow and includes the console and examples. Save its SBOM in
-    `folder`.
+    """Assert that this installation runs a workflow and includes the console, manual and examples. Save its SBOM
+    in `folder`.
     """
     process = NodeProcess(folder / "data", "--slots", "1", *options, env={"SHIV_ROOT": str(folder)})
     process.program, process.cwd = program, folder
@@ -87,6 +87,8 @@ def assert_it_works(program: tuple[str | Path, ...], folder: Path, *options: str
         (folder / "node.cdx.json").write_text(json.dumps(made_of))
         with urlopen(Request(process.address + "/", headers={"Accept": "text/html"})) as page:
             assert b"<title>" in page.read()
+        with urlopen(process.address + "/assets/manual.guides.webhooks.md") as page:
+            assert page.read().startswith(b"# ")
         adding = ("integrations", "add", "jq", "--node", process.address)  # Its library is resolved with uv.
         run("env", f"SHIV_ROOT={folder}", *program, *adding, cwd=folder)
         assert process.stop() == 0
