@@ -229,10 +229,13 @@ async def test_a_damaged_chunk_is_fetched_again(tmp_path: Path) -> None:
         await on_all(rig, reference)
         row = leader.coordinator.payloads.rows[reference.hash]  # type: ignore[union-attr]
         path = object_path(leader.directory / "payloads" / "objects", row.manifest.chunks[1])
-        path.write_bytes(b"not this")
+        whole = path.read_bytes()
+        path.write_bytes(
+            b"not this" + whole[8:]
+        )  # A background scan could notice another size before the read.
         assert await read(leader, reference) == value(2.5)
         await until(lambda: holds(leader, reference))
-        assert path.read_bytes() != b"not this"
+        assert path.read_bytes() == whole
         assert leader.payloads.stats()["damaged_total"] == 1
 
 
