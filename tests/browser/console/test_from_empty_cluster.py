@@ -78,9 +78,7 @@ def test_a_signed_webhook_responds_and_then_waits_for_an_approval(page: Page) ->
     press(page, "Save workflow…")
     hand.write("Workflow ID", "orders")
     press(page, "Save")
-    expect(page.get_by_role("link", name="Edit")).to_be_visible()
-    press(page, "Add trigger")
-    page.get_by_role("dialog").get_by_role("button", name=re.compile("^Webhook")).click()
+    page.get_by_role("dialog", name="Add trigger").get_by_role("button", name=re.compile("^Webhook")).click()
     page.get_by_label("Signature").select_option("github")
     press(page, "Generate a value")
     secret = text_of(page, "Generated secret")
@@ -147,7 +145,9 @@ def test_each_row_of_a_query_takes_effect_once_despite_retries(
         page.get_by_text("Retries, limits and queue").press("Enter")
         hand.field("Retry on failure").check()
         hand.write("Initial delay (seconds)", "0.01")
+        expect(page.get_by_role("region", name="Last run")).to_contain_text("Test of orders")
         press(page, "Run")
+        expect(page.get_by_role("region", name="Last run")).not_to_contain_text("Test of orders")
         expect(last_run(page)).to_have_text("completed")
 
     assert sink.effects("ship") == {11: 1, 12: 1, 13: 1}

@@ -348,7 +348,7 @@ def test_an_http_step_gets_the_connection_that_it_names(page):
     ask = {"id": "ask", "type": "http", "data": {"client": "billing", "url": "bills"}}
     open_workflow(page, {"language": 2, "nodes": [ask], "edges": []})
     choose(page, "ask")
-    expect(hand.field("Client")).to_have_attribute("aria-invalid", "true")
+    expect(hand.field("Connection")).to_have_attribute("aria-invalid", "true")
     with ledger() as service:
         hand.press("New connection")
         expect(hand.field("Name")).to_have_value("billing")
@@ -359,6 +359,6 @@ def test_an_http_step_gets_the_connection_that_it_names(page):
         hand.press("Test")
         outcome(page).get_by_role("button", name="Allow 127.0.0.1").click()
         expect(outcome(page)).to_contain_text("Connected")
-        expect(hand.field("Client")).to_have_attribute("aria-invalid", "false")
+        expect(hand.field("Connection")).to_have_attribute("aria-invalid", "false")
         page.keyboard.press("Control+Enter")
         expect(last_run(page)).to_have_text("completed")

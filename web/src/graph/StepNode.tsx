@@ -18,6 +18,7 @@ import {
   Pin,
   Plug,
   Repeat,
+  Reply,
   Send,
   ShieldAlert,
   SquareTerminal,
@@ -69,6 +70,7 @@ export type StepNodeType = Node<StepData, "step">
 const ICONS: [RegExp, LucideIcon][] = [
   [/\./, Plug], // a step type from a package
   [/^http/, Globe],
+  [/^respond$/, Reply],
   [/^(condition|switch|split|partition)$/, GitFork],
   [/^(join|parallel)$/, GitMerge],
   [/^(for_each|while_loop|paginator)$/, Repeat],

@@ -40,7 +40,7 @@ export function useWorkflowTriggers(workflowId: string | null): { triggers: Trig
       .map(({ name, definition, in_words, paused }): Trigger => ({
         name,
         kind: triggerKindOf(definition.when),
-        summary: in_words,
+        summary: "hook" in definition.when ? "on each request" : in_words,
         paused: !!paused,
       })),
   )

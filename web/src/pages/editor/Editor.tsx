@@ -49,7 +49,7 @@ function EditorContent(start: EditorOptions) {
   const draft = useDraftHistory(start)
   const { editHistory, setGraph, undo, redo } = draft
   const { base: workflow, present: graph, warnings } = editHistory
-  const [dialog, setDialog] = useState<"save">()
+  const [dialog, setDialog] = useState<"save" | "save for trigger">()
   const mayWrite = usePermission("workflows:write")
   const { known, schema } = useCatalogue(graph.rest)
   const definition = useMemo(() => definitionOf(graph), [graph])
@@ -153,7 +153,12 @@ function EditorContent(start: EditorOptions) {
       <div className="split">
         <StepPalette types={types} onAdd={steps.add} />
         <section className="stage" aria-label="Canvas" {...(!steps.isGathering && stepView.canvasHandlers)}>
-          <EditorCanvas editing={editing} steps={steps} look={running.look} onSave={() => setDialog("save")} />
+          <EditorCanvas
+            editing={editing}
+            steps={steps}
+            look={running.look}
+            onSave={() => setDialog("save for trigger")}
+          />
           {withContexts(
             <>
               <ImportReport steps={steps} />
@@ -174,9 +179,14 @@ function EditorContent(start: EditorOptions) {
           />,
         )}
       {withContexts(<RunDialogs />)}
-      {dialog === "save" &&
+      {dialog &&
         withContexts(
-          <SaveDialog draft={draft} definition={definition} onClose={() => setDialog(undefined)} />,
+          <SaveDialog
+            draft={draft}
+            definition={definition}
+            addsTrigger={dialog === "save for trigger"}
+            onClose={() => setDialog(undefined)}
+          />,
         )}
     </div>
   )

@@ -26,7 +26,7 @@ interface EditorCanvasProps {
   steps: CanvasActions
   /** Returns a step's state in the last run. The function's identity changes only when that state changes. */
   look: (step: string) => StepRunDisplay | undefined
-  /** Opens the dialog that saves the workflow. */
+  /** Opens the dialog that saves a new workflow, so that a trigger can be added to it. */
   onSave: () => void
 }
 

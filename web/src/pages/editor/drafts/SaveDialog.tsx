@@ -40,10 +40,12 @@ async function fetchRemoteVersions<T = RemoteVersions>(path: string, signal?: Ab
 interface SaveProps {
   draft: DraftHistory
   definition: Definition
+  /** Whether to continue with the "Add trigger" dialog after saving. */
+  addsTrigger: boolean
   onClose: () => void
 }
 
-export function SaveDialog({ draft, definition, onClose }: SaveProps) {
+export function SaveDialog({ draft, definition, addsTrigger, onClose }: SaveProps) {
   const { base } = draft.editHistory
   const { rows } = useAllRows("/v1/workflows", WORKFLOWS)
   const suggestedId = base?.id ?? definition.workflow_id ?? ""
@@ -119,7 +121,11 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
       })
       draft.saved()
       const version = saved.version === saved.live_version ? undefined : `${saved.version}`
-      go(["workflows", saved.id], { version, release: mode === "steps" ? version : undefined })
+      go(["workflows", saved.id], {
+        version,
+        release: mode === "steps" ? version : undefined,
+        add: addsTrigger ? "trigger" : undefined,
+      })
       return describeSave(saved, current, mode !== "live")
     } catch (error) {
       if ((error as Problem).code === "callers_break") callers.reload()

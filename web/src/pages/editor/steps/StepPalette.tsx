@@ -48,6 +48,8 @@ function Palette({ types, onAdd, isPopover }: PaletteProps) {
   const packaged = types.filter((one) => one.package)
   const canFold = (group: string) =>
     packaged.length > EXPANDED_STEPS_MAX && packaged.some((one) => one.group === group)
+  const titleOf = (group: string) =>
+    appearanceOf(packaged.find((one) => one.group === group)?.package ?? group).title
   const isOpen = (group: string) => !canFold(group) || group === opened || group === active?.group
   const type = (next: string) => {
     setText(next)
@@ -143,10 +145,10 @@ function Palette({ types, onAdd, isPopover }: PaletteProps) {
                       }}
                     >
                       <ChevronRight size={14} aria-hidden="true" />
-                      <span>{appearanceOf(group).title}</span>
+                      <span>{titleOf(group)}</span>
                     </button>
                   ) : (
-                    appearanceOf(group).title
+                    titleOf(group)
                   )}
                 </h2>
                 {isOpen(group) && found.filter((one) => one.group === group).map(renderItem)}

@@ -40,7 +40,7 @@ function withConnectionField(schema: Schema): Schema {
     ...schema,
     properties: {
       url,
-      client: { ...client, description, "x-connection": "http", "x-rare": false },
+      client: { ...client, title: "Connection", description, "x-connection": "http", "x-rare": false },
       ...others,
     },
   }
