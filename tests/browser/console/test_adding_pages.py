@@ -51,8 +51,8 @@ def test_a_page_is_one_folder(page: playwright.Page, tmp_path: Path) -> None:
     notes.write_text(NOTES)
     built = build(web)
     page.route(page.url.partition("#")[0], lambda route: route.fulfill(path=built / "index.html"))
-    page.route(
-        "**/assets/*", lambda route: route.fulfill(path=built / "assets" / Path(route.request.url).name)
+    page.route(  # Built files have a hash in their name. The node serves the manual.
+        "**/assets/*-*", lambda route: route.fulfill(path=built / "assets" / Path(route.request.url).name)
     )
     page.reload()
 
