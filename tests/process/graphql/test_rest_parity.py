@@ -45,8 +45,8 @@ from tests.waiting import eventually
 
 WITHOUT_ROUTE = {"changesCursor", "node", "_entities", "_service"}
 NOT_EXECUTED = {"leaveCluster", "removeMember", "transferLeadership", "replaceTrust"}
-NOT_EXECUTED |= {"drainRegion", "drillRegion", "endDrill"}
-"""Mutations that need a multi-node cluster, or would shut down this one."""
+NOT_EXECUTED |= {"drainRegion", "drillRegion", "endDrill", "installIntegration", "installTemplateCode"}
+"""Mutations that need a multi-node cluster or a package index, or would shut down this cluster."""
 TENANT_INDEPENDENT = {"openApi", "workflowSchema"}
 """Queries with large results that are the same for all tenants. Each role sends them in only one tenant."""
 
