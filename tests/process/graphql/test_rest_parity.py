@@ -277,6 +277,7 @@ def test_every_query_returns_the_same_result_or_error_as_its_route(
     asked = queries(story) if tenant == BY_ROUTES else tenant_queries(story)
     assert_no_differences([each for name, given in asked for each in differences(who, name, given, refused)])
     if (role, tenant) == ("admin", "*"):
+        del refused["webhookTest"]  # Only its creator, the admin of the tenant, can read a test call.
         assert not refused, "two refusals are alike, too: the arguments have to find something"
     assert ("holds" in refused) == (role != "admin")
 
