@@ -56,6 +56,8 @@ def check_invariants(state: State) -> None:
         if execution.starter is not None:
             row = (execution.starter.table, execution.tenant, execution.starter.name)
             runs.setdefault(row, []).append(key)
+            is_indexed = key in state.runs_maybe_waiting.get(row, ())
+            assert is_indexed or execution.gate == Gate.OPEN, f"the waiting run {key} is not indexed"
         _check_execution(execution, state.definitions[execution.plan].program, granted, queued)
         _check_children(state, execution)
         _check_stopwatch(execution)

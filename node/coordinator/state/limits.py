@@ -45,8 +45,8 @@ class ScheduleLimits(Struct, array_like=True, frozen=True, kw_only=True):
     per_tenant_max: int = 10_000
     """Maximum schedules per tenant, so that one tenant cannot use them all. Further schedules are rejected."""
     waiting_max: int = 1_000
-    """Maximum runs of one schedule that wait for their turn or for other schedules. Further runs are skipped or
-    rejected."""
+    """Maximum runs of one schedule that wait for their turn or for other schedules. For a webhook, runs that wait for
+    the workflow's limits also count. Further runs are skipped or rejected."""
     unsettled_max: int = 1_000
     """Maximum scheduled times without a completed run that are tracked per schedule, for dependent schedules. The
     oldest is forgotten."""

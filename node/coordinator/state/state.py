@@ -7,7 +7,7 @@ verified by `check_invariants`.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from sys import intern
 from typing import Any, Final
 
@@ -23,7 +23,7 @@ from node.coordinator.state.cluster.members import PauseInfo as PauseInfo
 from node.coordinator.state.cost.node_time import NodeTime
 from node.coordinator.state.cost.usage import UsageTable
 from node.coordinator.state.executions.deadletters import DeadLetters
-from node.coordinator.state.executions.execution import Execution, Stage, encode_execution
+from node.coordinator.state.executions.execution import Execution, Gate, Stage, encode_execution
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.recordings import RulesInForce, rules_in_force
 from node.coordinator.state.executions.scopes import has_next_step, scopes_of
@@ -116,6 +116,7 @@ class State(TableOwner):
         "requests",
         "rights",
         "runs",
+        "runs_maybe_waiting",
         "sent",
         "slots",
         "tables",
@@ -150,6 +151,8 @@ class State(TableOwner):
         self.slots = SlotIndex()
         self.runs: dict[tuple[str, str, str], dict[str, Execution]] = {}
         """The live executions of each trigger, oldest first, by (table, tenant, name)."""
+        self.runs_maybe_waiting: dict[tuple[str, str, str], dict[str, Execution]] = {}
+        """A subset of `runs` with all those that wait at a gate. Read it with `waiting_runs_of`, which prunes it."""
         self.membership = MembershipTables()
         self.payloads = PayloadTable()
         self.packages = StoredPackages()
@@ -206,6 +209,8 @@ class State(TableOwner):
         self.held += execution.held
         self.count_live(execution.tenant, 1, execution.held)
         self.add_trigger_run(execution)
+        if execution.gate != Gate.OPEN:
+            self.add_waiting_run(execution)
         for index in self.extensions[ExecutionIndex]:
             index.add_loaded(self, execution)
         execution.label = intern(execution.label)
@@ -246,8 +251,27 @@ class State(TableOwner):
         if starter is not None:
             row = (starter.table, execution.tenant, starter.name)
             del self.runs[row][execution.id]
+            self.runs_maybe_waiting.get(row, {}).pop(execution.id, None)
             if not self.runs[row]:
                 del self.runs[row]
+                self.runs_maybe_waiting.pop(row, None)
+
+    def add_waiting_run(self, execution: Execution) -> None:
+        """Record that an execution waits before its first step, if it has a trigger."""
+        starter = execution.starter
+        if starter is not None:
+            row = (starter.table, execution.tenant, starter.name)
+            self.runs_maybe_waiting.setdefault(row, {})[execution.id] = execution
+
+    def waiting_runs_of(self, table: str, tenant: str, name: str) -> Collection[Execution]:
+        """Return a trigger's executions that wait before their first step, in an order that differs between replicas.
+
+        An execution that has started is visited only once, so the cost depends on the number of waiting ones.
+        """
+        runs = self.runs_maybe_waiting.get((table, tenant, name), {})
+        for id in [id for id, x in runs.items() if x.gate == Gate.OPEN]:
+            del runs[id]
+        return runs.values()
 
     def runs_of(self, table: str, tenant: str, name: str) -> dict[str, Execution]:
         """Return the live executions that a trigger has started, oldest first."""

@@ -33,6 +33,7 @@ from node.errors import (
 )
 from node.features.triggers.backfills.runner import BackfillRunner
 from node.features.triggers.definition import ScheduleDefinition
+from node.features.triggers.deliveries.privacy import sweep_classified_requests
 from node.features.triggers.lookups import load_timetable, rules_version_of
 from node.features.triggers.message_triggers.service import MessageTriggerService
 from node.features.triggers.planner import AdvanceDecision, LateDecision, StartDecision, next_step
@@ -148,6 +149,7 @@ class ScheduleService(BackgroundService):
         assert self.backfill_runner is not None, "made with the coordinator"
         async with asyncio.TaskGroup() as group:
             group.create_task(self.backfill_runner.run(), name="schedules.backfills")
+            group.create_task(sweep_classified_requests(coordinator), name="schedules.classified_requests")
             while True:
                 await self._wake.wait()
                 self._wake.clear()

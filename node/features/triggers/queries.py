@@ -377,6 +377,7 @@ class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):
             body.when.get("event", ""),
             (self.hook or b"") if "hook" in body.when else b"",
             subscription.connection if subscription else "",
+            "hook" in body.when and (self.only_webhook or (existing is not None and existing.is_webhook)),
         )
         trigger, old_trigger = (
             build_trigger(leader, self.tenant, subscription) if subscription else None,

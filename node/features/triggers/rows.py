@@ -46,6 +46,7 @@ class Schedule(Struct, array_like=True, frozen=True, gc=False):
     event: str = ""  # The event type that starts the schedule.
     hook: bytes = b""  # The secret token in the webhook URL. Encoded, possibly encrypted.
     connection: str = ""  # The connection of the message trigger.
+    is_webhook: bool = False  # It was saved through /v1/webhooks, not only as a schedule with `"hook": true`.
 
 
 class ScheduleLogEntry(Struct, array_like=True, frozen=True, gc=False):
@@ -125,12 +126,14 @@ class WebhookDelivery(Struct, array_like=True, frozen=True):
     """A recent webhook delivery, stored for replay. It belongs to the slice of its schedule."""
 
     at: float
-    event: bytes  # Encoded, possibly encrypted. Empty if it was too large to store.
+    event: bytes  # Encoded, possibly encrypted. Empty if it was not stored, or has been deleted.
     reason: str = ""  # Why it was rejected or skipped.
     # The following fields are set from feature level 20 on.
     method: str = ""
     execution_id: str = ""
     response: DeliveryResponse | None = None  # None while the sender waits.
+    workflow: str = ""  # The workflow that the delivery was meant for.
+    lacks_body: bool = False  # It was rejected before its body was read.
 
 
 class CalendarRow(Struct, array_like=True, frozen=True):
@@ -163,8 +166,9 @@ class RunClaim(Struct, array_like=True, frozen=True):
     delivery: str = ""
     event: bytes = b""  # The content of the delivery to store, possibly encrypted.
     step: LedgerStep | None = None  # Set only for a message trigger.
-    method: str = ""  # Set only for a new webhook delivery, like `response`. See `WebhookDelivery`.
+    method: str = ""  # Set only for a new webhook delivery, like the next two. See `WebhookDelivery`.
     response: DeliveryResponse | None = None
+    workflow: str = ""
 
 
 class ScheduleProgressRows(PackedRows[Key, ScheduleProgress]):
@@ -220,6 +224,10 @@ class PerScheduleRows(Rows[K, R]):
         for key in self:
             self._by_schedule.setdefault(key[:2], {})[key[2]] = None
 
+    def schedules(self) -> list[Key]:
+        """Return the keys of the schedules that have rows, in no particular order."""
+        return list(self._by_schedule)
+
     def keys_for(self, key: Key) -> list[Any]:
         """Return the sorted subkeys of a schedule's rows."""
         return sorted(self._by_schedule.get(key, ()))
@@ -234,6 +242,10 @@ class IncompleteRunRows(PerScheduleRows[tuple[str, str, float], IncompleteRun]):
 
 class DeliveryRows(PerScheduleRows[tuple[str, str, str], WebhookDelivery]):
     """The stored deliveries of each schedule, by ID. IDs sort by age."""
+
+
+class ResentDeliveryRows(PerScheduleRows[tuple[str, str, str], float]):
+    """The time at which each delivery was resent, by its ID. These rows outlast those of `DeliveryRows`."""
 
 
 class BackfillRows(PerScheduleRows[tuple[str, str, str], Backfill]):
@@ -315,6 +327,9 @@ DELIVERIES: Final = Table(
     "tenant TEXT, name TEXT, id TEXT, row BLOB",
     DeliveryRows,
     home="slice",
+)
+RESENT_DELIVERIES: Final = Table(
+    "schedule_resent_deliveries", "tenant TEXT, name TEXT, id TEXT, at REAL", ResentDeliveryRows, home="slice"
 )
 CALENDARS: Final = Table(
     "calendars", "tenant TEXT, name TEXT, row BLOB", Rows[Key, CalendarRow], home="tenant"

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Iterable
-from itertools import islice, takewhile
 from math import nextafter
 from typing import Final
 
@@ -46,7 +45,6 @@ from node.features.triggers.message_triggers.rows import TRIGGERS, paused_of
 from node.features.triggers.message_triggers.state import apply_ledger_step, is_next_step
 from node.features.triggers.rows import (
     BACKFILLS,
-    DELIVERIES,
     INCOMPLETE_RUNS,
     NAME,
     SCHEDULE_PROGRESS,
@@ -62,6 +60,7 @@ from node.features.triggers.rows import (
     log_owner_of,
     timer_of,
 )
+from node.features.triggers.stored_deliveries import record_resend, store_delivery
 from node.features.triggers.time_format import time_text
 from node.language import codec
 from node.language.messages import StepError
@@ -126,7 +125,7 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
             )
             yield (
                 f"schedule {name}",
-                SubWorkflowCall("", row.workflow, _decode_version_field(row.definition).version, given),
+                SubWorkflowCall("", row.workflow, pinned_version(row), given),
             )
             if row.tell:
                 yield (
@@ -221,6 +220,15 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
         is_delivery = claim.before is None and not claim.by and t.state.level >= LEVEL_0_23
         if is_delivery and starter.on_full != "queue" and (progress.paused or backlog_of(t.state, key)):
             starter = replace(starter, on_full="queue")  # An overlap that a pause has caused drops nothing.
+        if (
+            is_delivery
+            and progress.paused is None
+            and starter.on_full == "reject"
+            and self[key].is_webhook
+            and (reason := _waiting_limit_reason(t.state, key, starter))
+        ):
+            # A run that gets a slot of the webhook can still wait for the workflow's limits.
+            return CommandRefused("overloaded", reason, limit="schedules.waiting_max")
         if progress.paused is None or claim.by:
             rejection = full or _rejection_reason(t, start, starter)
         elif not is_delivery:
@@ -247,10 +255,14 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
         )
         progress = append_log_entry(t, key, progress, line)
         if claim.method and t.state.level >= LEVEL_0_23:
-            delivery = WebhookDelivery(starter.time, claim.event, rejection, claim.method, id, claim.response)
+            delivery = WebhookDelivery(
+                starter.time, claim.event, rejection, claim.method, id, claim.response, claim.workflow
+            )
             store_delivery(t, key, claim.delivery, delivery)
         elif claim.event:
             store_delivery(t, key, claim.delivery, WebhookDelivery(starter.time, claim.event))
+        elif claim.by and claim.delivery and self[key].hook and t.state.level >= LEVEL_0_23:
+            record_resend(t, key, claim.delivery)
         if backfill is not None:
             position = claim.moved
             assert position is not None, "a backfill moves its own mark"
@@ -368,6 +380,11 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
 SCHEDULES: Final = Table("schedules", "tenant TEXT, name TEXT, row BLOB", ScheduleRows, home="slice")
 
 
+def pinned_version(schedule: Schedule) -> VersionPin:
+    """Return the version or label of the workflow that a schedule starts, without parsing its whole definition."""
+    return _decode_version_field(schedule.definition).version
+
+
 def paused_text(paused: PauseInfo) -> str:
     """Return the reason that is reported when a pause prevents a run."""
     return PAUSED_PREFIX + paused.by + (f": {paused.reason}" if paused.reason else "")
@@ -375,7 +392,6 @@ def paused_text(paused: PauseInfo) -> str:
 
 def _rejection_reason(t: Transition, start: TriggerStart, starter: TriggerOrigin) -> str:
     """Return why a run can neither start nor be queued, or "" if it can."""
-    runs = t.state.runs_of(NAME, start.tenant, starter.name)
     if starter.on_full == "reject":
         count, oldest = unavailable_slots(t, (start.tenant, starter.key), TURN)
         if count < starter.most:
@@ -383,19 +399,23 @@ def _rejection_reason(t: Transition, start: TriggerStart, starter: TriggerOrigin
         x = t.state.executions[oldest]
         due = f", due at {time_text(x.starter.time)}," if x.starter is not None else ""
         return f"execution {x.id}{due} is still under way (concurrency.max: {starter.most})"
-    limit = t.state.limits.schedules.waiting_max
-    if len(runs) < limit:
+    return _waiting_limit_reason(t.state, (start.tenant, starter.name), starter)
+
+
+def _waiting_limit_reason(state: State, key: Key, starter: TriggerOrigin) -> str:
+    """Return a reason if too many runs wait before their first step, or "" otherwise."""
+    limit = state.limits.schedules.waiting_max
+    if len(state.runs_of(NAME, *key)) < limit:
         return ""
+    runs = state.waiting_runs_of(NAME, *key)
     if starter.most >= UNLIMITED:
-        # Any number of runs may be live, so they are not all visited. Only a pause or a budget blocks the newest ones.
-        waiting = len(list(takewhile(_is_blocked, islice(reversed(runs.values()), limit))))
-    else:
-        waiting = sum(x.gate in (Gate.TURN, Gate.AFTER, Gate.BUDGET) for x in runs.values())
+        # The runs of this batch get their turn at its end. If no other run waits, they are only a burst.
+        waiting = len(runs) if any(x.gate != Gate.TURN or x.paused is not None for x in runs) else 0
+    elif SCHEDULES.of(state)[key].is_webhook:
+        waiting = len(runs)
+    else:  # Other schedules do not count the runs that wait for the workflow's limits.
+        waiting = sum(x.gate in (Gate.TURN, Gate.AFTER, Gate.BUDGET) for x in runs)
     return f"{waiting} runs wait already (limit: schedules.waiting_max)" if waiting >= limit else ""
-
-
-def _is_blocked(x: Execution) -> bool:
-    return x.gate == Gate.BUDGET or (x.gate == Gate.TURN and x.paused is not None)
 
 
 def count_waiting_runs(state: State, key: Key, limit: int | None) -> int:
@@ -614,15 +634,6 @@ def _record_end(t: Transition, key: Key, x: Execution, starter: TriggerOrigin) -
         delivery=starter.delivery,
     )
     _record(t, key, starter.line, line)
-
-
-def store_delivery(t: Transition, key: Key, id: str, delivery: WebhookDelivery) -> None:
-    """Store a delivery, and evict the oldest ones beyond the retention limit."""
-    rows = DELIVERIES.of(t.state)
-    rows[(*key, id)] = delivery
-    ids = rows.keys_for(key)
-    for old in ids[: max(len(ids) - t.state.limits.schedules.deliveries_kept, 0)]:
-        del rows[(*key, old)]
 
 
 def record_incomplete(t: Transition, key: Key, time: float, row: IncompleteRun) -> None:

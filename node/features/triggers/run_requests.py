@@ -111,16 +111,29 @@ def _names(schedule: dict[str, Any]) -> dict[str, Any]:
     return {"schedule": schedule, **({"request": schedule["event"]} if "event" in schedule else {})}
 
 
-def evaluate_delivery_id(text: str, request: dict[str, Any]) -> str:
-    """Evaluate a webhook's `deduplicate_by`. Returns "" if the delivery has no ID. Raises `RequestInvalid`."""
-    scope = ExpressionScope({**request, "request": request})
+def evaluate_delivery_id(text: str, request: dict[str, Any], all_headers: dict[str, str]) -> str:
+    """Evaluate a webhook's `deduplicate_by`. Returns "" if the delivery has no ID. Raises `RequestInvalid`.
+
+    `all_headers` includes the credentials that were removed from `request`, so the result may be stored only as a hash.
+    """
+    unfiltered = {**request, "headers": all_headers | request["headers"]}
+    scope = ExpressionScope({**unfiltered, "request": unfiltered})
     scope.work_left = WORK_MAX
+    may_quote_credentials = False
     try:
-        value = compile_expression(text).evaluate(scope)
+        expression = compile_expression(text)
+        if expression.names & {"headers", "request"}:
+            may_quote_credentials = len(all_headers) > len(request["headers"])
+        value = expression.evaluate(scope)
         return "" if value is None else text_of(value)
     except ExpressionError as error:
+        why = (
+            "cannot be evaluated for this request (the details could reveal a credential in its headers)"
+            if may_quote_credentials
+            else str(error)
+        )
         raise RequestInvalid(
-            f"deduplicate_by: {error}; to accept deliveries without an ID, add `?? null`"
+            f"deduplicate_by: {why}; to accept deliveries without an ID, add `?? null`"
         ) from None
 
 

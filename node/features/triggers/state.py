@@ -32,6 +32,7 @@ from node.features.triggers.rows import (
     CALENDARS,
     DELIVERIES,
     INCOMPLETE_RUNS,
+    RESENT_DELIVERIES,
     SCHEDULE_PROGRESS,
     Backfill,
     CalendarRow,
@@ -53,10 +54,10 @@ from node.features.triggers.run_lifecycle import (
     record_incomplete,
     save_progress,
     start_failure_handler,
-    store_delivery,
     unblock_dependents,
     unblock_runs,
 )
+from node.features.triggers.stored_deliveries import delete_requests, store_delivery
 from node.tenants import key_of
 from thaiyyal.api.workflows.names import split_name
 
@@ -69,6 +70,7 @@ _TABLES = (
     CALENDARS,
     TRIGGERS,
     PARTITIONS,
+    RESENT_DELIVERIES,
 )
 _MESSAGE_TRIGGER_COMMANDS = (
     SeekTriggerCommand,
@@ -124,6 +126,8 @@ class PutScheduleCommand(Command, frozen=True, tag=121):
         )
         schedule = replace(self.schedule, revision=revision + 1, changed_at=t.now, hook=webhook_token)
         schedules[key] = schedule
+        if schedule.is_webhook and existing is not None and existing.workflow != schedule.workflow:
+            delete_requests(t, key, DELIVERIES.of(t.state).keys_for(key))
         position = self.moved
         if progress is None:
             progress = ScheduleProgress(position.mark, 0.0, 0.0, "", self.since, log_number_at(t.now))
@@ -201,6 +205,8 @@ class DeleteScheduleCommand(Command, frozen=True, tag=122):
             del BACKFILLS.of(t.state)[(*key, id)]
         for id in DELIVERIES.of(t.state).keys_for(key):
             del DELIVERIES.of(t.state)[(*key, id)]
+        for id in RESENT_DELIVERIES.of(t.state).keys_for(key):
+            del RESENT_DELIVERIES.of(t.state)[(*key, id)]
         put_trigger(t, key, None)
         del schedules[key]
         if has_messages:
@@ -408,6 +414,18 @@ class RecordDeliveryResponseCommand(InternalCommand, frozen=True, tag=494):
         rows, key = DELIVERIES.of(t.state), (self.tenant, self.name, self.id)
         if (row := rows.get(key)) is not None:
             rows[key] = replace(row, response=self.response)
+
+
+class DeleteRequestsCommand(InternalCommand, frozen=True, tag=496):
+    """Deletes the stored requests of deliveries whose workflow has become classified."""
+
+    feature_level: ClassVar[int] = LEVEL_0_23
+    tenant: str
+    name: str
+    ids: list[str]
+
+    def apply(self, t: Transition) -> None:
+        delete_requests(t, (self.tenant, self.name), self.ids)
 
 
 class PutCalendarCommand(Command, frozen=True, tag=129):

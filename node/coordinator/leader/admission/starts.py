@@ -156,6 +156,10 @@ class StartHandler:
         Raises Overloaded if the client would wait behind too much work (see waiting_clients.py).
         """
         plan = self._known_plan(requests[0]) if wait_s > 0 and len(requests) == 1 else None
+        return self.admit_client_of_plan(plan)
+
+    def admit_client_of_plan(self, plan: bytes | None) -> Callable[[], None]:
+        """Do `admit_waiting_client` for a client that waits for an execution of the plan with this hash."""
         definition = self._replica.state.definitions.get(plan) if plan is not None else None
         if definition is None:  # No wait, a batch, or a workflow that has not run recently.
             return _release_nothing

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 from node.coordinator.leader.pending_call import PendingCall
@@ -50,11 +52,7 @@ class ResultWaiters:
         if wait_s <= 0:
             await call.future
             return
-        if self.count >= self._settings.waiters_max:
-            raise Overloaded(
-                f"{self.count} clients are already waiting for results; try again without waiting",
-                limit="waiters_max",
-            )
+        self._check_capacity()
         wait_s = min(wait_s, self._settings.wait_s_max)
         if wait_s <= _TIMER_DELAY_S:
             self._timers[call] = self._loop.call_later(wait_s, self._stop_waiting, call)
@@ -72,6 +70,23 @@ class ResultWaiters:
             self.count -= 1
             if call.remaining:  # The client has disconnected.
                 self._stop_waiting(call)
+
+    def _check_capacity(self) -> None:
+        if self.count >= self._settings.waiters_max:
+            raise Overloaded(
+                f"{self.count} clients are already waiting for results; try again without waiting",
+                limit="waiters_max",
+            )
+
+    @contextmanager
+    def counted(self) -> Iterator[None]:
+        """Count a client that waits for a result with `follow`. Raises Overloaded if too many clients wait."""
+        self._check_capacity()
+        self.count += 1
+        try:
+            yield
+        finally:
+            self.count -= 1
 
     def _set_timers(self) -> None:
         self._will_set_timers = False

@@ -100,6 +100,7 @@ def begin(t: Transition, x: Execution, program: Program, *, is_admitted: bool = 
         finish(t, x, "completed")
     elif x.starter is not None:
         x.gate = Gate.TURN
+        t.state.add_waiting_run(x)
         x.parked += 1
         update_stopwatch(x, t.now)
     elif is_admitted or x.parent is not None or not _is_delayed(t, x):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, ClassVar, Final
 
 from msgspec import Struct
@@ -18,10 +18,13 @@ from node.errors import Conflict, Forbidden, NotFound, TooLarge
 from node.feature_levels import LEVEL_0_23
 from node.features.triggers import state as commands
 from node.features.triggers.definition import INPUTS_BYTES_MAX, definition_of
-from node.features.triggers.lookups import is_workflow_classified, possible_plans
+from node.features.triggers.deliveries.privacy import has_personal_data, visible_part
+from node.features.triggers.lookups import possible_plans
 from node.features.triggers.rows import DELIVERIES, SCHEDULE_PROGRESS, DeliveryResponse, WebhookDelivery
 from node.features.triggers.run_lifecycle import SCHEDULES
+from node.features.triggers.stored_deliveries import may_have_been_resent, without_request
 from node.features.triggers.views import get_authorized_schedule
+from node.language import codec
 from node.language.messages import ControlPlan
 from node.values.fields import BigValue, Plain, Value
 
@@ -32,6 +35,10 @@ _STARTED_MAX: Final = 1000
 """The most runs that one request can start. The leader finds the matches without yielding to its event loop."""
 _POLL_S_MAX: Final = 5.0
 """The longest wait in one query, well below the timeout of calls between nodes."""
+_ERROR_VALUE_PREFIX: Final = codec.encode({"error": None, "failed_step": None}).partition(codec.encode(None))[
+    0
+]
+"""The first bytes of the value that replaces a step's result if its failure is handled (`error_value`)."""
 
 
 class WebhookView(Struct, frozen=True, array_like=True):
@@ -45,15 +52,6 @@ class WebhookView(Struct, frozen=True, array_like=True):
     is_marked: bool = False  # If the workflow has classified data, deliveries are stored only in their runs.
     is_paused: bool = False
     may_respond: bool = False  # The workflow has a `respond` step.
-
-
-def _starts_classified_workflow(leader: Coordinator, tenant: str, name: str) -> bool:
-    schedule = SCHEDULES.of(leader.state).get((tenant, name))
-    if schedule is None or not leader.state.vault.has_class_keys:
-        return False
-    return is_workflow_classified(
-        leader, tenant, schedule.workflow, definition_of(schedule.definition).body.version
-    )
 
 
 class GetWebhook(Query[WebhookView], frozen=True, tag=9):
@@ -78,7 +76,7 @@ class GetWebhook(Query[WebhookView], frozen=True, tag=9):
             schedule.hook,
             progress.since,
             now,
-            _starts_classified_workflow(leader, *key),
+            has_personal_data(leader, key),
             progress.paused is not None,
             any(
                 plan.responders
@@ -142,32 +140,27 @@ class GetDelivery(Query[Value], frozen=True, tag=11):
     id: str
 
     async def execute(self, leader: Coordinator) -> Value:
-        get_authorized_schedule(leader, (self.tenant, self.name))
-        row = DELIVERIES.of(leader.state).get((self.tenant, self.name, self.id))
-        if row is None or not row.event:
+        key = self.tenant, self.name
+        get_authorized_schedule(leader, key)
+        row = DELIVERIES.of(leader.state).get((*key, self.id))
+        if row is not None and row.lacks_body:
+            raise NotFound(
+                f"the delivery {self.id!r} of {self.name!r} was rejected before its body was read; have the "
+                "sender send it again"
+            )
+        if row is None or not visible_part(leader, key, row).event:
             retained = leader.state.limits.schedules.deliveries_kept
             text = f"the delivery {self.id!r} of {self.name!r} is not stored"
-            if _starts_classified_workflow(leader, self.tenant, self.name):
+            if has_personal_data(leader, key):
                 raise NotFound(
                     f"{text}, because its workflow has personal data: retry or fork the run, or have the "
                     "delivery sent again"
                 )
             raise NotFound(
-                f"{text}: only the last {retained} deliveries are stored, up to {INPUTS_BYTES_MAX} bytes each"
+                f"{text}: only the last {retained} deliveries are stored, up to {INPUTS_BYTES_MAX} bytes each, "
+                "and only until the webhook's workflow is replaced"
             )
         return row.event
-
-
-_QUOTING_ERROR_PREFIXES: Final = (
-    "the inputs of the schedule",
-    "concurrency.key",
-    "the input mapping",
-    "deduplicate_by",
-    "policy key",
-    "the body",
-    "the query",
-)
-"""The prefixes of error messages that may quote a part of the delivery."""
 
 
 class RecordRejectedDelivery(Mutation[None], frozen=True, tag=131):
@@ -181,21 +174,22 @@ class RecordRejectedDelivery(Mutation[None], frozen=True, tag=131):
     reason: str
     http_method: str = ""
     status: int = 0
+    lacks_body: bool = False
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        key = self.tenant, self.name
         row = WebhookDelivery(leader.consensus_wall_time(), self.event or b"", self.reason)
-        # Erasure would not find personal data here.
-        if _starts_classified_workflow(leader, self.tenant, self.name):
-            what = self.reason.partition(":")[0]
-            row = WebhookDelivery(
-                row.at,
-                b"",
-                f"{what}: the details were returned only to the sender"
-                if what.startswith(_QUOTING_ERROR_PREFIXES)
-                else row.reason,
+        if has_personal_data(leader, key):
+            row = without_request(row)
+        schedule = SCHEDULES.of(leader.state).get(key)
+        if schedule is not None and self.http_method and leader.state.level >= LEVEL_0_23:
+            row = replace(
+                row,
+                method=self.http_method,
+                response=DeliveryResponse(self.status),
+                workflow=schedule.workflow,
+                lacks_body=self.lacks_body,
             )
-        if self.http_method and leader.state.level >= LEVEL_0_23:
-            row = replace(row, method=self.http_method, response=DeliveryResponse(self.status))
         command = commands.RecordRejectedDeliveryCommand(self.tenant, self.name, self.id, row)
         await leader.commands.propose(command, size=len(row.event))
 
@@ -217,16 +211,20 @@ class RecordDeliveryResponse(Mutation[None], frozen=True, tag=494):
 
 
 class RetryDelivery(Mutation[None], frozen=True, tag=495):
-    """Retries the failed execution of a repeated delivery. Raises `Forbidden` or `Overloaded`."""
+    """Retries the failed execution of a repeated delivery, unless it was resent. Raises `Forbidden` or `Overloaded`."""
 
     allowed_callers = "any node"
     feature_level: ClassVar[int] = LEVEL_0_23
     tenant: str
     name: str
     execution_id: str
+    delivery_id: str = ""
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        schedule = get_authorized_schedule(leader, (self.tenant, self.name))
+        key = self.tenant, self.name
+        schedule = get_authorized_schedule(leader, key)
+        if may_have_been_resent(leader.state, key, self.delivery_id):
+            return  # Another execution performs the same writes.
         if why := leader.deferred_starts.why_no_start(self.tenant, schedule.changed_by, schedule.workflow):
             raise Forbidden(why)
         # A conflict means that it is already being retried, or that a retry would repeat a write.
@@ -240,7 +238,7 @@ class DeliveryOutcome(Struct, frozen=True, array_like=True):
     """The part of an execution from which the response to its delivery is built."""
 
     status: str
-    response: BigValue | None = None  # The result of the first `respond` step that has run.
+    response: BigValue | None = None  # The result of the first `respond` step that has succeeded.
     result: BigValue | None = None
     is_pending: bool = False  # Whether further waiting may give a response.
 
@@ -248,7 +246,7 @@ class DeliveryOutcome(Struct, frozen=True, array_like=True):
 class AwaitDeliveryOutcome(Query[DeliveryOutcome], frozen=True, tag=12):
     """Waits until a `respond` step has run or none can run any more, or with `until_end` for the execution's end.
 
-    One call waits for at most `_POLL_S_MAX`. Raises `NotFound`.
+    One call waits for at most `_POLL_S_MAX`. Raises `NotFound`, or `Overloaded` if too many clients wait.
     """
 
     method = "engine.schedules"
@@ -263,7 +261,11 @@ class AwaitDeliveryOutcome(Query[DeliveryOutcome], frozen=True, tag=12):
         leader.waiters.follow(self.execution_id, changed)
         try:
             outcome = await self._read(leader)
-            with suppress(TimeoutError):
+            x = leader.state.executions.get(self.execution_id)
+            if x is None or not outcome.is_pending or self.wait_s <= 0:
+                return outcome
+            with leader.waiters.counted(), ExitStack() as cleanup, suppress(TimeoutError):
+                cleanup.callback(leader.starts.admit_client_of_plan(x.plan))
                 async with asyncio.timeout(min(self.wait_s, _POLL_S_MAX)):
                     while outcome.is_pending and not leader.commands.is_closed:
                         await changed.wait()
@@ -275,8 +277,9 @@ class AwaitDeliveryOutcome(Query[DeliveryOutcome], frozen=True, tag=12):
 
     async def _read(self, leader: Coordinator) -> DeliveryOutcome:
         x, plan = await leader.executions.live_or_ended(self.execution_id)
-        if responded := [step for step in x.outputs if step in plan.responders]:
-            return DeliveryOutcome(x.status, response=x.outputs[responded[0]])
+        for step, output in x.outputs.items():
+            if step in plan.responders and not output.startswith(_ERROR_VALUE_PREFIX):
+                return DeliveryOutcome(x.status, response=output)
         if not self.until_end and _has_skipped_all_responses(leader, x, plan):
             return DeliveryOutcome("running")  # The response must not depend on how soon the execution fails.
         if x.status:

@@ -72,12 +72,14 @@ _REPLY_HEADERS: Final = ("content-type", "cache-control")
 _BINARY: Final = "application/octet-stream"
 
 
-def result_reply(outcome: DeliveryOutcome) -> Reply | None:
+def result_reply(outcome: DeliveryOutcome, method: str) -> Reply | None:
     """Return the result of a completed workflow, unless it has payload references, which a sender cannot fetch."""
     if outcome.status != "completed" or has_json_references(outcome.result or b""):
         return None
     value = codec.decode(with_json_references(outcome.result)) if outcome.result else None
     content, content_type = _content_of(value)
+    if method == "GET" and is_script_type(content_type):  # A page could load it from the console's origin.
+        content_type = _BINARY
     return Reply(content, content_type=content_type, headers=_SANDBOX if type(value) is Bytes else b"")
 
 

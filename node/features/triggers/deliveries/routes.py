@@ -9,7 +9,7 @@ Both therefore explain errors, and rejected deliveries are stored so that they c
 
 from __future__ import annotations
 
-from functools import partial
+from contextlib import suppress
 from typing import Final
 
 from node import clocks
@@ -31,6 +31,7 @@ from node.errors import (
 )
 from node.feature_levels import LEVEL_0_23
 from node.features.triggers.definition import definition_of
+from node.features.triggers.deliveries.redaction import redact_error, redact_request
 from node.features.triggers.deliveries.replies import cors_headers, preflight_reply
 from node.features.triggers.deliveries.responses import (
     AcceptedDelivery,
@@ -117,9 +118,11 @@ async def _deliver(call: Call) -> AnyReply:
     assert settings is not None, "the leader returns only webhooks"
     set_caller(by)
     cors: dict[str, str] = {}
+    lacks_body = True
     try:
         cors = cors_headers(settings, incoming.method, incoming.headers)
         incoming = await _with_body(call, settings, incoming)
+        lacks_body = incoming.method not in ("POST", *settings.methods)
         reply = (
             preflight_reply(settings, incoming.method, incoming.headers)
             or await verify_request(call, tenant, settings, incoming, webhook.now)
@@ -129,9 +132,8 @@ async def _deliver(call: Call) -> AnyReply:
         shown = _hidden_rule_error() if isinstance(error, Forbidden) else error
         reply = error_reply(shown, request.request_id)
         if isinstance(error, ApiError | Forbidden | Overloaded | RequestInvalid | TooLarge):
-            event = partial(_rejected_event, settings, incoming, call.parameters["key"])
-            await record_rejected(
-                call, tenant, name, error.message, event, method=incoming.method, status=reply.status
+            await _record_rejected(
+                call, settings, incoming, error.message, reply.status, lacks_body=lacks_body
             )
         if not cors:
             raise shown from None
@@ -167,11 +169,32 @@ def _hidden_rule_error() -> ApiError:
     )
 
 
-def _rejected_event(settings: WebhookSettings, incoming: WebhookRequest, key: str) -> Value:
-    """Return the event to store for a rejected delivery, or None if it is too large. Raises `TooManyFormFields`."""
-    if len(incoming.body) > STORED_BODY_BYTES_MAX:
-        return None
-    return parse_delivery(settings.signed, incoming, key).event
+async def _record_rejected(
+    call: Call,
+    settings: WebhookSettings,
+    incoming: WebhookRequest,
+    why: str,
+    status: int,
+    *,
+    lacks_body: bool,
+) -> None:
+    """Log and store a rejected delivery, without the webhook's secrets."""
+    tenant, name, key = (call.parameters[each] for each in ("tenant", "name", "key"))
+    secrets: list[str] | None = None
+    with suppress(ThaiyyalError):  # Without the secrets, the request cannot be redacted.
+        secrets = list(call.node.vault.secrets(tenant, settings.secrets).values()) if settings.secrets else []
+
+    def event() -> Value:
+        if secrets is None or len(incoming.body) > STORED_BODY_BYTES_MAX:
+            return None
+        if lacks_body and call.node.level() < LEVEL_0_23:  # An older leader would let an operator resend it.
+            return None
+        return redact_request(parse_delivery(settings.signed, incoming, key).event, secrets)
+
+    why = redact_error(why, secrets or ())
+    await record_rejected(
+        call, tenant, name, why, event, method=incoming.method, status=status, lacks_body=lacks_body
+    )
 
 
 _LISTENER_SETTINGS: Final = WebhookSettings(methods=METHODS, cors_origins=("*",))

@@ -115,6 +115,7 @@ async def record_rejected(
     *,
     method: str = "",
     status: int = 0,
+    lacks_body: bool = False,
 ) -> None:
     """Log and store a rejected delivery, so that the schedule's owner can see and replay it."""
     try:
@@ -122,13 +123,15 @@ async def record_rejected(
             f"rejected deliveries to {tenant}/{name}", REFUSED_PER_S_MAX, limit="refused_per_s_max"
         )
         stored: bytes | None = None
-        with contextlib.suppress(TooManyFormFields, codec.CodecError):
+        with contextlib.suppress(TooManyFormFields, codec.CodecError, RecursionError):
             value = event()
             stored = codec.encode(value) if value is not None else None
         if stored is not None and len(stored) > INPUTS_BYTES_MAX:
             stored = None
         await call.call_leader(
-            RecordRejectedDelivery(tenant, name, new_execution_id()[2:], stored, why, method, status)
+            RecordRejectedDelivery(
+                tenant, name, new_execution_id()[2:], stored, why, method, status, lacks_body
+            )
         )
     except ThaiyyalError:
         pass  # The sender gets the original error in any case.

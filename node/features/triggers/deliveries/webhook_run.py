@@ -27,7 +27,7 @@ from node.errors import (
     ThaiyyalError,
 )
 from node.feature_levels import LEVEL_0_23
-from node.features.triggers.definition import INPUTS_BYTES_MAX
+from node.features.triggers.definition import INPUTS_BYTES_MAX, definition_of
 from node.features.triggers.deliveries.queries import (
     AwaitDeliveryOutcome,
     DeliveryOutcome,
@@ -35,6 +35,7 @@ from node.features.triggers.deliveries.queries import (
     RetryDelivery,
     WebhookView,
 )
+from node.features.triggers.deliveries.redaction import REDACTED
 from node.features.triggers.deliveries.replies import accepted_reply, result_reply, step_reply
 from node.features.triggers.deliveries.responses import (
     AcceptedDelivery,
@@ -50,7 +51,6 @@ RESULT_WAIT_S: Final = 60.0
 """The time that a webhook waits for a `respond` step or for the workflow's result. Senders time out after 3 to 60 s."""
 STORED_BODY_BYTES_MAX: Final = 2 * INPUTS_BYTES_MAX
 """The largest body that is stored for replay. JSON with whitespace is about twice the size of its value."""
-_REDACTED: Final = "***"
 _DISCONNECTED: Final = DeliveryResponse(499)
 
 
@@ -60,8 +60,8 @@ def parse_delivery(scheme: SignatureScheme | None, incoming: WebhookRequest, key
     Some proxies repeat the URL in a header, and GitHub repeats it in the body. Anyone who can read a run's inputs could
     otherwise start more runs.
     """
-    headers = {name: value.replace(key, _REDACTED) for name, value in incoming.headers.items()}
-    body = incoming.body.replace(key.encode(), _REDACTED.encode())
+    headers = {name: value.replace(key, REDACTED) for name, value in incoming.headers.items()}
+    body = incoming.body.replace(key.encode(), REDACTED.encode())
     return read_delivery(scheme, incoming.method, headers, incoming.query, body)
 
 
@@ -125,8 +125,10 @@ class WebhookRun:
             sent_id = read.id
             if settings.skips_signature(incoming.method):  # It must not use up the ID of a signed delivery.
                 sent_id = None
-            elif settings.deduplicate_by is not None:
-                sent_id = evaluate_delivery_id(settings.deduplicate_by, read.event) or sent_id
+            elif settings.deduplicate_by is not None and (
+                own_id := evaluate_delivery_id(settings.deduplicate_by, read.event, incoming.headers)
+            ):
+                sent_id = f"\n{own_id}"  # The IDs of senders never start with a line break.
             response = None if self._waits else self._immediate
             claim = RunClaim(
                 None,
@@ -135,6 +137,7 @@ class WebhookRun:
                 event=stored,
                 method=incoming.method,
                 response=response,
+                workflow=definition_of(webhook.definition).body.workflow,
             )
             request = start_request(
                 self._by.tenant,
@@ -174,18 +177,18 @@ class WebhookRun:
             raise result
         outcome = DeliveryOutcome(result.status, result=result.final_output)
         is_retried = result.deduplicated and result.status == "failed" and self._settings.retry_failed
+        first = result.starter.delivery if result.starter is not None else self._delivery_id
         if is_retried:
-            await self._retry(result.id)
+            await self._retry(result.id, first)
         if self._waits and (is_retried or not waits_in_start):
             outcome = await self._await_outcome(result.id)
-        first = result.starter.delivery if result.starter is not None else self._delivery_id
         reply, sent = self._reply_to(outcome, AcceptedDelivery(first, result.id, result.deduplicated))
         return reply, sent if result.id == self._execution_id else None
 
-    async def _retry(self, execution_id: str) -> None:
+    async def _retry(self, execution_id: str, delivery_id: str) -> None:
         if self._webhook.is_paused:
             raise paused_error("webhook", "does not retry failed executions")
-        await self._call.call_leader(RetryDelivery(self._by.tenant, self._name, execution_id))
+        await self._call.call_leader(RetryDelivery(self._by.tenant, self._name, execution_id, delivery_id))
 
     async def _await_outcome(self, execution_id: str) -> DeliveryOutcome:
         """Wait for the response or the result. The delivery is already accepted, so an error only ends the wait."""
@@ -203,7 +206,7 @@ class WebhookRun:
         if (reply := step_reply(outcome)) is not None:
             return reply, DeliveryResponse(reply.status, "step")
         if self._waits and outcome.response is None:
-            if self._settings.answer and (reply := result_reply(outcome)) is not None:
+            if self._settings.answer and (reply := result_reply(outcome, self._incoming.method)) is not None:
                 return reply, DeliveryResponse(reply.status, "result")
             if outcome.status in TERMINAL and outcome.status != "completed":
                 text = f"execution {accepted.execution_id} ended with the status {outcome.status}"

@@ -24,6 +24,7 @@ from node.errors import NotFound, RequestInvalid
 from node.feature_levels import LEVEL_0_23
 from node.features.triggers.definition import ScheduleName, definition_of
 from node.features.triggers.deliveries.queries import AwaitDeliveryOutcome
+from node.features.triggers.deliveries.redaction import redact_request
 from node.features.triggers.deliveries.replies import accepted_reply, result_reply, step_reply
 from node.features.triggers.deliveries.responses import AcceptedDelivery
 from node.features.triggers.listeners.queries import LISTENER_NAME, GetTestCall, Listener, OpenTestListener
@@ -162,7 +163,13 @@ async def list_deliveries(call: Call) -> DeliveryList:
 async def get_delivery(call: Call) -> DeliveryResponseBody:
     """Get a recent delivery with its request and its response."""
     webhook, [delivery] = await _deliveries(call, call.parameters["id"])
-    request, inputs = _request_and_inputs(delivery.event, webhook, delivery.at)
+    event = delivery.event
+    if event is not None and (settings := definition_of(webhook.definition).webhook) and settings.secrets:
+        # An accepted request is stored unchanged, and a rejected one may contain a secret that was added later.
+        await call.node.vault.catch_up(call.caller.tenant)
+        secrets = call.node.vault.secrets(call.caller.tenant, settings.secrets).values()
+        event = codec.encode(redact_request(codec.decode(event), secrets))
+    request, inputs = _request_and_inputs(event, webhook, delivery.at)
     return DeliveryResponseBody.of(
         delivery, await _sent_reply(call, delivery), request=request, inputs=inputs
     )
@@ -179,7 +186,8 @@ async def _sent_reply(call: Call, delivery: DeliveryView) -> Reply | None:
         outcome = await call.call_leader(
             AwaitDeliveryOutcome(call.caller.tenant, delivery.execution_id, until_end=True)
         )
-        return step_reply(outcome) if delivery.response.source == "step" else result_reply(outcome)
+        is_step = delivery.response.source == "step"
+        return step_reply(outcome) if is_step else result_reply(outcome, delivery.method)
     return None
 
 

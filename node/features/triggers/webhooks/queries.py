@@ -8,7 +8,8 @@ from msgspec import Struct
 
 from node.cluster.rpc.queries import Query
 from node.errors import NotFound, ThaiyyalError
-from node.features.triggers.rows import DELIVERIES, DeliveryResponse
+from node.features.triggers.deliveries.privacy import is_workflow_visible, visible_part
+from node.features.triggers.rows import DELIVERIES, DeliveryResponse, WebhookDelivery
 from node.features.triggers.views import get_authorized_schedule
 from node.values.fields import Value
 
@@ -28,6 +29,7 @@ class DeliveryView(Struct, frozen=True, array_like=True):
     response: DeliveryResponse | None
     is_stored: bool
     event: Value | None
+    lacks_body: bool = False
 
 
 class ListDeliveries(Query[list[DeliveryView]], frozen=True, tag=13):
@@ -50,16 +52,25 @@ class ListDeliveries(Query[list[DeliveryView]], frozen=True, tag=13):
         views = await leader.executions.get_many([(id, False) for id in ids])
         statuses = {view.id: view.status for view in views if not isinstance(view, ThaiyyalError)}
         return [
-            DeliveryView(
-                id,
-                row.at,
-                row.method,
-                row.reason,
-                row.execution_id,
-                statuses.get(row.execution_id, ""),
-                row.response,
-                bool(row.event),
-                row.event if self.id is not None and row.event else None,
-            )
+            self._view(leader, id, visible_part(leader, key, row), statuses.get(row.execution_id, ""))
             for id, row in rows.items()
         ]
+
+    def _view(self, leader: Coordinator, id: str, row: WebhookDelivery, status: str) -> DeliveryView:
+        response = row.response
+        if not is_workflow_visible(leader, row):  # The response's content comes from the execution.
+            status, response = "", response and DeliveryResponse(response.status)
+        # Without its workflow, as below feature level 20, it is unknown who may read a request.
+        event = row.event if self.id is not None and row.event and row.workflow else None
+        return DeliveryView(
+            id,
+            row.at,
+            row.method,
+            row.reason,
+            row.execution_id,
+            status,
+            response,
+            bool(row.event),
+            event,
+            row.lacks_body,
+        )

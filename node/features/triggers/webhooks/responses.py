@@ -88,7 +88,7 @@ class DeliveryResponseBody(Struct, frozen=True):
     execution_status: NullIfEmpty[str]
     error: Annotated[NullIfEmpty[str], Doc("Why the delivery was rejected or skipped.")]
     can_resend: Annotated[
-        bool, Doc("False if the request was too large to store, or may have personal data.")
+        bool, Doc("False if the request is not stored, or was rejected before its body was read.")
     ]
     response: Annotated[SentResponse | None, Doc("Null while the sender waits.")]
     request: OmitIfNone[_Request] = None
@@ -97,7 +97,11 @@ class DeliveryResponseBody(Struct, frozen=True):
     @classmethod
     def of(cls, view: DeliveryView, reply: Reply | None = None, **content: Any) -> DeliveryResponseBody:
         response = SentResponse.of(reply) if reply else view.response and SentResponse(view.response.status)
-        fields = {"received_at": view.at, "error": view.reason, "can_resend": view.is_stored}
+        fields = {
+            "received_at": view.at,
+            "error": view.reason,
+            "can_resend": view.is_stored and not view.lacks_body,
+        }
         return from_fields(
             cls, view, response=response, **fields, **{"request": None, "inputs": None, **content}
         )
