@@ -135,8 +135,14 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
     policies: dict[str, StepPolicy | WorkflowPolicy] = {"policy": definition.limits}
     policies |= {f"{places[step.id]}.policy": step.policy for step in definition.steps if step.policy}
     needs += [
-        FeatureRequirement(LEVEL_0_23, places[control.step_ids[step]], "it has a step of type `respond`")
-        for step in control.responders
+        FeatureRequirement(
+            LEVEL_0_23, places[control.step_ids[step]], f"it has a step of type `{control.step_types[step]}`"
+        )
+        for step in (*control.responders, *control.races, *control.restarts)
+    ]
+    needs += [
+        FeatureRequirement(LEVEL_0_23, path, f"it has `{path.rpartition('.')[2]}`")
+        for path in _lifecycle_settings(definition)
     ]
     needs += [
         FeatureRequirement(LEVEL_0_23, f"{place}.concurrency.scope", "a concurrency limit has `scope`")
@@ -154,6 +160,24 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
         for name in sorted(FUNCTIONS_ADDED_IN_0_23.intersection(call.name for call in expression.calls))
     ]
     return tuple(needs)
+
+
+def _lifecycle_settings(definition: Definition) -> Iterator[str]:
+    """Yield the paths of the settings for sagas, business keys and children that are not waited for."""
+    limits, window = definition.limits, definition.limits.window
+    settings = {
+        "key": limits.key,
+        "batch" if window is not None and window.size else "debounce": window,
+        "deadline": limits.deadline_s,
+        "on_failure": limits.on_failure,
+        "finally": limits.finally_step,
+    }
+    yield from (f"policy.{name}" for name, value in settings.items() if value)
+    for step in definition.steps if definition.level > 1 else ():
+        if step.policy is not None and step.policy.undo:
+            yield f"nodes[{step.index}].policy.undo"
+        if step.type == "sub_workflow" and "wait" in (step.raw or {}):
+            yield f"nodes[{step.index}].data.wait"
 
 
 def _expressions_in(

@@ -23,10 +23,12 @@ from node.coordinator.leader.scheduling.ready_attempts import is_current, key_of
 from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import BatchTransition, TransitionFactory, apply
+from node.coordinator.run.commands.children import needs_record
 from node.coordinator.settings import Settings
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import Effects, ReadyAttempt, StartAccepted
 from node.coordinator.state.executions.execution import AttemptKey, Execution, Stage, encode_execution
+from node.coordinator.state.executions.scopes import waits_for_writes
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.schema import Schema
 from node.coordinator.state.state import State
@@ -153,7 +155,10 @@ class InProcessEngine:
             if ended.execution.parent is not None:
                 self._ended_children[ended.execution.id] = ended.execution
         for each in fx.ended_children:
-            self.apply_commands(c.ContinueChild(each, encode_execution(self._ended_children[each.child_id])))
+            if needs_record(self._state, each):
+                self.apply_commands(
+                    c.ContinueChild(each, encode_execution(self._ended_children[each.child_id]))
+                )
 
     def _perform(self, fx: Effects) -> None:
         loop = asyncio.get_running_loop()
@@ -184,7 +189,7 @@ class InProcessEngine:
     def _stop_unless_cancelled(self, execution_id: str, write: asyncio.Task[None]) -> None:
         """Interrupt a write after `WRITES_END_S`, unless its execution is cancelled and waits for it."""
         x = self._state.executions.get(execution_id)
-        if x is None or x.ending != "cancelled":
+        if x is None or not waits_for_writes(x, self._state.definitions[x.plan].program):
             write.cancel()
 
     def _fire(self, timer: TimerSet) -> None:

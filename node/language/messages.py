@@ -329,6 +329,8 @@ class StepPolicy(Struct, frozen=True, array_like=True):
     rate: RateLimit | None = None
     hedge: bool = False  # A slow attempt may also be sent to a second worker. Never for a write.
     resources: Resources | None = None  # Since feature level 14.
+    undo: str = ""  # The first step of its compensation. Since feature level 20, like the next field.
+    undo_if_in_doubt: bool = False  # The compensation is safe even if the write did not take effect.
 
 
 class SegmentPlan(Struct, frozen=True, array_like=True):
@@ -351,7 +353,10 @@ class SegmentPlan(Struct, frozen=True, array_like=True):
 
 
 class BodyPlan(Struct, frozen=True, array_like=True):
-    """The steps downstream of a loop's item port. They form a separate scope that runs once per item."""
+    """The steps downstream of a loop's item port. They form a separate scope that runs once per item.
+
+    A *handler* is a body that no loop runs: a step's compensation, or the workflow's `finally` steps.
+    """
 
     index: int
     segments: tuple[int, ...]
@@ -359,6 +364,16 @@ class BodyPlan(Struct, frozen=True, array_like=True):
         None  # the step whose output is an item's result; None: the body's terminals decide
     )
     terminals: tuple[int, ...] = ()
+    undoes: int | None = None  # The step that it compensates. Since feature level 20, like the next field.
+    is_finally: bool = False
+
+
+class StartWindow(Struct, frozen=True, array_like=True):
+    """The `debounce` or `batch` policy, which combines the starts of one business key into one execution."""
+
+    wait_s: float  # The window closes this long after the latest start.
+    max_wait_s: float  # It closes at the latest this long after the first start.
+    size: int = 0  # A batch closes with this many starts. 0 means debouncing, in which the latest inputs win.
 
 
 class ApproverRequirements(Struct, frozen=True, array_like=True):
@@ -389,3 +404,8 @@ class ControlPlan(Struct, frozen=True, array_like=True):
     # The connections that steps name, including `client` of `http`. Since feature level 11.
     connections: tuple[str, ...] = ()
     responders: tuple[int, ...] = ()  # The built-in `respond` steps. Since feature level 20.
+    races: tuple[int, ...] = ()  # The built-in `race` steps. Since feature level 20, like all fields below.
+    restarts: tuple[int, ...] = ()  # The built-in `restart` steps.
+    key: str | None = None  # The expression that gives an execution its business key.
+    window: StartWindow | None = None
+    on_failure: str = ""  # The workflow that is started when an execution fails.

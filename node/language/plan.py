@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -38,6 +38,7 @@ from node.language.steps.base import Settings, Step, StepType
 from node.language.v2 import plan as level2
 from node.language.v2.step_types import SHAPES
 from node.language.v2.steps.approval_decisions import approver_requirements_of
+from node.language.v2.steps.lifecycle import RACE, RESTART, is_built_in
 from node.language.v2.steps.respond import is_respond_step
 from node.language.values import Value
 
@@ -92,6 +93,11 @@ class Plan:
         )
 
     @cached_property
+    def has_handlers(self) -> bool:
+        """Return whether the workflow has compensations or `finally` steps."""
+        return any(body.is_finally or body.undoes is not None for body in self.bodies)
+
+    @cached_property
     def needs_loop(self) -> bool:
         """Return whether running the whole plan needs an event loop."""
         return bool(self.async_segments) or any(segment.effect == "wait" for segment in self.segments)
@@ -124,6 +130,11 @@ class Plan:
             packages=self.definition.packages,
             connections=tuple(sorted(set(map(self.definition.connection_of, self.definition.steps)) - {""})),
             responders=tuple(step.index for step in self.steps if is_respond_step(step.step, self.level)),
+            races=tuple(step.index for step in self.steps if is_built_in(step.step, RACE, self.level)),
+            restarts=tuple(step.index for step in self.steps if is_built_in(step.step, RESTART, self.level)),
+            key=self.definition.limits.key,
+            window=self.definition.limits.window,
+            on_failure=self.definition.limits.on_failure,
         )
 
     def _approver_requirements(self) -> dict[int, ApproverRequirements]:
@@ -166,10 +177,19 @@ def _compile_level1(definition: Definition, seconds: float) -> Plan:
 
 def _compile_level2(definition: Definition) -> Plan:
     layout = level2.compile_layout(definition)
-    steps = []
+    compensated = {
+        layout.segments[body.segments[0]].steps[0]: body.undoes
+        for body in layout.bodies
+        if body.undoes is not None
+    }
+    steps: list[StepPlan] = []
     for index, position in enumerate(layout.order):
         step = definition.steps[position]
         guarded = SHAPES[step.type].guard if step.type in SHAPES else False
+        gather: InputsOf = level2.gather_guarded if guarded else level2.gather
+        if index in compensated:
+            is_child = steps[compensated[index]].type == "sub_workflow"
+            gather = partial(level2.gather_compensation, is_child=is_child)
         steps.append(
             StepPlan(
                 index,
@@ -179,7 +199,7 @@ def _compile_level2(definition: Definition) -> Plan:
                 layout.step_types[index],
                 layout.effects[index],
                 layout.sources[index],
-                level2.gather_guarded if guarded else level2.gather,
+                gather,
             )
         )
     return Plan(
@@ -192,7 +212,7 @@ def _compile_level2(definition: Definition) -> Plan:
         bodies=layout.bodies,
         terminals=layout.terminals,
         exits=layout.exits,
-        max_execution_time_s=None,
+        max_execution_time_s=definition.limits.deadline_s,
         definition=definition,
         state_uses=layout.state_uses,
     )

@@ -77,4 +77,7 @@ from node.coordinator.run.retries.retry_tracking import (
 )
 from node.coordinator.run.retries.revival import loop_has_written, revive, why_writes_would_repeat
 from node.coordinator.run.retries.saved_progress import discard_loop_progress, has_progress, restart_with_edit
+from node.coordinator.run.sagas.child_cleanup import child_settled
+from node.coordinator.run.sagas.compensations import blocking_writes
+from node.coordinator.run.sagas.restarts import end_before_restart
 from node.coordinator.run.transition import Transition

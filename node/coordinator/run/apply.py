@@ -18,10 +18,21 @@ from node.coordinator.run.lifecycle.children import notify_parent
 from node.coordinator.run.lifecycle.limits import settle_slots
 from node.coordinator.run.lifecycle.loops import body_ended
 from node.coordinator.run.lifecycle.triggers import trigger_rows_of
+from node.coordinator.run.sagas.child_cleanup import notify_cleanup
+from node.coordinator.run.sagas.cleanup import advance_cleanup, conclude, handler_ended
+from node.coordinator.run.sagas.races import decide_race
+from node.coordinator.run.sagas.restarts import restart
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Batch
 from node.coordinator.state.effects import CommandRefused, Effects, ReadyAttempt, no_effects
-from node.coordinator.state.executions.execution import AttemptKey, Execution, LoopBody, ParentAttempt, Stage
+from node.coordinator.state.executions.execution import (
+    AttemptKey,
+    Execution,
+    LoopBody,
+    ParentAttempt,
+    Scope,
+    Stage,
+)
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
@@ -42,10 +53,26 @@ class BatchTransition(Transition):
     def body_ended(
         self, x: Execution, program: Program, scope: LoopBody, result: bytes, error: StepError | None
     ) -> None:
-        body_ended(self, x, program, scope, result, error)
+        if scope.body in program.handlers:
+            handler_ended(self, x, program, scope, error)
+        else:
+            body_ended(self, x, program, scope, result, error)
+
+    def decide_race(self, x: Execution, program: Program, scope: Scope, race: int, winner: int) -> None:
+        decide_race(self, x, program, scope, race, winner)
+
+    def conclude(self, x: Execution, program: Program, outcome: str, error: StepError | None) -> None:
+        conclude(self, x, program, outcome, error)
+
+    def advance_cleanup(self, x: Execution, program: Program) -> None:
+        advance_cleanup(self, x, program)
+
+    def restart(self, x: Execution, program: Program) -> None:
+        restart(self, x, program)
 
     def notify_parent(self, x: Execution, parent: ParentAttempt, definition: StoredDefinition) -> None:
-        notify_parent(self, x, parent, definition)
+        if not notify_cleanup(self, x, definition):
+            notify_parent(self, x, parent, definition)
 
     def notify_trigger(self, x: Execution, trigger: TriggerOrigin) -> None:
         trigger_rows_of(self.state, trigger).ended(self, x, trigger)

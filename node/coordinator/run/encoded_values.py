@@ -11,8 +11,12 @@ from node.language import codec
 from node.language.messages import StepError
 from node.language.v2.value_previews import preview_value
 from node.values.encrypted_format import is_opaque
+from node.values.references import fields_of, object_of
 
 NIL: Final = b"\xc0"
+STARTED: Final = b"\x83\xa6status\xa7started\xacfinal_output\xc0\xacexecution_id"
+"""The start of the outcome for a step that does not wait for its child. The child's encoded ID follows."""
+_ITEM: Final = codec.encode("item")
 RECEIVED: Final = b"\x81\xa7payload"
 """The encoded prefix of `{"payload": …}`. It distinguishes a signal with a null payload from a timeout."""
 WAIT_MAX_S: Final = 1e11
@@ -52,3 +56,12 @@ def error_for_journal(x: Execution, error: StepError) -> StepError:
         return truncate_error(error, _BRIEF_CHARS_MAX)
     x.error_chars += size
     return error
+
+
+def with_item(item: bytes | None, edited: bytes) -> bytes | None:
+    """Return the loop context with its item replaced."""
+    if item is None:
+        return None
+    fields = fields_of(item)
+    assert fields is not None, "checked when it was edited"
+    return object_of([(key, edited if key == _ITEM else value) for key, value in fields])

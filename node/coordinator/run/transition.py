@@ -166,6 +166,22 @@ class Transition(ApplyContext, ABC):
         """Continue the loop or approval whose body has ended."""
 
     @abstractmethod
+    def decide_race(self, x: Execution, program: Program, scope: Scope, race: int, winner: int) -> None:
+        """Give a race that has just been opened its winner, and cancel the losers."""
+
+    @abstractmethod
+    def conclude(self, x: Execution, program: Program, outcome: str, error: StepError | None) -> None:
+        """End the normal flow of an execution that has a `Saga`, and begin its cleanup."""
+
+    @abstractmethod
+    def advance_cleanup(self, x: Execution, program: Program) -> None:
+        """Start the next compensation or the `finally` steps, or end the execution, if it is time to."""
+
+    @abstractmethod
+    def restart(self, x: Execution, program: Program) -> None:
+        """End an execution that has reached a `restart` step, and start its successor."""
+
+    @abstractmethod
     def notify_parent(self, x: Execution, parent: ParentAttempt, definition: StoredDefinition) -> None:
         """Continue the step that waits for a child execution that has ended."""
 

@@ -153,6 +153,12 @@ def _check_execution(
         assert approval.size == sum(map(len, approval.values()))
     active = loops = 0
     parked = int(execution.gate != Gate.OPEN)
+    if (saga := execution.saga) is not None:
+        parked += bool(saga.waits_for)
+        assert saga.size == sum(map(len, saga.values()))
+        handlers = sum(body in program.handlers for body, _ in execution.scopes or ())
+        runs_steps = saga.running is not None and not saga.waits_for
+        assert handlers == runs_steps + (saga.finally_status == "running") <= 1
     assert (execution.gate == Gate.RATE) == (execution.gate_due > 0)
     for key, body_scope in (execution.scopes or {}).items():
         assert key == (body_scope.body, body_scope.path)

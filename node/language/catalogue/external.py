@@ -124,6 +124,7 @@ SERVICES: Final[Mapping[str, StepTypeDoc]] = {
                 "cancel",
                 rare=True,
             ),
+            "wait": FieldDoc("If false, the workflow continues as soon as the child has started.", True),
         },
         begins={},
         outside="It starts an execution of the other workflow, with all of that workflow's side effects.",
@@ -272,6 +273,20 @@ WAITING: Final[Mapping[str, StepTypeDoc]] = {
         },
         begins={"name": "go"},
         outside=_ONLY_WAITS,
+    ),
+    "race": StepTypeDoc(
+        "Continues with the first input that arrives, and cancels the steps that lead only to the other inputs.",
+        "first, any, select, whichever, either, event gateway, cancel",
+        StepExample({}, (7, 8), {"winner": "paid", "value": 7}, when="The step `paid` finishes first."),
+        outside="It cancels the losing steps, and compensates those that have completed.",
+    ),
+    "restart": StepTypeDoc(
+        "Ends this execution, and starts the workflow again with new inputs and an empty history.",
+        "continue as new, again, forever, endless, loop, recur",
+        StepExample({"inputs": {"page": "{{ input + 1 }}"}}, (7,), {"page": 8}),
+        {"inputs": FieldDoc("The inputs of the next execution. Defaults to the current inputs.")},
+        begins={},
+        outside="It starts a new execution, which takes over the business key and the unread signals.",
     ),
     "rate_limiter": StepTypeDoc(
         "Limits how many executions pass this step in a time window. The others wait.",

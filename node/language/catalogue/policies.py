@@ -55,6 +55,15 @@ POLICY: Final[Mapping[str, FieldDoc]] = {
     "on_exhausted": FieldDoc(
         "What happens after the last attempt fails: fail, pause the execution, or wait in the dead-letter queue."
     ),
+    "undo": FieldDoc(
+        "The ID of the step that compensates this one if the execution fails or is cancelled. Requires language "
+        "version 2.",
+        example="release",
+    ),
+    "undo_if_in_doubt": FieldDoc(
+        "Runs the compensation even if it is unknown whether the write took effect, instead of waiting for a person.",
+        rare=True,
+    ),
     "hedge": FieldDoc(
         "Lets a second worker run the step if it is unusually slow. Not allowed for writes. Requires language version "
         "2.",
@@ -97,6 +106,23 @@ POLICY: Final[Mapping[str, FieldDoc]] = {
 
 WORKFLOW_POLICY: Final[Mapping[str, FieldDoc]] = {
     **POLICY,
+    "key": FieldDoc(
+        "An expression of `inputs` that gives each execution a business key. One execution holds a key at a time.",
+        example="inputs.order",
+    ),
+    "debounce": FieldDoc("Combines a burst of starts into one execution with the last inputs.", rare=True),
+    "debounce.wait": FieldDoc("The execution begins when no start has arrived for this long.", example="5s"),
+    "debounce.max_wait": FieldDoc("The longest delay after the first start.", example="1m"),
+    "batch": FieldDoc("Combines starts into one execution, which reads them from `inputs.batch`.", rare=True),
+    "batch.size": FieldDoc("The execution begins when it has this many starts.", example=100),
+    "batch.wait": FieldDoc("The longest delay after the first start.", example="10s"),
+    "deadline": FieldDoc("An execution fails if it has not ended within this time.", example="24h"),
+    "on_failure": FieldDoc(
+        "The ID of a workflow that is started when an execution fails.", example="alert-ops"
+    ),
+    "finally": FieldDoc(
+        "The ID of a step that runs at the end, whatever the outcome.", example="close_ticket"
+    ),
     "concurrency": FieldDoc("Limits how many executions run at once."),
     "rate": FieldDoc("Limits how often executions start."),
     "labels": FieldDoc("Only nodes that have all of these labels run the workflow's steps.", rare=True),

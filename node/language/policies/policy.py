@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -14,6 +15,7 @@ from node.language.messages import (
     Resources,
     ResourceSize,
     RetryPolicy,
+    StartWindow,
     StepPolicy,
 )
 from node.language.policies import resources
@@ -23,6 +25,7 @@ from node.language.policies.placement import PREFERRED
 from node.language.policies.regions import REGION, checked_region, regions_max
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError
+from node.language.v2.shapes import duration_s
 
 attempts_max: Final = 1_000_000
 seconds_max: Final = 366 * 86_400.0
@@ -33,9 +36,10 @@ burst_max: Final = 10_000
 weight_min: Final = 0.001
 weight_max: Final = 1000.0
 key_chars_max: Final = 1000
+batch_size_max: Final = 10_000
 FLOW_FIELDS: Final = ("fairness", "concurrency", "rate")
 """The flow control fields. They need language version 2, because their keys are version 2 expressions."""
-LEVEL2_FIELDS: Final = (*FLOW_FIELDS, "hedge")
+LEVEL2_FIELDS: Final = (*FLOW_FIELDS, "hedge", "undo", "undo_if_in_doubt")
 PACKAGE_RESOURCES_MESSAGE: Final = (
     "resources cannot be reserved for a step from a package, because it shares the package's host process; use "
     "concurrency or labels"
@@ -64,6 +68,8 @@ _FIELDS = frozenset(
         "rate",
         "hedge",
         "resources",
+        "undo",
+        "undo_if_in_doubt",
     }
 )
 
@@ -87,9 +93,10 @@ def parse_policy(data: Any) -> StepPolicy:
     on_exhausted = data.get("on_exhausted", "fail")
     if on_exhausted not in ("fail", "pause", "dead_letter"):
         raise PolicyInvalid("on_exhausted", f"must be fail, pause or dead_letter, not {on_exhausted!r}")
-    hedge = data.get("hedge", False)
-    if type(hedge) is not bool:
-        raise PolicyInvalid("hedge", f"must be true or false, not {hedge!r}")
+    hedge = _flag(data, "hedge")
+    undo = _name(data, "undo", "the ID of a step")
+    if _flag(data, "undo_if_in_doubt") and not undo:
+        raise PolicyInvalid("undo_if_in_doubt", "has no effect without undo; set undo, or remove it")
     if hedge and (data.get("concurrency") is not None or data.get("rate") is not None):
         raise PolicyInvalid(
             "hedge",
@@ -116,19 +123,27 @@ def parse_policy(data: Any) -> StepPolicy:
         rate=_parse_rate(data["rate"]) if data.get("rate") is not None else None,
         hedge=hedge,
         resources=_parse_resources(data["resources"]) if data.get("resources") is not None else None,
+        undo=undo,
+        undo_if_in_doubt=_flag(data, "undo_if_in_doubt"),
     )
 
 
 class WorkflowPolicy(NamedTuple):
-    """The `policy` of a whole workflow: the concurrency limit, rate limit and placement of its executions."""
+    """The `policy` of a whole workflow: the limits, placement, business key and failure handling of its executions."""
 
     concurrency: Concurrency | None = None
     rate: RateLimit | None = None
     labels: Mapping[str, str] = {}  # Includes the labels for `region` and `prefer`.
+    key: str | None = None
+    window: StartWindow | None = None  # From `debounce` or `batch`.
+    deadline_s: float | None = None
+    on_failure: str = ""
+    finally_step: str = ""
 
 
 NO_POLICY: Final = WorkflowPolicy()
-WORKFLOW_FIELDS: Final = (*WorkflowPolicy._fields, *PLACE_FIELDS)
+LIFECYCLE_FIELDS: Final = ("key", "debounce", "batch", "deadline", "on_failure", "finally")
+WORKFLOW_FIELDS: Final = (*LIFECYCLE_FIELDS, "concurrency", "rate", "labels", *PLACE_FIELDS)
 
 
 def parse_workflow_policy(data: Any) -> WorkflowPolicy:
@@ -140,15 +155,46 @@ def parse_workflow_policy(data: Any) -> WorkflowPolicy:
         _parse_concurrency(data["concurrency"]) if data.get("concurrency") is not None else None,
         _parse_rate(data["rate"]) if data.get("rate") is not None else None,
         parse_labels(data.get("labels")) | parse_placement(data),
+        _key(data, "key"),
+        _parse_window(data),
+        _duration(data, "deadline"),
+        _name(data, "on_failure", "the ID of a workflow"),
+        _name(data, "finally", "the ID of a step"),
     )
+
+
+def _parse_window(policy: Mapping[str, Any]) -> StartWindow | None:
+    debounce, batch = policy.get("debounce"), policy.get("batch")
+    if debounce is not None and batch is not None:
+        raise PolicyInvalid("batch", "cannot be combined with debounce; remove one")
+    if batch is not None:
+        _require_fields(batch, "batch", {"size": 100, "wait": "10s"})
+        wait_s = _duration(batch, "batch.wait") or 0.0
+        return StartWindow(wait_s, wait_s, _integer(batch, "batch.size", 1, batch_size_max) or 1)
+    if debounce is None:
+        return None
+    _require_fields(debounce, "debounce", {"wait": "5s", "max_wait": "1m"})
+    wait_s, max_wait_s = (_duration(debounce, f"debounce.{name}") or 0.0 for name in ("wait", "max_wait"))
+    if max_wait_s < wait_s:
+        raise PolicyInvalid("debounce.max_wait", "must not be shorter than wait")
+    return StartWindow(wait_s, max_wait_s)
+
+
+def _require_fields(data: Any, name: str, example: Mapping[str, object]) -> None:
+    """Check that `data` is an object with exactly the fields of the example."""
+    if isinstance(data, dict):
+        _reject_unknown_fields(data, frozenset(example), f"{name}.")
+    if not isinstance(data, dict) or any(data.get(field) is None for field in example):
+        text = f"must be an object with {' and '.join(example)}, such as {json.dumps(example)}"
+        raise PolicyInvalid(name, text)
 
 
 def key_expressions_in(policy: StepPolicy | WorkflowPolicy) -> dict[str, str]:
     """Return the key expressions of a policy, by their path in the policy."""
     found = {name: getattr(policy, name, None) for name in FLOW_FIELDS}
-    return {
-        f"{name}.key": part.key for name, part in found.items() if part is not None and part.key is not None
-    }
+    keys = {f"{name}.key": part.key for name, part in found.items() if part is not None}
+    keys["key"] = getattr(policy, "key", None)
+    return {path: key for path, key in keys.items() if key is not None}
 
 
 def uses_item(key: str) -> bool:
@@ -168,10 +214,42 @@ def _flow_part(data: Any, name: str, fields: frozenset[str]) -> Mapping[str, Any
     if not isinstance(data, dict):
         raise PolicyInvalid(name, "must be an object")
     _reject_unknown_fields(data, fields, f"{name}.")
+    _key(data, f"{name}.key")
+    return data
+
+
+def _key(data: Mapping[str, Any], path: str) -> str | None:
     key = data.get("key")
     if key is not None and (type(key) is not str or not 0 < len(key) <= key_chars_max):
-        raise PolicyInvalid(f"{name}.key", f"must be an expression of 1 to {key_chars_max} characters")
-    return data
+        raise PolicyInvalid(path, f"must be an expression of 1 to {key_chars_max} characters")
+    return key
+
+
+def _flag(data: Mapping[str, Any], name: str) -> bool:
+    value = data.get(name, False)
+    if type(value) is not bool:
+        raise PolicyInvalid(name, f"must be true or false, not {value!r}")
+    return value
+
+
+def _name(data: Mapping[str, Any], field: str, what: str) -> str:
+    value = data.get(field)
+    if value is not None and (type(value) is not str or not 0 < len(value) <= 200):
+        raise PolicyInvalid(field, f"must be {what}")
+    return value or ""
+
+
+def _duration(data: Mapping[str, Any], path: str) -> float | None:
+    value = data.get(path.rpartition(".")[2])
+    if value is None:
+        return None
+    seconds = duration_s(value)
+    if seconds is None or not 0 < seconds <= seconds_max:
+        text = (
+            f'must be a duration such as "90s" or "24h", above 0 and at most {seconds_max / 86_400:.0f} days'
+        )
+        raise PolicyInvalid(path, text)
+    return seconds
 
 
 def _parse_fairness(data: Any) -> Fairness:

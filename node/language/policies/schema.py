@@ -55,6 +55,8 @@ def policy_schema() -> Json:
             "on_exhausted": {"enum": ["fail", "pause", "dead_letter"], "default": "fail"},
             **_flow_control(),
             "resources": _resources(),
+            "undo": _name(),
+            "undo_if_in_doubt": {"type": "boolean", "default": False},
         },
         "additionalProperties": False,
     }
@@ -73,13 +75,45 @@ def _with_descriptions(record: Json, notes: Mapping[str, FieldDoc], above: str =
 
 def workflow_policy_schema() -> Json:
     """Return the JSON Schema of a workflow's top-level policy."""
-    fields = {**_flow_control(), "labels": _labels(), **_placement()}
+    fields = {**_lifecycle(), **_flow_control(), "labels": _labels(), **_placement()}
     schema = {
         "type": ["object", "null"],
         "properties": {name: fields[name] for name in policy.WORKFLOW_FIELDS},
         "additionalProperties": False,
     }
     return _with_descriptions(schema, WORKFLOW_POLICY)
+
+
+def _name() -> Json:
+    return {"type": ["string", "null"], "minLength": 1, "maxLength": 200}
+
+
+def _key() -> Json:
+    return {"type": ["string", "null"], "minLength": 1, "maxLength": policy.key_chars_max}
+
+
+def _lifecycle() -> Json:
+    """Return the schemas of `LIFECYCLE_FIELDS`. Only the loader checks durations that are strings."""
+    duration = {"type": ["string", "number"], "exclusiveMinimum": 0, "maximum": policy.seconds_max}
+
+    def part(**properties: Json) -> Json:
+        return {
+            "type": ["object", "null"],
+            "properties": properties,
+            "required": list(properties),
+            "additionalProperties": False,
+        }
+
+    return {
+        "key": _key(),
+        "debounce": part(wait=duration, max_wait=duration),
+        "batch": part(
+            size={"type": "integer", "minimum": 1, "maximum": policy.batch_size_max}, wait=duration
+        ),
+        "deadline": {**duration, "type": ["string", "number", "null"]},
+        "on_failure": _name(),
+        "finally": _name(),
+    }
 
 
 def _resources() -> Json:
@@ -136,16 +170,11 @@ def _placement() -> Json:
 
 def _flow_control() -> Json:
     """Return the schemas of the policy fields that need language version 2."""
-    key: Json = {
-        "type": ["string", "null"],
-        "minLength": 1,
-        "maxLength": policy.key_chars_max,
-    }
 
     def part(required: list[str], **properties: Json) -> Json:
         return {
             "type": ["object", "null"],
-            "properties": {"key": key, **properties},
+            "properties": {"key": _key(), **properties},
             "required": required,
             "additionalProperties": False,
         }

@@ -471,7 +471,7 @@ class _SegmentRun:
         state: bytes | None = None
         segment = self.segment
         continues = segment.edges_out if error is None else segment.error_edges and self.task.level >= 7
-        if continues and segment.shared_state:
+        if segment.shared_state and (continues or (error is None and self.plan.has_handlers)):
             state = self.state.encode()
         return SegmentResult(
             self.outputs,

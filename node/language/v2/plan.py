@@ -5,6 +5,7 @@
   those into a guard that catches errors.
 - A loop body is everything downstream of the loop's item port. It is a separate scope that runs once per item. The
   steps downstream of an approval's `remind` port also form a body, which runs once per reminder.
+- A step that `undo` or `finally` names starts a body too, which the coordinator runs outside the normal flow.
 - A `node.<id>` reference adds an order edge. For a reference out of a body, the edge leads to the loop step.
 - Steps that use the same shared state (variables, counter and so on) must be ordered by a path. Steps that use
   different parts of it are serialized automatically, because the state is passed as one value.
@@ -22,16 +23,19 @@ from node.language.v2.planner.checks import (
     check_hedges,
     check_item_keys,
     check_ports,
+    check_races,
     check_resources,
     check_responses,
+    check_restarts,
 )
 from node.language.v2.planner.guards import Guards
+from node.language.v2.planner.handlers import check_handlers, find_handlers
 from node.language.v2.planner.layout import LayoutBuilder, PlanLayout
 from node.language.v2.planner.references import References
 from node.language.v2.planner.scopes import LOOP_DEPTH_MAX, find_scopes
 from node.language.v2.planner.shared_state import SharedStateOrder, context_names, fields_read
 from node.language.v2.planner.step_graph import ERROR_PORT, ITEM, StepGraph
-from node.language.v2.steps.control import caught_error
+from node.language.v2.steps.control import caught_error, child_result
 from node.language.values import Value
 
 __all__ = [
@@ -43,6 +47,7 @@ __all__ = [
     "context_names",
     "fields_read",
     "gather",
+    "gather_compensation",
     "gather_guarded",
 ]
 
@@ -53,10 +58,14 @@ def compile_layout(definition: Definition) -> PlanLayout:
     check_ports(graph)
     check_hedges(graph)
     check_resources(graph)
+    find_handlers(graph)
     find_scopes(graph)
     graph.fail_if_problems()
     check_item_keys(graph)
     check_responses(graph)
+    check_handlers(graph)
+    check_races(graph)
+    check_restarts(graph)
     guards = Guards(graph)
     references = References(graph)
     graph.fail_if_problems()
@@ -82,6 +91,20 @@ def gather_guarded(
 ) -> list[Value] | None:
     """Return the input of a guard: the result or the error value of the guarded step."""
     return _gather(sources, results, takes_errors=True)
+
+
+def gather_compensation(
+    sources: Sequence[tuple[str, str | None]], results: Mapping[str, Value], *, is_child: bool
+) -> list[Value]:
+    """Return the input of a compensation: the input and the result of its step, which is the last source.
+
+    The result of an in-doubt write is null. If the execution stopped just after a child had completed, the coordinator
+    supplies the child's outcome in place of the step's result.
+    """
+    inputs, result = gather(sources[:-1], results), results.get(sources[-1][0])
+    if is_child and type(result) is dict and "final_output" in result:
+        result = child_result(result)
+    return [{"input": inputs[0] if inputs else None, "result": None if caught_error(result) else result}]
 
 
 def _gather(

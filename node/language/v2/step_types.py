@@ -28,6 +28,7 @@ from node.language.v2.steps import (
     control,
     expression_steps,
     http,
+    lifecycle,
     respond,
 )
 from node.language.v2.steps.approval_decisions import needed_max
@@ -234,8 +235,11 @@ SHAPES: Final[Mapping[str, StepShape]] = MappingProxyType(
                 F("version", "version", null="live"),
                 F("inputs", "object"),
                 F("on_cancel", "text", choices=("cancel", "abandon")),
+                F("wait", "boolean", fixed=True),
             )
         ),
+        "race": StepShape(),
+        "restart": StepShape((F("inputs", "object"),)),
         "task": StepShape((F("step", "text", True, fixed=True), F("args", "object"))),
         "http": StepShape(
             (
@@ -334,7 +338,9 @@ SHAPES: Final[Mapping[str, StepShape]] = MappingProxyType(
 MESSAGE_TYPES: Final = frozenset({"approval", "fail", "log"})
 """Step types whose templates build a text for people to read."""
 
-OVERRIDABLE_TYPES: Final = frozenset({analytics.ANALYTICS, respond.RESPOND})
+OVERRIDABLE_TYPES: Final = frozenset(
+    {analytics.ANALYTICS, respond.RESPOND, lifecycle.RACE, lifecycle.RESTART}
+)
 """Built-in types that a custom type of the same name overrides, because the custom type may be older."""
 
 
@@ -442,6 +448,8 @@ _NATIVE_TYPES: Final = (
     StepType("wait_signal", (), "wait", control.run_wait_signal, wait=control.wait_signal),
     StepType("approval", (), "wait", approval.run_approval, wait=approval.wait_approval),
     StepType("sub_workflow", (), "wait", control.run_sub_workflow, wait=control.wait_sub_workflow),
+    StepType("race", (), "wait", lifecycle.run_race),
+    StepType("restart", (), "pure", lifecycle.run_restart),
     StepType("http", (), "read", http.run_http),
     StepType("analytics", (), "read", analytics.run_analytics),
     StepType("respond", (), "pure", respond.run_respond),

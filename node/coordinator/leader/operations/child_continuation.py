@@ -17,7 +17,7 @@ from node.coordinator.leader.reads.execution_reads import ExecutionReader
 from node.coordinator.leader.versions.definition_store import DefinitionStore
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
-from node.coordinator.run.commands.children import waiting_step
+from node.coordinator.run.commands.children import needs_record
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import EndedChild
 from node.coordinator.state.executions.execution import encode_execution
@@ -68,10 +68,15 @@ class ChildContinuation:
                 if x.retry_state is not None
                 for link in x.retry_state.children.values()
             )
+            self.add(
+                EndedChild(x.id, "", (), x.saga.waits_for)
+                for x in state.executions.values()
+                if x.saga is not None and x.saga.running is not None and x.saga.waits_for
+            )
 
     def add(self, children: Iterable[EndedChild]) -> None:
         """Queue those of the children that a step still waits for."""
-        self._queue.extend(each for each in children if waiting_step(self._replica.state, each))
+        self._queue.extend(each for each in children if needs_record(self._replica.state, each))
         while self._queue and len(self._tasks) < _AT_ONCE_MAX:
             # The empty context makes this the cluster's own work, whichever caller's command led to it.
             work = self._continue(self._queue.popleft())
@@ -106,6 +111,7 @@ class ChildContinuation:
                 if (
                     parent is not None
                     and ended.status != "completed"
+                    and (parent.saga is None or parent.saga.waits_for != ended.id)
                     and (problem := self._deferred_starts.why_no_child(parent, ended.workflow_id))
                 ):
                     command = c.ContinueChild(child, problem=problem)

@@ -44,7 +44,7 @@ from node.coordinator.run.retries.revival import why_writes_would_repeat
 from node.coordinator.settings import Settings
 from node.coordinator.state.executions.execution import Execution, Stage, encode_execution
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.scopes import scope_at, times_migrated
+from node.coordinator.state.executions.scopes import is_compensated, scope_at, times_migrated
 from node.errors import Conflict, NotFound, TooLarge
 from node.language.messages import ControlPlan
 
@@ -156,6 +156,10 @@ class OperationHandler:
                 f"execution {id} is {ended.status}; only a failed execution can be retried (fork it instead)"
             )
         check_not_refused(ended)
+        if is_compensated(ended):
+            raise Conflict(
+                f"execution {id} cannot be retried, because its writes were compensated; start it again instead"
+            )
         if len(ended.journal) > self._settings.limits.journal_max:
             raise Conflict(
                 f"the history of execution {id} is too long to continue (limit journal_max); fork it instead"

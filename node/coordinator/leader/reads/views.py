@@ -21,7 +21,7 @@ from node.coordinator.state.executions.journal import (
     timings_of,
 )
 from node.coordinator.state.executions.path_meter import PathMeter
-from node.coordinator.state.executions.scopes import scopes_of, steps_given
+from node.coordinator.state.executions.scopes import decided_status, scopes_of, steps_given
 from node.language.messages import ControlPlan, StepError, Usage
 from node.tenants import name_of
 
@@ -37,7 +37,7 @@ def status_of(x: Execution, is_running: IsRunning) -> Status:
     """Return the execution's public status."""
     if x.status:
         return x.status  # type: ignore[return-value]
-    if x.ending == "cancelled":
+    if decided_status(x) == "cancelled" and (x.ending or x.paused is None):
         return "cancelling"
     if x.paused is not None and not x.ending:
         return "paused"

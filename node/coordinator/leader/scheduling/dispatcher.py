@@ -40,7 +40,7 @@ from node.coordinator.settings import Settings
 from node.coordinator.state.auth.access import NO_QUOTA
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.execution import AttemptKey, Stage
-from node.coordinator.state.executions.scopes import size_of
+from node.coordinator.state.executions.scopes import decided_status, size_of, waits_for_writes
 from node.coordinator.state.flow_control.slots import key_value
 from node.errors import ThaiyyalError
 from node.language.policies.resources import PREEMPTIBLE
@@ -284,13 +284,15 @@ class Dispatcher:
             self._leadership.later(self._settings.writes_end_s, lambda: self._stop_unless_cancelled(key))
 
     def _stop_unless_cancelled(self, key: AttemptKey) -> None:
-        """Interrupt a write after `writes_end_s`, unless its execution was cancelled meanwhile and waits for it."""
-        if not self._is_cancelled(key):
+        """Interrupt a write after `writes_end_s`, unless its execution waits for it."""
+        state = self._replica.state
+        x = state.executions.get(key[0])
+        if x is None or not waits_for_writes(x, state.definitions[x.plan].program):
             self._scheduler.assignments.stop(key)
 
     def _is_cancelled(self, key: AttemptKey) -> bool:
         x = self._replica.state.executions.get(key[0])
-        return x is not None and x.ending == "cancelled"
+        return x is not None and decided_status(x) == "cancelled"
 
     def _withdraw(self, key: AttemptKey) -> bool:
         """Remove the attempt from the ready queues, and return whether it was there."""

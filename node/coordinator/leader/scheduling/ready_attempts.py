@@ -21,6 +21,7 @@ def is_current(ready: ReadyAttempt) -> bool:
         and attempt.stage <= STAGE_ACTIVE
         and ready.scope.attempts.get(attempt.segment) is attempt
         and ready.scope.failed is None
+        and not attempt.is_cancelled
         and not ready.execution.ending
         and not ready.execution.status
     )

@@ -332,7 +332,9 @@ class ReportHandler:
             return False
         scope = scope_at(x, self._replica.state.definitions[x.plan].program, key[1], key[2])
         attempt = scope.attempts.get(key[1]) if scope is not None and scope.failed is None else None
-        return attempt is not None and attempt.number == key[3] and attempt.stage == Stage.ACTIVE
+        if attempt is None or attempt.is_cancelled:
+            return False
+        return attempt.number == key[3] and attempt.stage == Stage.ACTIVE
 
     def _requires_heartbeats(self, key: AttemptKey) -> bool:
         program = self._replica.state.definitions[self._replica.state.executions[key[0]].plan].program

@@ -4,24 +4,21 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar
 
 from node.coordinator.engine import DRAFT_SUFFIX
+from node.coordinator.run.encoded_values import with_item
 from node.coordinator.run.retries.in_doubt_writes import key_suffix
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.executions.execution import BreakpointStop, Execution, Scope
+from node.coordinator.state.executions.execution import BreakpointStop, Execution
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.scopes import parent_scope, steps_given
+from node.coordinator.state.executions.scopes import results_visible_in, steps_given
 from node.coordinator.state.extensions import Extension
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.state import State
-from node.language import codec
 from node.language.messages import Task, TaskBreakpoints, override_key
 from node.telemetry.trace_ids import execution_span, with_parent_span
-from node.values.references import fields_of, object_of
-
-_ITEM: Final = codec.encode("item")
 
 
 class TaskDecorator(Extension, ABC):
@@ -115,29 +112,12 @@ def inputs_of(ready: ReadyAttempt) -> tuple[dict[int, bytes], bytes | None]:
     if attempt.edited is not None:
         place = program.editable_input_source(attempt.segment)
         if place == -1:
-            item = _with_item(item, attempt.edited)
+            item = with_item(item, attempt.edited)
         elif type(place) is int:
             inputs[place] = attempt.edited
     return inputs, item
 
 
-def _with_item(item: bytes | None, edited: bytes) -> bytes | None:
-    """Return the loop context with its item replaced."""
-    if item is None:
-        return None
-    fields = fields_of(item)
-    assert fields is not None, "checked when it was edited"
-    return object_of([(key, edited if key == _ITEM else value) for key, value in fields])
-
-
 def results_for(ready: ReadyAttempt, needs: Iterable[int]) -> dict[int, bytes]:
     """Return the results of these steps, from the attempt's scope or an enclosing one."""
-    x, scope = ready.execution, ready.scope
-    found: dict[int, bytes] = {}
-    enclosing: Scope | None = scope
-    while enclosing is not None:
-        for step in needs:
-            if step not in found and step in enclosing.outputs:
-                found[step] = enclosing.outputs[step]
-        enclosing = parent_scope(x, ready.program, enclosing) if enclosing.body else None
-    return found
+    return results_visible_in(ready.execution, ready.program, ready.scope, needs)

@@ -23,7 +23,7 @@ from node.coordinator.state.executions.execution import (
     Stage,
 )
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.executions.scopes import decided_status, scopes_of
 from node.language import codec
 from node.language.messages import ApproverRequirements
 from node.language.v2.shapes import has_template
@@ -256,11 +256,16 @@ def may_still_wait(x: Execution, program: Program, segment: int, *, is_repeated:
     if x.ending:
         return False
     body = program.scope_of[segment]
+    is_approval = program.plan.step_types[program.segments[segment].steps[0]] == APPROVAL
+    if program.restarts and not is_approval and not decided_status(x):
+        return True  # The signal is passed on to the execution's successor.
     for scope in scopes_of(x):
         if scope.body == body and may_still_wait_in(scope, program, segment, is_repeated=is_repeated):
             return True
     if not body:
         return False
+    if body in program.handlers:  # Any handler may still start until the `finally` steps have started.
+        return x.saga is not None and not x.saga.finally_status
     loop = program.loop_of[body]
     step = program.segments[loop].steps[0]
     return may_still_wait(x, program, loop, is_repeated=program.plan.step_types[step] == "while_loop")
@@ -277,6 +282,8 @@ def may_still_wait_in(scope: Scope, program: Program, segment: int, *, is_repeat
 
 
 def _may_wait_again(attempt: Attempt, is_repeated: bool) -> bool:
+    if attempt.is_cancelled:
+        return False
     if attempt.loop is not None:
         return is_repeated or attempt.loop.started < len(attempt.loop.items)
     if attempt.stage == Stage.SIGNAL:

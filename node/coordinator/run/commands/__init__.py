@@ -48,7 +48,16 @@ from node.coordinator.run.commands.members import (
     SetNamedClient,
     SetTrust,
 )
-from node.coordinator.run.commands.operations import Fork, ForkAt, Pause, Resume, Revive, SkipStep, Terminate
+from node.coordinator.run.commands.operations import (
+    Fork,
+    ForkAt,
+    Pause,
+    ResolveWrite,
+    Resume,
+    Revive,
+    SkipStep,
+    Terminate,
+)
 from node.coordinator.run.commands.payloads import DropPayloads, PayloadStored, PinPayload
 from node.coordinator.run.commands.tenants import (
     CountDroppedAttempt,
@@ -129,6 +138,7 @@ __all__ = [
     "RemoveMember",
     "ReportCalls",
     "ResolveDeadLetterCommand",
+    "ResolveWrite",
     "Resume",
     "Revive",
     "RevokeToken",

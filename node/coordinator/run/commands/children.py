@@ -7,20 +7,27 @@ from node.coordinator.run.lifecycle.children import (
     attach,
     continue_child,
     deliver,
-    may_be_in_doubt,
-    outcome_of,
+    deliver_outcome,
 )
 from node.coordinator.run.lifecycle.termination import is_attached
+from node.coordinator.run.recordings.recorded_events import ChildEnded, ChildSettled
 from node.coordinator.run.retries.legacy_retries import has_lost_shared_state
 from node.coordinator.run.retries.loop_progress import CANNOT_CONTINUE
 from node.coordinator.run.retries.retry_tracking import child_link, retried_by_person
 from node.coordinator.run.retries.revival import revive, why_values_are_gone, why_writes_would_repeat
+from node.coordinator.run.sagas.child_cleanup import (
+    cleanup_waiting_for,
+    must_be_reopened,
+    reopen_child,
+    report,
+    report_child,
+)
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.effects import CommandResponse, EndedChild
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage, decode_execution
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.scopes import scope_at
+from node.coordinator.state.executions.scopes import is_compensated, scope_at
 from node.coordinator.state.state import State, StoredDefinition
 from node.feature_levels import LEVEL_0_23
 from node.language import codec
@@ -30,6 +37,8 @@ Waiting = tuple[Execution, Program, Scope, Attempt]
 
 class ContinueChild(InternalCommand, frozen=True, tag=43):
     """Continue a child from where it failed, or give its result to the parent if it has completed.
+
+    If the parent's cleanup waits for the child instead, report the child's end or let it run its compensations.
 
     `apply` cannot read the history, so the leader sends the child's `record`. If there is none, `problem` says why, or
     is empty because the child was running again.
@@ -41,6 +50,9 @@ class ContinueChild(InternalCommand, frozen=True, tag=43):
     problem: str = ""
 
     def apply(self, t: Transition) -> CommandResponse:
+        if (x := _waiting_cleanup(t.state, self.child)) is not None:
+            self._continue_cleanup(t, x)
+            return None
         waiting = waiting_step(t.state, self.child)
         if waiting is None:
             return None
@@ -59,6 +71,21 @@ class ContinueChild(InternalCommand, frozen=True, tag=43):
             self._continue(t, waiting, child, definition)
         return None
 
+    def _continue_cleanup(self, t: Transition, x: Execution) -> None:
+        child = decode_execution(self.record) if self.record else None
+        definition = t.state.definitions.get(child.plan) if child is not None else None
+        problem = self.problem
+        if child is not None and must_be_reopened(x, child):
+            problem = why_values_are_gone(t.state, child)
+        if problem:
+            report(t, x, ChildSettled(t.now, None, problem=problem))
+        elif child is None or definition is None:
+            t.fx.ended_children.append(self.child)
+        elif must_be_reopened(x, child):
+            reopen_child(t, x, child, definition)
+        else:
+            report_child(t, x, child, definition)
+
     def _continue(
         self, t: Transition, waiting: Waiting, child: Execution, definition: StoredDefinition
     ) -> None:
@@ -67,10 +94,12 @@ class ContinueChild(InternalCommand, frozen=True, tag=43):
         is_manual = link is not None and link.is_manual_retry
         if problem := why_values_are_gone(t.state, child):
             self._fail(t, waiting, problem)
-        elif child.status == "completed" or (
-            child.status == "cancelled" and not (is_manual or child.stopped_by_parent)
+        elif (
+            child.status == "completed"
+            or is_compensated(child)
+            or (child.status == "cancelled" and not (is_manual or child.stopped_by_parent))
         ):
-            deliver(t, *waiting, outcome_of(child, definition, t.state.extensions), may_be_in_doubt(child))
+            deliver_outcome(t, *waiting, child, definition)
         elif child.status == "terminated":
             self._fail(t, waiting, "it was terminated")
         elif has_lost_shared_state(child, definition.program):
@@ -104,7 +133,22 @@ class ContinueChild(InternalCommand, frozen=True, tag=43):
             "error": error,
             "final_output": None,
         }
-        deliver(t, *waiting, codec.encode(outcome), True)
+        _, _, scope, attempt = waiting
+        deliver(
+            t, *waiting, ChildEnded(t.now, None, attempt.segment, scope.path, codec.encode(outcome), True)
+        )
+
+
+def needs_record(state: State, child: EndedChild) -> bool:
+    """Return whether the parent still waits for a `ContinueChild` command."""
+    return _waiting_cleanup(state, child) is not None or waiting_step(state, child) is not None
+
+
+def _waiting_cleanup(state: State, child: EndedChild) -> Execution | None:
+    """Return the parent if its cleanup waits for this child. A live child reports its end without a command."""
+    if child.child_id in state.executions:
+        return None
+    return cleanup_waiting_for(state, child.parent_id, child.child_id)
 
 
 def waiting_step(state: State, child: EndedChild) -> Waiting | None:

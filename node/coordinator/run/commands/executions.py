@@ -45,7 +45,7 @@ from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE, STAGE
 from node.coordinator.state.executions.execution import Attempt, AttemptKey, Execution, Scope, Stage
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.scopes import times_migrated
+from node.coordinator.state.executions.scopes import decided_status, times_migrated
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.resources.workflows import NO_DRAW
 from node.coordinator.state.timers import GATE_TIMER, LATE_TIMER
@@ -346,7 +346,7 @@ class Cancel(Command, frozen=True, tag=7):
         if x is None:
             return CommandRefused("not_found", f"execution {self.id} is not running")
         t.touch(x, self)
-        if x.ending:
+        if decided_status(x):
             x.stopped_by_parent = False
             return x
         x.journal.append(JournalEntry(EntryKind.CANCELLING, t.now, text=self.reason))

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from node.coordinator.run.approvals.decisions import format_names
 from node.coordinator.run.approvals.initiators import record_initiator
 from node.coordinator.run.extension_points import pause_in
 from node.coordinator.run.interventions.operation_rules import (
@@ -38,6 +39,8 @@ from node.coordinator.run.retries.dead_letters import unpause
 from node.coordinator.run.retries.retry_tracking import resolved_by_person, retried_by_person
 from node.coordinator.run.retries.revival import revive, why_values_are_gone
 from node.coordinator.run.retries.saved_progress import discard_loop_progress
+from node.coordinator.run.sagas.cleanup import resolve_write
+from node.coordinator.run.sagas.compensations import blocking_writes
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.cluster.members import PauseInfo
@@ -46,6 +49,7 @@ from node.coordinator.state.effects import CommandRefused, CommandResponse, Star
 from node.coordinator.state.executions.execution import PHASE_MASK, Execution, SegmentPhase, decode_execution
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.saga import PERSON
 from node.coordinator.state.executions.scopes import scope_at, times_migrated, values_of
 from node.feature_levels import LEVEL_0_23, RECORDING_LEVEL, RESUMABLE_LOOPS_LEVEL
 from node.language.messages import NewDataKey, StepError
@@ -227,6 +231,53 @@ class SkipStep(Command, frozen=True, tag=35):
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("skipStep", self.id, f"step {self.step}")
+
+
+class ResolveWrite(Command, frozen=True, tag=44):
+    """Resolve an in-doubt write that a cleanup waits for. `value` is its result, or None if it took no effect."""
+
+    feature_level = LEVEL_0_23
+    id: str
+    step: str
+    path: tuple[int, ...]
+    value: bytes | None
+    by: str
+    reason: str
+    key: str
+    claimed_by: str = ""
+
+    def apply(self, t: Transition) -> CommandResponse:
+        x = _live(t, self.id)
+        if isinstance(x, CommandRefused) or is_repetition(x, self.key):
+            return x
+        program = t.state.definitions[x.plan].program
+        is_blocked = x.saga is not None and x.saga.waits_for == PERSON
+        writes = list(blocking_writes(x, program)) if is_blocked else []
+        keys = [key for key, write in writes if (write.step, write.path) == (self.step, self.path)]
+        if not keys:
+            places = format_names([format_place(write.step, write.path) for _, write in writes])
+            text = f"it waits for these writes: {places}" if writes else "it is not waiting for any write"
+            return CommandRefused(
+                "conflict",
+                f"execution {x.id} does not need {format_place(self.step, self.path)} to be resolved; {text}",
+            )
+        if missing := t.state.payloads.reference_problem(x.tenant, self.value):
+            return CommandRefused("payload_unknown", missing)
+        t.touch(x, self)
+        remember_operation(x, self.key)
+        about = {"step": self.step, "took_effect": self.value is not None, **attribution_of(self)}
+        x.journal.append(operation_entry(t.now, "write_resolved", path=self.path, **about))
+        resolve_write(t, x, keys[0], self.value)
+        t.advance_cleanup(x, program)
+        return x
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("resolveWrite", self.id, f"step {self.step}")
+
+
+def format_place(step: str, path: tuple[int, ...]) -> str:
+    """Return a step's ID with its loop path, such as `charge[3]`."""
+    return step + "".join(f"[{index}]" for index in path)
 
 
 class Fork(Command, frozen=True, tag=36):

@@ -68,6 +68,8 @@ def cannot_skip(state: State, x: Execution, program: Program, step: int, path: t
             "has not been reached" if phase == SegmentPhase.UNRESOLVED else f"is already {phase.name.lower()}"
         )
         return f"step {name}{at} {status}; only a waiting or failed step can be skipped"
+    if attempt.is_cancelled or (scope is x and x.failed is not None):
+        return f"step {name}{at} has been cancelled, and is ending"
     if scope.failed is not None:
         return f"the loop item of step {name}{at} has failed, and is ending"
     if attempt.stage == Stage.LOOP:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from node.coordinator.run.extension_points import pause_in
 from node.coordinator.run.lifecycle.activation import make_ready
 from node.coordinator.run.lifecycle.attempts import (
@@ -15,14 +17,16 @@ from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
 from node.coordinator.run.lifecycle.resolution import propagate_resolution, scope_done, withdraw
 from node.coordinator.run.lifecycle.termination import (
     abandon_or_cancel_child,
+    await_child_in_cleanup,
     close_approval,
     finish,
     leave_gate,
 )
 from node.coordinator.run.recordings.recorded_events import BreakerReleased, LookupKind
-from node.coordinator.run.retries.in_doubt_writes import note_error
+from node.coordinator.run.retries.in_doubt_writes import in_doubt_write, note_error
 from node.coordinator.run.retries.retry_tracking import resolved_by_person
 from node.coordinator.run.retries.saved_progress import drop_resume
+from node.coordinator.run.sagas.compensations import register_compensation
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.active_time import update_stopwatch
@@ -30,7 +34,8 @@ from node.coordinator.state.executions.approval_request import DECIDED, ENDED
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope, SegmentPhase, Stage
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.scopes import is_doomed, scope_at, scopes_of
+from node.coordinator.state.executions.saga import Saga
+from node.coordinator.state.executions.scopes import is_stopping, scope_at, scopes_of
 from node.coordinator.state.state import PauseInfo, decrement_count
 from node.coordinator.state.timers import TimerKey, TimerSet
 from node.feature_levels import ANALYTICS_LEVEL
@@ -63,7 +68,7 @@ def return_undispatched(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt
 ) -> None:
     """Handle an active attempt that was not dispatched: withdraw it, pause it, or make it ready again."""
-    if x.ending or is_doomed(x, program, scope):
+    if is_stopping(x, program, scope, attempt):
         withdraw(t, x, program, scope, attempt)
     elif x.paused is None and not x.is_migrating:
         t.fx.ready.append(ReadyAttempt(x, scope, attempt, attempt.number, program))
@@ -82,7 +87,7 @@ def park_at_breaker(
     """Make an undispatched attempt wait for an open circuit breaker. This does not count as a failure."""
     is_paused = x.paused is not None or x.is_migrating
     is_open = t.read_external(LookupKind.BREAKER, _open_breaker, x, scope, attempt, breaker)
-    if x.ending or is_paused or is_doomed(x, program, scope) or is_open is None:
+    if is_paused or is_stopping(x, program, scope, attempt) or is_open is None:
         return_undispatched(t, x, program, scope, attempt)
         return
     leave_active(t, x, program, attempt)
@@ -173,6 +178,9 @@ def terminate(t: Transition, x: Execution, program: Program, error: StepError) -
             if stage == Stage.CHILD and attempt.name is not None:
                 children.append(attempt.name)
             t.mark_slot_changed(x, scope, segment)
+    if x.saga is not None:
+        children += [entry.child for entry in x.saga.entries() if entry.child]
+        _record_skipped_cleanup(t, x, program, x.saga)
     leave_gate(t, x)
     x.error = error
     x.attempts = {}
@@ -189,12 +197,28 @@ def terminate(t: Transition, x: Execution, program: Program, error: StepError) -
             terminate(t, child, t.state.definitions[child.plan].program, ended)
 
 
+def _record_skipped_cleanup(t: Transition, x: Execution, program: Program, saga: Saga) -> None:
+    steps = [entry.step for entry in saga.entries()]
+    has_finally = any(program.bodies[body].is_finally for body in program.handlers)
+    if has_finally and saga.finally_status in ("", "running"):
+        saga.finally_status = "skipped"
+    if steps or saga.finally_status == "skipped":
+        about: dict[str, Any] = {"compensations": len(steps), "steps": list(dict.fromkeys(steps))}
+        x.journal.append(operation_entry(t.now, "cleanup_skipped", **about, has_finally=has_finally))
+
+
 def supply_result(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, value: bytes
 ) -> None:
     """Complete an attempt that is not running with a supplied result. The caller has checked that this is allowed."""
     segment = attempt.segment
     child_id = attempt.name if attempt.stage == Stage.CHILD else None
+    if child_id is not None:
+        await_child_in_cleanup(t, x, program, scope, attempt)
+    elif (
+        in_doubt_write(x, program, scope, segment) is not None
+    ):  # The result says that the write took effect.
+        register_compensation(t, x, program, scope, attempt, result=value)
     if attempt.stage in (Stage.ACTIVE, Stage.QUEUED):
         t.fx.cancels.append((x.id, segment, scope.path, attempt.number))
     if attempt.stage == Stage.ACTIVE:

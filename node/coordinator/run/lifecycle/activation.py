@@ -34,6 +34,7 @@ from node.coordinator.state.executions.execution import (
 )
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.saga import Saga
 from node.coordinator.state.executions.scopes import held_bytes, steps_left, values_of
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.state import StoredDefinition, decrement_count
@@ -98,6 +99,8 @@ def accept(
         has_retry_state=state.level >= LEVEL_0_23,
         is_timed=state.level >= LEVEL_0_23,
     )
+    if definition.program.has_cleanup:
+        x.saga = Saga()
     if definition.program.keys:
         if keys is None:
             keys = compute_keys_or_shared(definition.program.keys, context, tenant, id, level=state.level)
@@ -132,6 +135,11 @@ def make_live(t: Transition, x: Execution, definition: StoredDefinition) -> None
     x.error = x.paused = x.scopes = x.payloads = x.stopwatch = None
     x.active = x.parked = 0
     x.is_migrating = x.stopped_by_parent = False
+    x.failed = None
+    if x.saga is not None:
+        x.saga.outcome = x.saga.finally_status = ""
+    elif definition.program.has_cleanup:
+        x.saga = Saga()
     x.attempts = {}
     x.joins = {}
     definition.references += 1

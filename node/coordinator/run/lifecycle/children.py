@@ -7,24 +7,27 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.run.encoded_values import NIL, truncate_error
+from node.coordinator.run.encoded_values import NIL, STARTED, truncate_error
 from node.coordinator.run.lifecycle.activation import accept, resume_step
 from node.coordinator.run.lifecycle.admission import begin, why_full
 from node.coordinator.run.lifecycle.attempts import park_with_timeout, unpark
+from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
 from node.coordinator.run.lifecycle.resolution import report_late
 from node.coordinator.run.lifecycle.version_routing import record_routing, routing_key_of
 from node.coordinator.run.recordings.recorded_events import ChildEnded, LookupKind, WaitRefusal
 from node.coordinator.run.retries.failures import refuse_wait
 from node.coordinator.run.retries.retry_tracking import child_link, retry_state_of
+from node.coordinator.run.sagas.compensations import register_compensation, take_compensation
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.effects import EndedChild
 from node.coordinator.state.executions.active_time import active_us, own_active_us
 from node.coordinator.state.executions.execution import Attempt, Execution, ParentAttempt, Scope, Stage
-from node.coordinator.state.executions.journal import format_step_error
+from node.coordinator.state.executions.journal import format_step_error, operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import ChildLink, place_key
-from node.coordinator.state.executions.scopes import has_next_step, scope_at
+from node.coordinator.state.executions.saga import Saga
+from node.coordinator.state.executions.scopes import decided_status, has_next_step, is_compensated, scope_at
 from node.coordinator.state.extensions import Extensions
 from node.coordinator.state.flow_control.slots import Ancestor, ancestors_of_child
 from node.coordinator.state.resources.workflows import NO_DRAW, draw_of, resolve
@@ -32,6 +35,7 @@ from node.coordinator.state.state import StoredDefinition
 from node.feature_levels import LABELS_LEVEL, LEVEL_0_23
 from node.language import codec
 from node.language.messages import SegmentResult, StepError, Wait
+from node.language.v2.steps.control import DETACHED
 from node.telemetry.trace_ids import execution_span, with_parent_span
 from node.tenants import key_of
 from node.values.encrypted_format import ENCRYPTED_MARKER, blank_opaque_values, is_opaque
@@ -53,6 +57,12 @@ def start_child(
     """
     response = t.read_external(LookupKind.CHILD, _accept_child, x, scope, attempt, wait)
     if isinstance(response, bytes):
+        if response.startswith(STARTED):
+            child_id = codec.decode(response.removeprefix(STARTED))
+            step = program.first_steps[attempt.segment]
+            entry = operation_entry(t.now, "child_started", path=scope.path, step=step, child=child_id)
+            add_journal_entry(t, x, program, scope, entry)
+            register_compensation(t, x, program, scope, attempt, result=response)
         resume_step(t, x, program, scope, attempt, response)
         return False
     if not isinstance(response, str):
@@ -65,7 +75,8 @@ def start_child(
     park_with_timeout(t, x, scope, attempt, Stage.CHILD)
     outcome = t.read_external(LookupKind.CHILD_END, _begin_child, x, scope, attempt)
     if outcome is not None:
-        resume_with_child_outcome(t, x, program, scope, attempt, outcome)
+        event = ChildEnded(t.now, None, attempt.segment, scope.path, outcome)
+        resume_with_child_outcome(t, x, program, scope, attempt, event)
     return outcome is None
 
 
@@ -75,7 +86,7 @@ def _link_child(
     segment = attempt.segment
     link = child_link(x, program, segment, scope.path)
     if link is not None and link.execution_id == child_id:
-        link.may_be_in_doubt = True
+        link.may_be_in_doubt, link.has_ended = True, False
     else:
         step = program.first_steps[segment]
         has_effects = not t.read_external(
@@ -83,6 +94,9 @@ def _link_child(
         )
         link = ChildLink(step, scope.path, child_id, has_effects=has_effects)
         retry_state_of(x).children[place_key(step, scope.path)] = link
+    if x.saga is not None and (key := place_key(link.step, scope.path)) in x.saga.stopping:
+        take_compensation(t, x, key)
+        t.advance_cleanup(x, program)
     # This entry makes a failed iteration be stored, and tells a migration that the step has started.
     scope.doubts = scope.doubts or {}
     scope.doubts[segment] = ""
@@ -127,7 +141,7 @@ def _accept_child(
     if len(state.executions) >= limits.executions_max:
         text = f"{len(state.executions)} executions are live (limit executions_max)"
         return "limit_exceeded", text, True
-    child_id = _child_id(x.id, attempt.segment, scope.path, attempt.number, t.now)
+    child_id = derived_id(x.id, attempt.segment, scope.path, attempt.number, t.now)
     if child_id in state.executions:
         text = f"execution {child_id} exists already"
         return "conflict", text, True
@@ -147,7 +161,7 @@ def _accept_child(
     if problem := protection.why_child_refused(state, x, definition.plan, row):
         return "result_invalid", problem, False
     keys = [given[text] for text in expressions] if is_encrypted and expressions else None
-    ancestors = ancestors_for(t, x, scope, attempt)
+    ancestors = None if on_cancel == DETACHED else ancestors_for(t, x, scope, attempt)
     full = why_full(t, definition.program, x.tenant, workflow_id, child_id, context, keys, ancestors)
     if full:
         return "limit_exceeded", full, True
@@ -174,6 +188,11 @@ def _accept_child(
     record_routing(t, child, chosen.label, draw)
     if row is not None:
         protection.create_child_keys(t, x, scope, child, row)
+    if on_cancel == DETACHED:
+        begin(t, child, definition.program)
+        return STARTED + codec.encode(child_id)
+    if x.saga is not None:  # The child must wait for its own children, so that compensations run in order.
+        child.saga = child.saga or Saga()
     return child_id
 
 
@@ -200,7 +219,7 @@ def continue_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) 
     t.touch(child)
     attach(t, child, x, attempt)
     link = child_link(x, program, attempt.segment, scope.path)
-    if child.ending == "cancelled" and link is not None and link.is_manual_retry:
+    if decided_status(child) == "cancelled" and link is not None and link.is_manual_retry:
         child.stopped_by_parent = True  # It is continued as soon as it has ended.
 
 
@@ -250,15 +269,7 @@ def notify_parent(
     if child.stopped_by_parent and child.status == "cancelled" and not x.ending:
         continue_child(t, x, scope, attempt)  # The step was retried while the child was still stopping.
     else:
-        deliver(
-            t,
-            x,
-            program,
-            scope,
-            attempt,
-            outcome_of(child, definition, t.state.extensions),
-            may_be_in_doubt(child),
-        )
+        deliver_outcome(t, x, program, scope, attempt, child, definition)
 
 
 def _note_doubt_of_separate_retry(t: Transition, x: Execution, child: Execution) -> None:
@@ -276,33 +287,46 @@ def may_be_in_doubt(x: Execution) -> bool:
     return bool(state.in_doubt) or any(link.may_be_in_doubt for link in state.children.values())
 
 
-def deliver(
+def has_compensations(child: Execution) -> bool:
+    """Return whether an ended child has completed with compensations that its parent may still need."""
+    return child.status == "completed" and child.saga is not None and bool(child.saga.pending)
+
+
+def deliver_outcome(
     t: Transition,
     x: Execution,
     program: Program,
     scope: Scope,
     attempt: Attempt,
-    outcome: bytes,
-    is_in_doubt: bool,
+    child: Execution,
+    definition: StoredDefinition,
 ) -> None:
     """Record the end of a child in its parent, and resume the step that waits for it."""
-    t.touch(x, ChildEnded(t.now, None, attempt.segment, scope.path, outcome, is_in_doubt))
-    resume_with_child_outcome(t, x, program, scope, attempt, outcome, is_in_doubt=is_in_doubt)
+    outcome = outcome_of(child, definition, t.state.extensions)
+    facts = may_be_in_doubt(child), child.status == "completed", has_compensations(child)
+    deliver(
+        t, x, program, scope, attempt, ChildEnded(t.now, None, attempt.segment, scope.path, outcome, *facts)
+    )
+
+
+def deliver(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, event: ChildEnded
+) -> None:
+    """Record the event, and resume the step with it."""
+    t.touch(x, event)
+    resume_with_child_outcome(t, x, program, scope, attempt, event)
 
 
 def resume_with_child_outcome(
-    t: Transition,
-    x: Execution,
-    program: Program,
-    scope: Scope,
-    attempt: Attempt,
-    outcome: bytes,
-    *,
-    is_in_doubt: bool = False,
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, event: ChildEnded
 ) -> None:
     """Resume a step with the outcome of its child."""
+    outcome = event.outcome
     if (link := child_link(x, program, attempt.segment, scope.path)) is not None:
-        link.may_be_in_doubt, link.is_manual_retry = is_in_doubt, False
+        link.may_be_in_doubt, link.is_manual_retry, link.has_ended = event.is_in_doubt, False, True
+    if event.is_completed and not x.ending:
+        child = (attempt.name or "") if event.has_compensations else ""
+        register_compensation(t, x, program, scope, attempt, result=outcome, child=child)
     if x.ending:  # See `wait_for_stopping_child`.
         x.active -= 1
         report_late(t, x, program, scope, attempt, _STOPPED)
@@ -340,7 +364,7 @@ def _child_request(
         workflow_id, version = split_name(workflow_id, version)
     if type(inputs) is not dict:
         raise ValueError("inputs must be an object")
-    if on_cancel not in ("cancel", "abandon"):
+    if on_cancel not in ("cancel", "abandon") and (on_cancel != DETACHED or level < LEVEL_0_23):
         raise ValueError("on_cancel must be cancel or abandon")
     keys = request.get("keys") or {}
     if type(keys) is not dict or not all(type(key) is str for key in keys.values()):
@@ -351,7 +375,7 @@ def _child_request(
     return workflow_id, version, context, on_cancel, keys, request.get("marks")
 
 
-def _child_id(parent: str, segment: int, path: tuple[int, ...], attempt: int, now: float) -> str:
+def derived_id(parent: str, segment: int, path: tuple[int, ...], attempt: int, now: float) -> str:
     """Return a deterministic execution id in the usual format: group, milliseconds, and 48 hashed bits."""
     name = f"{parent}:{segment}:{'.'.join(map(str, path))}:{attempt}"
     return (
@@ -366,7 +390,8 @@ def outcome_of(child: Execution, definition: StoredDefinition, extensions: Exten
     if child.error is not None:
         why = truncate_error(child.error)
         error = {"code": why.code, "message": format_step_error(why), "node": why.node}
-    head = codec.encode({"execution_id": child.id, "status": child.status, "error": error})
+    compensated = {"compensated": True} if is_compensated(child) else {}
+    head = codec.encode({"execution_id": child.id, "status": child.status, "error": error, **compensated})
     outcome = bytes((head[0] + 1,)) + head[1:] + _FINAL_OUTPUT + (final if final is not None else NIL)
     if child.key_rows:
         return extensions.only(ValueProtection).child_outcome(child.key_rows[0], outcome)

@@ -15,7 +15,7 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.execution import Attempt, Execution, Gate, Scope, Stage
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program, SlotRule
-from node.coordinator.state.executions.scopes import scope_at
+from node.coordinator.state.executions.scopes import decided_status, scope_at
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.flow_control.slots import (
     TURN,
@@ -184,7 +184,9 @@ def _slots_ending(state: State, key: SlotKey) -> int:
         found = [state.executions.get(holder[3]) for holder in holders]
         return sum(x is not None and x.ending != "" for x in found)
     live = [holder for holder in holders if holder[3] in state.executions]
-    staying = [state.slots.lineage(holder) for holder in live if not state.executions[holder[3]].ending]
+    staying = [
+        state.slots.lineage(holder) for holder in live if not decided_status(state.executions[holder[3]])
+    ]
     above = {owner for lineage in staying for owner in lineage[1:]}
     return state.slots.held(key) - sum(lineage[0] not in above for lineage in staying)
 
@@ -217,7 +219,9 @@ def _may_cancel(state: State, key: SlotKey, holder: Holder, x: Execution, by: Ex
         return True
     lineages = [state.slots.lineage(each) for each in state.slots.holders_of(key)]
     borrowers = [state.executions.get(lineage[0][0]) for lineage in lineages if owner in lineage]
-    return all(each is None or each.ending or _is_cancelled_with(state, each, x) for each in borrowers)
+    return all(
+        each is None or decided_status(each) or _is_cancelled_with(state, each, x) for each in borrowers
+    )
 
 
 def _is_cancelled_with(state: State, x: Execution, ancestor: Execution) -> bool:
@@ -234,7 +238,7 @@ def _cancel_oldest(t: Transition, key: SlotKey, by: Execution, rule: SlotRule | 
     state, must_queue = t.state, False
     for holder in state.slots.holders_of(key):
         x = state.executions.get(holder[3])
-        if x is None or x.ending or x is by:
+        if x is None or decided_status(x) or x is by:
             continue
         if state.level >= LEVEL_0_23 and not (
             _is_in_scope(x, by, rule) and _may_cancel(state, key, holder, x, by)

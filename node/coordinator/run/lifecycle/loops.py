@@ -14,7 +14,7 @@ from node.coordinator.run.lifecycle.loop_summaries import (
     record_loop_progress,
     summary_threshold,
 )
-from node.coordinator.run.lifecycle.resolution import reopen, scope_done
+from node.coordinator.run.lifecycle.resolution import reopen, report_late, scope_done
 from node.coordinator.run.lifecycle.termination import settle, stop_scope, subtree
 from node.coordinator.run.lifecycle.timeouts import start_step_timeout
 from node.coordinator.run.retries.failures import fail_attempt, fail_permanently
@@ -56,7 +56,7 @@ from node.feature_levels import (
     RESUMABLE_LOOPS_LEVEL,
 )
 from node.language import codec
-from node.language.messages import Spawn, StepError
+from node.language.messages import SegmentResult, Spawn, StepError
 from node.values.references import array_of
 
 _OUTER: Final = codec.encode("outer")
@@ -371,7 +371,10 @@ def end_loop(
 def _end_if_broken(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, loop: LoopState
 ) -> None:
-    if loop.broken is not None and loop.running == 0:
+    if loop.broken is not None and loop.running == 0 and attempt.is_cancelled:
+        drop_loop(t, x, attempt, loop)
+        report_late(t, x, program, scope, attempt, SegmentResult({}, (), None, {}, loop.broken))
+    elif loop.broken is not None and loop.running == 0:
         save_loop_progress(t, x, scope, attempt, loop)
         fail_attempt(t, x, program, scope, attempt, loop.broken, None, is_loop=True)
 

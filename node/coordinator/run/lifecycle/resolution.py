@@ -22,6 +22,7 @@ from node.coordinator.state.executions.execution import (
 )
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import is_doomed
 from node.language.messages import SegmentResult, StepError
 
 
@@ -46,14 +47,22 @@ def propagate_resolution(
         note_chosen(scope, program, segment, live, by_default=by_default)
     runs: list[int] = []
     stack: list[tuple[int, Collection[int], bool]] = [(segment, live, by_default)]
-    phases = scope.phases
+    phases, races = scope.phases, program.races
+    winners: dict[int, int] = {}
     while stack:
         source, live_out, default = stack.pop()
         for edge in program.edges_out[source]:
             target = edge.target
             local = program.local[target]
+            if races and (phases[local] & PHASE_MASK or (target in races and phases[local] & LIVE)):
+                continue  # The target was cancelled, or it is a race that has a winner.
             if edge.flow and ((default and edge.live_by_default) or edge.number in live_out):
                 phases[local] |= LIVE
+                if target in races:
+                    scope.joins.pop(target, None)
+                    winners[target] = source
+                    runs.append(target)
+                    continue
             degree = program.in_degree[target]
             if degree > 1:
                 left = scope.joins.get(target, degree) - 1
@@ -73,12 +82,17 @@ def propagate_resolution(
     runs.sort()
     for target in runs:
         open_segment(t, x, program, scope, target)
+    for race, winner in winners.items():
+        t.decide_race(x, program, scope, race, winner)
 
 
 def scope_done(t: Transition, x: Execution, program: Program, scope: Scope) -> None:
     """Complete the execution or loop body whose segments are all resolved."""
     if isinstance(scope, Execution):
-        finish(t, x, "completed")
+        if x.saga is None:
+            finish(t, x, "completed")
+        else:
+            t.conclude(x, program, "completed", None)
         return
     result = program.body_result(scope.body, scope.outputs)
     t.body_ended(x, program, scope, NIL if result is None else result, None)
@@ -109,6 +123,7 @@ def reopen(t: Transition, x: Execution, program: Program, scope: Scope) -> None:
     phases = scope.phases
     left: dict[int, int] = {}
     settled: list[int] = []
+    winners: dict[int, int] = {}
     for segment, body in enumerate(program.scope_of):
         if body == scope.body:
             if phases[program.local[segment]] & PHASE_MASK in (SegmentPhase.DONE, SegmentPhase.SKIPPED):
@@ -126,6 +141,9 @@ def reopen(t: Transition, x: Execution, program: Program, scope: Scope) -> None:
             is_live = (edge.live_by_default and by_default) or edge.number in chosen
             if is_done and edge.flow and is_live:
                 phases[program.local[edge.target]] |= LIVE
+                if edge.target in program.races:
+                    winners.setdefault(edge.target, source)
+    left |= dict.fromkeys(winners, 0)
     scope.unresolved = len(left)
     scope.joins = {s: n for s, n in left.items() if 0 < n < program.in_degree[s]}
     decided = [segment for segment, count in left.items() if count == 0]
@@ -141,6 +159,8 @@ def reopen(t: Transition, x: Execution, program: Program, scope: Scope) -> None:
             propagate_resolution(t, x, program, scope, segment, (), by_default=False)
     for segment in runs:
         open_segment(t, x, program, scope, segment)
+    for race, winner in winners.items():
+        t.decide_race(x, program, scope, race, winner)
     if scope.unresolved == 0:
         scope_done(t, x, program, scope)
 
@@ -148,20 +168,28 @@ def reopen(t: Transition, x: Execution, program: Program, scope: Scope) -> None:
 def report_late(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, result: SegmentResult
 ) -> None:
-    """Apply a result whose execution or loop body is already ending. Finished work is stored, but nothing follows."""
+    """Apply a result whose execution, loop body or part is ending. Finished work is stored, but nothing follows."""
     finished = result.error is None and result.wait is None and result.spawn is None
+    finished = finished and attempt.segment not in program.restarts  # A retry has to reach the restart again.
     kind = EntryKind.DONE if finished else EntryKind.STOPPED
     if finished and program.chooses[attempt.segment] and (scope.body == 0 or scope.chosen is not None):
         note_chosen(scope, program, attempt.segment, frozenset(result.live), by_default=True)
     record_end(t, x, program, scope, attempt, result, kind)
+    phase = SegmentPhase.DONE if finished else SegmentPhase.FAILED
     close_attempt(
-        t, x, program, scope, attempt.segment, SegmentPhase.DONE if finished else SegmentPhase.FAILED
+        t, x, program, scope, attempt.segment, SegmentPhase.SKIPPED if attempt.is_cancelled else phase
     )
     if not finished:
         save_outcome(t, x, scope, attempt)
     drop_resume(t, x, attempt)
     drop_edit(t, x, attempt)
-    settle(t, x, program, scope)
+    if attempt.is_cancelled and not x.ending and not is_doomed(x, program, scope):
+        propagate_resolution(t, x, program, scope, attempt.segment, (), by_default=False)
+        if scope.unresolved == 0:
+            scope_done(t, x, program, scope)
+        t.advance_cleanup(x, program)
+    else:
+        settle(t, x, program, scope)
 
 
 def store_shared_state(t: Transition, x: Execution, scope: Scope, state: bytes) -> None:
@@ -169,8 +197,8 @@ def store_shared_state(t: Transition, x: Execution, scope: Scope, state: bytes) 
 
     Those of a failed task count only if an error port handles the failure, so a retry starts from the same state.
     """
-    if not (scope.body and t.state.definitions[x.plan].program.reminders):
-        # A body only reads the state, and a reminder may report after other steps have changed it.
+    if not (scope.body and (x.saga is not None or t.state.definitions[x.plan].program.reminders)):
+        # A body only reads the state, and a reminder or a handler may report after other steps have changed it.
         t.count_bytes(x, len(state) - len(x.shared or b""))
         x.shared = state
 

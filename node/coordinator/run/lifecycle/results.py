@@ -26,12 +26,14 @@ from node.coordinator.run.recordings.recorded_events import LookupKind
 from node.coordinator.run.retries.failures import fail_attempt, give_more_memory
 from node.coordinator.run.retries.in_doubt_writes import note_doubt, note_error
 from node.coordinator.run.retries.retry_tracking import write_succeeded
+from node.coordinator.run.sagas.compensations import register_compensation
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.executions.enum_constants import KIND_DONE, PHASE_DONE
 from node.coordinator.state.executions.execution import LIVE, Attempt, Execution, Scope
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.scopes import is_doomed
+from node.coordinator.state.executions.saga import RESTARTED
+from node.coordinator.state.executions.scopes import is_stopping
 from node.coordinator.state.state import State
 from node.feature_levels import ERROR_PORT_VARIABLES_LEVEL
 from node.language.messages import SegmentResult, StepError, Wait
@@ -60,7 +62,9 @@ def apply_result(
         result = SegmentResult({}, (), None, {}, error, usage=result.usage)
     record_usage(t, x, program, scope, attempt, result.usage, held_us)
     leave_active(t, x, program, attempt)
-    _store_outputs(t, x, scope, result)
+    _store_outputs(t, x, scope, attempt, result)
+    if x.saga is not None and result.error is None and result.outputs:
+        register_compensation(t, x, program, scope, attempt)
     if (
         x.retry_state is not None
         and result.error is None
@@ -69,7 +73,7 @@ def apply_result(
         write_succeeded(x, program.last_steps[attempt.segment], scope.path)
     if not x.started_at:
         x.started_at = max(x.created_at, t.now - duration_s(result))
-    if x.ending or (scope.body and is_doomed(x, program, scope)):
+    if x.ending or ((scope.body or x.saga is not None) and is_stopping(x, program, scope, attempt)):
         if result.error is not None:
             note_error(t, x, program, scope, attempt, result.error)
             note_doubt(t, x, program, scope, attempt, result.error)
@@ -85,7 +89,7 @@ def apply_result(
         start_loop(t, x, program, scope, attempt, result.spawn)
     else:
         _done(t, x, program, scope, attempt, result)
-    if len(x.journal) > t.state.limits.journal_max or x.retry_state is not None:
+    if len(x.journal) > t.state.limits.journal_max or x.retry_state is not None or x.saga is not None:
         enforce_journal_limit(t, x, program)
 
 
@@ -96,7 +100,9 @@ def _pause_for(state: State, wait: Wait) -> AttemptPause | None:
     return None
 
 
-def _store_outputs(t: Transition, x: Execution, scope: Scope, result: SegmentResult) -> None:
+def _store_outputs(
+    t: Transition, x: Execution, scope: Scope, attempt: Attempt, result: SegmentResult
+) -> None:
     size = 0
     outputs = scope.outputs
     for step, output in result.outputs.items():
@@ -107,7 +113,9 @@ def _store_outputs(t: Transition, x: Execution, scope: Scope, result: SegmentRes
         if REFERENCE_MARKER_BYTE in output and REFERENCE_MARKER in output:
             t.retain_payloads(x, output)
     t.count_bytes(x, size)
-    if result.state is not None and (result.error is None or t.state.level < ERROR_PORT_VARIABLES_LEVEL):
+    if result.state is None or attempt.is_cancelled:
+        return
+    if result.error is None or t.state.level < ERROR_PORT_VARIABLES_LEVEL:
         store_shared_state(t, x, scope, result.state)
 
 
@@ -136,6 +144,14 @@ def _done(
         drop_edit(t, x, attempt)
     segment = attempt.segment
     close_attempt(t, x, program, scope, segment, PHASE_DONE)
+    if (
+        x.saga is not None
+        and segment in program.restarts
+        and program.segments[segment].steps[-1] in result.outputs
+    ):
+        x.saga.restart_step = program.last_steps[segment]
+        t.conclude(x, program, RESTARTED, None)
+        return
     following = program.following[segment]
     if following is not None:
         scope.phases[program.local[following]] |= LIVE

@@ -19,6 +19,7 @@ from node.coordinator.run.retries.saved_progress import (
     save_outcome,
     save_stopped_iteration,
 )
+from node.coordinator.run.sagas.compensations import register_stopping_child
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.effects import FinishedExecution
@@ -34,13 +35,15 @@ from node.coordinator.state.executions.execution import (
 )
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.scopes import is_doomed, parent_scope, scopes_of
+from node.coordinator.state.executions.saga import Saga
+from node.coordinator.state.executions.scopes import decided_status, is_doomed, parent_scope, scopes_of
 from node.coordinator.state.retention_rules import RetentionRule
 from node.coordinator.state.state import decrement_count
 from node.coordinator.state.timers import GATE_TIMER, LATE_TIMER, TimerKey, TimerSet
 from node.feature_levels import LEVEL_0_23, RESUMABLE_LOOPS_LEVEL
 from node.language.durations import format_duration
 from node.language.messages import StepError
+from node.language.v2.steps.control import DETACHED
 
 _CLOSED: Final = StepError("cancelled", "the question is not open any more", None, retryable=False)
 
@@ -56,8 +59,12 @@ def end_execution(
 ) -> None:
     """Start no more steps, and set `status` once every active attempt has reported.
 
-    Running writes may finish, so that their results are known. With `at_once` they are interrupted instead.
+    Running writes may finish, so that their results are known. With `at_once` they are interrupted instead. An
+    execution that has begun and has a `Saga` runs its cleanup first.
     """
+    if x.saga is not None and x.gate == Gate.OPEN and any(x.phases):
+        t.conclude(x, program, status, error)
+        return
     x.ending = status
     x.error = error
     leave_gate(t, x)
@@ -68,48 +75,75 @@ def end_execution(
 
 def stop_scope(t: Transition, x: Execution, program: Program, scope: Scope, *, at_once: bool = False) -> None:
     """Close the scope's attempts that are not running, and ask those that may be running to end."""
-    for segment, attempt in list(scope.attempts.items()):
-        if attempt.stage in (Stage.ACTIVE, Stage.QUEUED):
-            may_end = program.writes[segment] and not at_once
-            (t.fx.ends if may_end else t.fx.cancels).append((x.id, segment, scope.path, attempt.number))
-        if attempt.stage == Stage.ACTIVE:
-            continue
-        child_id = attempt.name if attempt.stage == Stage.CHILD else None
-        if child_id is not None and wait_for_stopping_child(t, x, scope, attempt):
-            continue
-        if attempt.stage == Stage.QUEUED:
-            decrement_count(t.state.queued, program.queues[segment])
-        if attempt.loop is not None and (x.ending != "cancelled" or _is_continuable_child(t, x)):
-            save_loop_progress(t, x, scope, attempt, attempt.loop)
-        elif attempt.loop is not None:
-            drop_loop(t, x, attempt, attempt.loop)
-        elif attempt.dead:
-            dead_letter = take_dead_letter(t, x, scope, attempt)
-            note_doubt(t, x, program, scope, attempt, dead_letter.error)
-            t.state.deadletters.totals.dropped += 1
-        else:
-            if has_used_its_key(x, attempt):
-                note_doubt(t, x, program, scope, attempt, None)
-            if attempt.stage == Stage.SIGNAL:
-                close_approval(t, x, program, scope, attempt, ENDED)
-            unpark(t, x, scope, attempt, fired=False)
-        save_outcome(t, x, scope, attempt)
-        drop_edit(t, x, attempt)
-        number, used = attempt.failures + 1, attempt.take_used()
-        stopped = JournalEntry(
-            EntryKind.STOPPED,
-            t.now,
-            segment,
-            scope.path,
-            number,
-            usage=used,
-            node=attempt.node,
-            waits=attempt.waits,
-        )
-        add_journal_entry(t, x, program, scope, stopped)
-        close_attempt(t, x, program, scope, segment, SegmentPhase.FAILED)
-        if child_id is not None:
-            abandon_or_cancel_child(t, child_id)
+    for attempt in list(scope.attempts.values()):
+        stop_attempt(t, x, program, scope, attempt, at_once=at_once)
+
+
+def stop_attempt(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, *, at_once: bool = False
+) -> None:
+    """Close an attempt that is not running. Ask one that may be running to end."""
+    segment = attempt.segment
+    if attempt.stage in (Stage.ACTIVE, Stage.QUEUED):
+        may_end = program.writes[segment] and not at_once
+        (t.fx.ends if may_end else t.fx.cancels).append((x.id, segment, scope.path, attempt.number))
+    if attempt.stage == Stage.ACTIVE:
+        return
+    child_id = attempt.name if attempt.stage == Stage.CHILD else None
+    if child_id is not None and wait_for_stopping_child(t, x, scope, attempt):
+        return
+    if child_id is not None:
+        await_child_in_cleanup(t, x, program, scope, attempt)
+    if attempt.stage == Stage.QUEUED:
+        decrement_count(t.state.queued, program.queues[segment])
+    may_continue = not attempt.is_cancelled and (x.ending != "cancelled" or _is_continuable_child(t, x))
+    if attempt.loop is not None and may_continue:
+        save_loop_progress(t, x, scope, attempt, attempt.loop)
+    elif attempt.loop is not None:
+        drop_loop(t, x, attempt, attempt.loop)
+    elif attempt.dead:
+        dead_letter = take_dead_letter(t, x, scope, attempt)
+        note_doubt(t, x, program, scope, attempt, dead_letter.error)
+        t.state.deadletters.totals.dropped += 1
+    else:
+        if has_used_its_key(x, attempt):
+            note_doubt(t, x, program, scope, attempt, None)
+        if attempt.stage == Stage.SIGNAL:
+            close_approval(t, x, program, scope, attempt, ENDED)
+        unpark(t, x, scope, attempt, fired=False)
+    save_outcome(t, x, scope, attempt)
+    drop_edit(t, x, attempt)
+    number, used = attempt.failures + 1, attempt.take_used()
+    stopped = JournalEntry(
+        EntryKind.STOPPED,
+        t.now,
+        segment,
+        scope.path,
+        number,
+        usage=used,
+        node=attempt.node,
+        waits=attempt.waits,
+    )
+    add_journal_entry(t, x, program, scope, stopped)
+    phase = SegmentPhase.SKIPPED if attempt.is_cancelled else SegmentPhase.FAILED
+    close_attempt(t, x, program, scope, segment, phase)
+    if child_id is not None:
+        abandon_or_cancel_child(t, child_id)
+
+
+def await_child_in_cleanup(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt
+) -> None:
+    """Make a saga's cleanup wait for the child that this attempt is about to stop waiting for."""
+    if x.saga is not None and not t.read_external(
+        LookupKind.CHILD_ABANDONED, _is_abandoned, x, scope, attempt
+    ):
+        register_stopping_child(t, x, program, scope, attempt, attempt.name or "")
+
+
+def _is_abandoned(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bool | None:
+    child = t.state.executions.get(attempt.name or "")
+    return (child is not None and child.parent is not None and child.parent.on_cancel != "cancel") or None
 
 
 def _is_continuable_child(t: Transition, x: Execution) -> bool:
@@ -140,6 +174,8 @@ def settle(t: Transition, x: Execution, program: Program, scope: Scope) -> None:
         if x.ending or x.status:
             return
         enclosing = parent
+    if x.saga is not None:
+        t.advance_cleanup(x, program)
 
 
 def finish(t: Transition, x: Execution, status: str) -> None:
@@ -174,17 +210,33 @@ def finish(t: Transition, x: Execution, status: str) -> None:
         for rule in state.extensions[RetentionRule]:
             rule.payloads_released(state, x, t.now)
     state.deadletters.drop_execution(x.id)
+    is_awaited = x.saga is None or not x.saga.restarted_as
+    may_be_reopened = x.saga is not None and _close_saga(x, x.saga)
     if not may_continue:
-        x.shared = None
+        x.shared = x.shared if may_be_reopened else None
         x.kept = x.brought = None
         x.signals = None
         x.signal_ids = None
     x.scopes = None
     t.fx.finished.append(FinishedExecution(x, definition))
-    if x.parent is not None:
+    if x.parent is not None and is_awaited:
         t.notify_parent(x, x.parent, definition)
-    if x.starter is not None:
+    if x.starter is not None and is_awaited:
         t.notify_trigger(x, x.starter)
+
+
+def _close_saga(x: Execution, saga: Saga) -> bool:
+    """Reduce the saga of an ended execution for its record. Return whether its parent may still need it."""
+    x.failed, saga.waits_for = None, ""
+    has_parent = x.parent is not None and x.parent.on_cancel != DETACHED
+    if x.status == "completed" and saga.pending and has_parent and not saga.restarted_as:
+        return True
+    if x.status == "completed":
+        saga.pending = {}
+    for entry in saga.entries():  # They remain only to show what a termination has skipped.
+        entry.values, entry.item = {}, None
+    saga.size = 0
+    return False
 
 
 def expire_execution(t: Transition, x: Execution, program: Program) -> None:
@@ -193,8 +245,11 @@ def expire_execution(t: Transition, x: Execution, program: Program) -> None:
     if x.ending:
         return
     duration = format_duration(round(x.timeout_s * 1e9))
-    error = StepError("timeout", f"workflow execution timeout: exceeded {duration}", None, retryable=False)
-    end_execution(t, x, program, "failed", error, at_once=True)
+    text = f"workflow execution timeout: exceeded {duration}"
+    if program.plan.level > 1 and program.plan.max_execution_time_s:
+        text = f"the execution did not end within its deadline of {duration}"
+    error = StepError("timeout", text, None, retryable=False)
+    end_execution(t, x, program, "failed", error, at_once=program.plan.level == 1)
 
 
 def close_approval(
@@ -229,7 +284,7 @@ def subtree(t: Transition, x: Execution, program: Program, scope: LoopBody) -> I
         body, path = candidate.body, candidate.path
         if len(path) <= len(scope.path):
             continue
-        while len(path) > len(scope.path):
+        while len(path) > len(scope.path) and body not in program.handlers:
             body, path = program.scope_of[program.loop_of[body]], path[:-1]
         if body == scope.body and path == scope.path:
             yield candidate
@@ -280,7 +335,7 @@ def _child_is_writing(t: Transition, x: Execution, scope: Scope, attempt: Attemp
 def abandon_or_cancel_child(t: Transition, child_id: str) -> None:
     """Cancel a child that its parent no longer waits for, unless it was started with `on_cancel: abandon`."""
     child = t.state.executions.get(child_id)
-    if child is None or child.ending or child.parent is None or child.parent.on_cancel != "cancel":
+    if child is None or decided_status(child) or child.parent is None or child.parent.on_cancel != "cancel":
         return
     t.touch(child)
     child.stopped_by_parent = t.state.level >= LEVEL_0_23
@@ -296,10 +351,20 @@ def enforce_journal_limit(t: Transition, x: Execution, program: Program) -> None
     unfinished_max = t.state.limits.loop_items_max
     if x.ending or x.status:
         return
+    if (
+        x.saga is not None and x.saga.outcome
+    ):  # A cleanup is not interrupted, so its history is summarized instead.
+        for scope in (x.scopes or {}).values() if len(x.journal) > entries_max else ():
+            scope.is_summed = True
+        return
     if len(x.journal) > entries_max:
         text = f"execution history is too long: over {entries_max} entries (limit journal_max)"
     elif x.retry_state is not None and x.retry_state.size > unfinished_max:
         text = f"more than {unfinished_max} writes are in doubt or children are unfinished (limit loop_items_max)"
+    elif x.saga is not None and x.saga.size > (bytes_max := t.state.limits.loop_results_bytes_max):
+        text = f"the values for its compensations take more than {bytes_max} bytes (limit loop_results_bytes_max)"
+    elif x.saga is not None and len(x.saga.pending) > unfinished_max:
+        text = f"more than {unfinished_max} steps may need compensation (limit loop_items_max)"
     else:
         return
     end_execution(t, x, program, "failed", StepError("history_too_long", text, None, retryable=False))

@@ -19,7 +19,11 @@ from node.coordinator.run.lifecycle.attempts import park_with_timeout, unpark
 from node.coordinator.run.lifecycle.children import start_child
 from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
 from node.coordinator.run.lifecycle.loops import end_loop
-from node.coordinator.run.lifecycle.termination import abandon_or_cancel_child, close_approval
+from node.coordinator.run.lifecycle.termination import (
+    abandon_or_cancel_child,
+    await_child_in_cleanup,
+    close_approval,
+)
 from node.coordinator.run.lifecycle.timeouts import start_step_timeout
 from node.coordinator.run.recordings.recorded_events import LookupKind, WaitRefusal
 from node.coordinator.run.retries.dead_letters import expire_dead_letter
@@ -49,6 +53,7 @@ def begin_wait(
 ) -> None:
     """Handle a step's request to wait. Park its attempt, or resume it if the outcome is already available."""
     drop_resume(t, x, attempt)
+    attempt.signal = ""
     attempt.number += 1  # a second report of the attempt that asked for the wait is stale
     text = wait.kind if wait.name is None else f"{wait.kind} {wait.name}"
     if scope.brought:
@@ -67,7 +72,7 @@ def begin_wait(
         if payload is not None:
             open_approval(t, x, program, scope, attempt, wait, is_answered=True)
             close_approval(t, x, program, scope, attempt, DECIDED, payload)
-            resume_step(t, x, program, scope, attempt, RECEIVED + payload)
+            _resume_with_signal(t, x, program, scope, attempt, name, payload)
             return
         attempt.name = name
         attempt.due = t.now + wait.duration_s if wait.duration_s is not None else 0.0
@@ -174,6 +179,8 @@ def _time_out(t: Transition, x: Execution, program: Program, scope: Scope, attem
         end_loop(t, x, program, scope, attempt, attempt.loop, error, at_once=True)
         return
     child_id = attempt.name if attempt.stage == Stage.CHILD else None
+    if child_id is not None:
+        await_child_in_cleanup(t, x, program, scope, attempt)
     if attempt.stage == Stage.SIGNAL:
         close_approval(t, x, program, scope, attempt, TIMED_OUT)
     unpark(t, x, scope, attempt, fired=True)
@@ -189,6 +196,8 @@ def deliver_signal(
     name: str,
     payload: bytes,
     to: tuple[Scope, Attempt] | None = None,
+    *,
+    is_oldest: bool = False,
 ) -> None:
     """Deliver a signal to `to`, or to the first attempt that waits for `name`. Buffer it if none does."""
     receiver = to or next(waiting_for(x, name), None)
@@ -198,13 +207,22 @@ def deliver_signal(
         if value is not None:
             close_approval(t, x, program, scope, attempt, DECIDED, value)
             unpark(t, x, scope, attempt, fired=False)
-            resume_step(t, x, program, scope, attempt, RECEIVED + value)
+            _resume_with_signal(t, x, program, scope, attempt, name, value)
         return
     if x.signals is None:
         x.signals = {}
-    x.signals.setdefault(name, []).append(payload)
+    queue = x.signals.setdefault(name, [])
+    queue.insert(0 if is_oldest else len(queue), payload)
     t.count_bytes(x, len(payload))
     t.retain_payloads(x, payload)
+
+
+def _resume_with_signal(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, name: str, value: bytes
+) -> None:
+    if x.saga is not None and program.plan.step_types[program.segments[attempt.segment].steps[0]] != APPROVAL:
+        attempt.signal = name
+    resume_step(t, x, program, scope, attempt, RECEIVED + value)
 
 
 def _cached(t: Transition, x: Execution, scope: Scope, value: bytes | None) -> bytes:

@@ -46,6 +46,7 @@ class LookupKind(IntEnum):
     CHILD_WRITES = 14  # True: the child of a cancelled execution has a running write
     CHILD_WITHOUT_EFFECTS = 15  # True: the version of a new child has no step with an effect
     CHILD_ACTIVE_TIME = 16  # the active time in microseconds, if a child has increased it
+    CHILD_ABANDONED = 17  # True: the child continues although its parent has stopped waiting for it
 
 
 class LookupResult(Struct, frozen=True, array_like=True, gc=False):
@@ -142,6 +143,17 @@ class ChildEnded(_StepEvent, tag=7):
 
     outcome: bytes
     is_in_doubt: bool = False  # a write of the child may be in doubt; from feature level 20
+    is_completed: bool = False  # from feature level 20, like the next field
+    has_compensations: bool = False
+
+
+class ChildSettled(RecordedEvent, tag=14):
+    """The child execution that the cleanup waits for has ended. From feature level 20."""
+
+    outcome: bytes | None = None  # if it has completed
+    has_compensations: bool = False
+    is_in_doubt: bool = False
+    problem: str = ""  # why its writes are not all compensated
 
 
 class RulesChanged(RecordedEvent, tag=8):

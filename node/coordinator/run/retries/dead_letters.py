@@ -27,6 +27,7 @@ from node.coordinator.run.retries.legacy_retries import derive_retry_state
 from node.coordinator.run.retries.loop_locations import with_loop_location
 from node.coordinator.run.retries.retry_tracking import input_replaced, redriven_by_person, resolved_by_person
 from node.coordinator.run.retries.saved_progress import restart_with_edit
+from node.coordinator.run.sagas.compensations import register_compensation
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions import deadletters as dl
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope, SegmentPhase, Stage
@@ -206,10 +207,11 @@ def resolve_dead_letter(
     step = program.segments[segment].steps[-1]
     _record_dead_letter(t, x, program, scope, dead_letter, EntryKind.RESOLVED, 0.0)
     _unpause_after(t, x, program, dead_letter)
-    drop_edit(t, x, attempt)
     t.count_bytes(x, len(value) - len(scope.outputs.get(step, b"")))
     t.retain_payloads(x, value)
     scope.outputs[step] = value
+    register_compensation(t, x, program, scope, attempt)
+    drop_edit(t, x, attempt)
     resolved_by_person(x, program, segment, scope.path)
     close_attempt(t, x, program, scope, segment, SegmentPhase.DONE)
     propagate_resolution(t, x, program, scope, segment, (), by_default=True)

@@ -32,7 +32,7 @@ from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope, SegmentPhase, Stage
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.scopes import is_doomed, size_of
+from node.coordinator.state.executions.scopes import is_stopping, size_of
 from node.feature_levels import (
     ERROR_PORT_VARIABLES_LEVEL,
     LEVEL_0_23,
@@ -179,7 +179,7 @@ def lose_attempt(
     leave_active(t, x, program, attempt)
     if x.key_rows:
         t.state.extensions.only(ValueProtection).attempt_lost(t, x, program, attempt.segment)
-    if x.ending or is_doomed(x, program, scope):
+    if is_stopping(x, program, scope, attempt):
         note_error(t, x, program, scope, attempt, None)
         note_doubt(t, x, program, scope, attempt, None)
         report_late(t, x, program, scope, attempt, SegmentResult({}, (), None, {}, error))
@@ -297,7 +297,7 @@ def fail_permanently(
         _handle_failure(t, x, program, scope, attempt, error, plan)
         return
     close_attempt(t, x, program, scope, attempt.segment, SegmentPhase.FAILED)
-    fail_scope(t, x, program, x if ends_test_run else scope, error)
+    fail_scope(t, x, program, x if ends_test_run and scope.body not in program.handler_of else scope, error)
 
 
 def _handle_failure(

@@ -10,6 +10,7 @@ from typing import Final
 
 from node.coordinator.run.retries.retry_tracking import retry_state_of
 from node.coordinator.run.retries.write_errors import UNKNOWN_OUTCOME, may_have_taken_effect
+from node.coordinator.run.sagas.compensations import register_compensation
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.execution import Attempt, Execution, LoopBody, Scope
 from node.coordinator.state.executions.program import Program
@@ -146,6 +147,8 @@ def note_error(
         write = InDoubtWrite(step, scope.path, key_suffix(x, program, scope, attempt))
         retry_state_of(x).in_doubt[place_key(step, scope.path)] = write
         attempt.is_unsure = True
+        if x.saga is not None:
+            register_compensation(t, x, program, scope, attempt)
 
 
 def note_doubt(

@@ -14,9 +14,10 @@ from node.coordinator.state.executions.retry_state import (
     RetryState,
     place_key,
 )
+from node.coordinator.state.executions.saga import Compensation
 
 Path = tuple[int, ...]
-AnyEntry = InDoubtWrite | ChildLink | LostLoop
+AnyEntry = InDoubtWrite | ChildLink | LostLoop | Compensation
 E = TypeVar("E", bound=AnyEntry)
 
 REPLACED: Final = "\n"
@@ -88,6 +89,14 @@ def resolved_by_person(x: Execution, program: Program, segment: int, path: Path)
         state.lost_loops = _without(state.lost_loops, is_resolved)
 
 
+def resolved_by_key(x: Execution, key: str) -> None:
+    """End the doubt about one write, or about the writes of one child. A retry still continues that child."""
+    if (state := x.retry_state) is not None:
+        state.in_doubt.pop(key, None)
+        if key in state.children:
+            state.children[key].may_be_in_doubt = False
+
+
 def retried_by_person(x: Execution, is_retried: Callable[[AnyEntry], bool] | None = None) -> None:
     """Allow cancelled children to be continued: all of them, or those that `is_retried` selects."""
     for link in x.retry_state.children.values() if x.retry_state is not None else ():
@@ -110,6 +119,8 @@ def input_replaced(x: Execution, program: Program, segment: int, path: Path) -> 
     key = place_key(program.last_steps[segment], path)
     if (write := state.in_doubt.pop(key, None)) is not None:
         state.in_doubt[REPLACED + key + write.key_suffix] = write
+        if x.saga is not None and key in x.saga.pending:  # The earlier write needs a compensation of its own.
+            x.saga.pending[REPLACED + key + write.key_suffix] = x.saga.pending.pop(key)
     link = state.children.pop(place_key(program.first_steps[segment], path), None)
     if link is not None and link.may_be_in_doubt:
         state.children[REPLACED + link.execution_id] = link

@@ -52,10 +52,16 @@ def loop_has_written(state: State, x: Execution, program: Program, scope: Scope,
     return any(map(belongs_to(program, segment, scope.path), found))
 
 
-def revive(t: Transition, x: Execution, definition: StoredDefinition, about: dict[str, Any]) -> None:
+def revive(
+    t: Transition,
+    x: Execution,
+    definition: StoredDefinition,
+    about: dict[str, Any],
+    event: str = "execution_retried",
+) -> None:
     """Make a decoded record a running execution again. No step runs until the caller starts it."""
     t.recorder.record_previous(x, is_migration=False)
     derive_retry_state(t.state, x, definition.program)
     x.generation += 1
     make_live(t, x, definition)
-    x.journal.append(operation_entry(t.now, "execution_retried", **about, generation=x.generation))
+    x.journal.append(operation_entry(t.now, event, **about, generation=x.generation))

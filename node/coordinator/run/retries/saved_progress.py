@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.run.encoded_values import NIL, RECEIVED
+from node.coordinator.run.encoded_values import NIL, RECEIVED, STARTED
 from node.coordinator.run.retries.loop_progress import has_finished_effects, is_loop, would_repeat
 from node.coordinator.run.retries.retry_tracking import child_link, mark_lost, retry_state_of
 from node.coordinator.run.transition import Transition
@@ -68,8 +68,8 @@ def may_continue_loop(t: Transition, loop: LoopState) -> bool:
 def save_outcome(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
     """Store the outcome of a finished wait for a retry of its step, if waiting again would repeat or lose something.
 
-    This applies to the results of a loop, to a received signal, and to the outcome of a child that a fork has
-    inherited. Any other outcome is dropped.
+    This applies to the results of a loop, a received signal, the winner of a race, a child that was started without
+    waiting, and the outcome of a child that a fork has inherited. Any other outcome is dropped.
     """
     if attempt.resume is not None and (attempt.digest or _is_irreplaceable(t, x, attempt, attempt.resume)):
         progress = SavedLoopProgress(attempt.digest, [], None, attempt.resume)
@@ -102,7 +102,10 @@ def _is_irreplaceable(t: Transition, x: Execution, attempt: Attempt, outcome: by
     if t.state.level < LEVEL_0_23:
         return False
     program, segment = t.state.definitions[x.plan].program, attempt.segment
-    return outcome.startswith(RECEIVED) or (is_loop(program, segment) and program.has_effects[segment])
+    if attempt.is_cancelled:
+        return False
+    is_unique = outcome.startswith((RECEIVED, STARTED)) or segment in program.races
+    return is_unique or (is_loop(program, segment) and program.has_effects[segment])
 
 
 def restore_outcome(t: Transition, scope: Scope, attempt: Attempt) -> None:

@@ -18,6 +18,7 @@ from node.coordinator.state.executions.approval_request import ApprovalRequest
 from node.coordinator.state.executions.deadletters import AttemptFailure
 from node.coordinator.state.executions.journal import JournalEntry, Waits
 from node.coordinator.state.executions.retry_state import RetryState
+from node.coordinator.state.executions.saga import Saga
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.flow_control.slots import Ancestor
 from node.coordinator.state.resources.workflows import NO_DRAW
@@ -221,6 +222,8 @@ class Attempt(Struct, array_like=True):
     waits: Waits | None = None  # like `node`, held until moved to the journal
     memory: int = 0  # raised after `out_of_memory`; 0: as in the policy. From feature level 14 on
     stop: BreakpointStop | None = None  # from feature level 17 on
+    is_cancelled: bool = False  # it is in a cancelled part; this and the next need feature level 20
+    signal: str = ""  # the name of the signal in `resume`, which is returned if the step is cancelled
 
     def take_used(self) -> bytes | None:
         """Return and clear `used`, for the journal entry that ends the attempt."""
@@ -271,7 +274,9 @@ class _ScopeBase(Struct, array_like=True):
     outputs: dict[int, bytes]  # step -> encoded result
     attempts: dict[int, Attempt]  # by segment
     item: bytes | None
-    failed: StepError | None = None  # set while a failed loop body waits for its active attempts
+    failed: StepError | None = (
+        None  # set while a failed body, or the root of a saga, waits for its active attempts
+    )
 
 
 class LoopBody(_ScopeBase, array_like=True):
@@ -396,6 +401,7 @@ class Execution(_ScopeBase, array_like=True, kw_only=True):
     )
     is_timed: bool = False  # its declared waits are measured; from feature level 20 on, like the next field
     stopwatch: Stopwatch | None = None  # None until its first declared wait
+    saga: Saga | None = None  # None unless it, or its parent, may need cleanup; from feature level 20 on
 
 
 Scope = Execution | LoopBody

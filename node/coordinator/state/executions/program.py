@@ -94,6 +94,9 @@ class Program:
         "first_steps",
         "flow_in",
         "following",
+        "handler_of",
+        "handlers",
+        "has_cleanup",
         "has_effects",
         "has_slots",
         "hedged",
@@ -111,9 +114,11 @@ class Program:
         "priorities",
         "queue_names",
         "queues",
+        "races",
         "rates",
         "reminders",
         "resources",
+        "restarts",
         "retries",
         "roots",
         "runs_python",
@@ -126,6 +131,7 @@ class Program:
         "step_sets",
         "terminals",
         "timeouts",
+        "undo_of",
         "workflow_concurrency",
         "workflow_rate",
         "writes",
@@ -160,7 +166,6 @@ class Program:
             for segment in plan.segments
         )
         self.retries: Final = tuple((p.retry if p else None) or _ONE_ATTEMPT for p in self.policies)
-        self.exhausted: Final = tuple(p.on_exhausted if p else "fail" for p in self.policies)
         self.keys: Final = key_expressions(plan)
         self.destinations: tuple[tuple[str, str] | None, ...] | None = None
         """The external destination of each segment, for circuit breakers. It is computed lazily."""
@@ -173,6 +178,28 @@ class Program:
         """The bodies that run as reminders of an open approval, and not as loops
         (node/coordinator/run/approvals/approval_requests.py).
         """
+        self.handlers: Final = {
+            body.index: 0 if body.undoes is None else self.segment_of(body.undoes)
+            for body in plan.bodies
+            if body.is_finally or body.undoes is not None
+        }
+        """The bodies of compensations and of `finally`, each with its entry in `loop_of`.
+
+        A handler's loop path extends the path of that segment: the compensated one, or the first one for `finally`.
+        """
+        self.loop_of.update(self.handlers)
+        self.undo_of: Final = {
+            at: body for body, at in self.handlers.items() if not self.bodies[body].is_finally
+        }
+        self.handler_of: Final[dict[int, int]] = {body: body for body in self.handlers}
+        """The handler that contains each body, for handlers and the loops in them."""
+        for segment in plan.segments if self.handlers else ():
+            if segment.body is not None and segment.scope in self.handler_of:
+                self.handler_of[segment.body] = self.handler_of[segment.scope]
+        self.races: Final = frozenset(map(self.segment_of, plan.races))
+        self.restarts: Final = frozenset(map(self.segment_of, plan.restarts))
+        self.has_cleanup: Final = bool(self.handlers or self.races or self.restarts)
+        self.exhausted: Final = tuple(map(self._on_exhausted, plan.segments))
         self.last_steps: Final = tuple(plan.step_ids[segment.steps[-1]] for segment in plan.segments)
         self.last_types: Final = tuple(plan.step_types[segment.steps[-1]] for segment in plan.segments)
         self.first_steps: Final = tuple(plan.step_ids[segment.steps[0]] for segment in plan.segments)
@@ -275,6 +302,11 @@ class Program:
         )
         return occupied_s
 
+    def _on_exhausted(self, segment: SegmentPlan) -> str:
+        """A handler's step waits in the dead-letter queue by default, because nothing could handle its failure."""
+        action = segment.policy.on_exhausted if segment.policy else "fail"
+        return "dead_letter" if action == "fail" and segment.scope in self.handlers else action
+
     def _has_effects(self, segment: SegmentPlan) -> bool:
         if segment.effect == "write" or self.plan.step_types[segment.steps[0]] in _NOT_REPEATABLE:
             return True
@@ -283,7 +315,7 @@ class Program:
 
     def _following(self, edges: list[OutEdge]) -> int | None:
         """Return a segment's only successor if that always runs and depends on nothing else, as in a chain."""
-        if len(edges) != 1:
+        if len(edges) != 1 or self.races:
             return None
         (edge,) = edges
         is_certain = edge.flow and edge.live_by_default and self.in_degree[edge.target] == 1

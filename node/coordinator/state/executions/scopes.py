@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 import msgspec
 
@@ -16,6 +16,7 @@ from node.coordinator.state.executions.execution import (
 )
 from node.coordinator.state.executions.journal import Steps
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.saga import RESTARTED
 from node.language.messages import ResourceSize
 
 
@@ -39,7 +40,7 @@ def scope_at(execution: Execution, program: Program, segment: int, path: tuple[i
 def parent_scope(execution: Execution, program: Program, scope: Scope) -> Scope | None:
     """Return the scope that contains a body's loop, or None if that is gone. Do not call this for the root."""
     body = program.scope_of[program.loop_of[scope.body]]
-    if body == 0:
+    if body == 0 or scope.body in program.handlers:  # A handler outlives the iteration that it compensates.
         return execution
     return execution.scopes.get((body, scope.path[:-1])) if execution.scopes else None
 
@@ -47,11 +48,64 @@ def parent_scope(execution: Execution, program: Program, scope: Scope) -> Scope 
 def is_doomed(execution: Execution, program: Program, scope: Scope) -> bool:
     """Return whether this scope or an enclosing one has failed and only waits for its last reports."""
     enclosing: Scope | None = scope
-    while enclosing is not None and enclosing.body:
+    while enclosing is not None:
         if enclosing.failed is not None:
             return True
+        if not enclosing.body or enclosing.body in program.handlers:
+            return False
         enclosing = parent_scope(execution, program, enclosing)
     return False
+
+
+def is_stopping(execution: Execution, program: Program, scope: Scope, attempt: Attempt) -> bool:
+    """Return whether the attempt's outcome leads to no further step."""
+    return bool(execution.ending) or attempt.is_cancelled or is_doomed(execution, program, scope)
+
+
+def is_in_cancelled_part(execution: Execution, program: Program, scope: Scope, attempt: Attempt) -> bool:
+    """Return whether the attempt, or a loop around it, was cancelled while the rest of the execution continued."""
+    if attempt.is_cancelled or not scope.body or scope.body in program.handlers:
+        return attempt.is_cancelled
+    parent = parent_scope(execution, program, scope)
+    loop = parent.attempts.get(program.loop_of[scope.body]) if parent is not None else None
+    return parent is not None and loop is not None and is_in_cancelled_part(execution, program, parent, loop)
+
+
+def decided_status(execution: Execution) -> str:
+    """Return the status that a live execution will end with, or "" if that is still open."""
+    outcome = execution.saga.outcome if execution.saga is not None else ""
+    return execution.ending or ("" if outcome == RESTARTED else outcome)
+
+
+def waits_for_writes(execution: Execution, program: Program) -> bool:
+    """Return whether the execution lets a write that is no longer needed run to its end, however long that takes.
+
+    Otherwise the write is interrupted after a grace period. That leaves it in doubt, which would block a cleanup.
+    """
+    if execution.saga is None:
+        return execution.ending == "cancelled"
+    return bool(program.undo_of or program.restarts or any(execution.saga.entries())) or (
+        decided_status(execution) == "cancelled"
+    )
+
+
+def is_compensated(execution: Execution) -> bool:
+    """Return whether the execution has begun to undo its writes, so that it can never continue."""
+    return execution.saga is not None and execution.saga.is_compensated
+
+
+def results_visible_in(
+    execution: Execution, program: Program, scope: Scope, steps: Iterable[int]
+) -> dict[int, bytes]:
+    """Return the results of these steps, from the scope or an enclosing one."""
+    found: dict[int, bytes] = {}
+    enclosing: Scope | None = scope
+    while enclosing is not None:
+        for step in steps:
+            if step not in found and step in enclosing.outputs:
+                found[step] = enclosing.outputs[step]
+        enclosing = parent_scope(execution, program, enclosing) if enclosing.body else None
+    return found
 
 
 def times_migrated(execution: Execution) -> int:
@@ -103,6 +157,8 @@ def values_of(execution: Execution) -> Iterator[bytes]:
     for approval in execution.closed or ():
         yield from approval.values()
     yield from _saved_values(execution)
+    if execution.saga is not None:
+        yield from execution.saga.values()
 
 
 def spawn_values(progress: SavedLoopProgress) -> tuple[bytes, ...]:
@@ -127,6 +183,7 @@ def held_bytes(execution: Execution) -> int:
     total = len(execution.context or b"") + len(execution.shared or b"")
     total += sum(len(payload) for queue in (execution.signals or {}).values() for payload in queue)
     total += sum([approval.size for approval in execution.closed or ()])
+    total += sum(map(len, execution.saga.values())) if execution.saga is not None else 0
     for scope in scopes_of(execution):
         total += sum(map(len, scope.outputs.values())) + sum(map(len, _saved_values(scope)))
         for attempt in scope.attempts.values():

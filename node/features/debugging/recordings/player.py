@@ -27,6 +27,8 @@ from node.coordinator.interface.resources import PayloadTable
 from node.coordinator.interface.rules import (
     accept,
     begin,
+    child_settled,
+    end_before_restart,
     give_slot,
     reject_at_limit,
     release_blocked_attempt,
@@ -276,6 +278,9 @@ class _ReplayTransition(BatchTransition):
     def notify_trigger(self, x: Execution, starter: TriggerOrigin) -> None:
         """Do nothing: the starter's table is not part of this isolated state."""
 
+    def restart(self, x: Execution, program: Program) -> None:
+        end_before_restart(self, x)
+
     def body_ended(
         self, x: Execution, program: Program, scope: LoopBody, result: bytes, error: StepError | None
     ) -> None:
@@ -406,6 +411,12 @@ class RecordingPlayer:
                 [(x.id, at, path, scope.attempts[at].number) for at, path, scope in found if scope]
             ).apply(t)
             return None
+        if isinstance(move, m.ChildSettled):
+            if x.saga is None or x.saga.running is None:
+                raise MoveNotApplicable
+            t.touch(x)
+            child_settled(t, x, program, move)
+            return None
         assert isinstance(
             move, m.SlotAcquired | m.LimitRejected | m.BreakerReleased | m.BreakpointEnded | m.ChildEnded
         )
@@ -423,7 +434,7 @@ class RecordingPlayer:
             breakpoints.release_from_breakpoint(t, *step, move)
         else:
             t.touch(x)
-            resume_with_child_outcome(t, *step, move.outcome, is_in_doubt=move.is_in_doubt)
+            resume_with_child_outcome(t, *step, move)
         return None
 
     def _report(self, t: _ReplayTransition, command: c.Completed, program: Program) -> AcceptedReport | None:

@@ -26,6 +26,7 @@ RecordedCommand = (
     | c.Resume
     | c.Terminate
     | c.SkipStep
+    | c.ResolveWrite
     | Continue
     | c.RedriveDeadLettersCommand
     | c.PurgeDeadLettersCommand
@@ -45,6 +46,7 @@ AnyMove = (
     | m.BreakerReleased
     | m.BreakpointEnded
     | m.ChildEnded
+    | m.ChildSettled
     | m.RulesChanged
     | m.RecordSnapshot
     | m.PriorRecord

@@ -287,7 +287,7 @@ class ReplayDriver:
 
         def go_on(t: Transition) -> None:
             t.touch(found[0], ended)
-            resume_with_child_outcome(t, *found, ended.outcome)
+            resume_with_child_outcome(t, *found, ended)
 
         self.apply_command(CallbackCommand(go_on))
         return True

@@ -8,7 +8,7 @@ from typing import Any, Final, Protocol
 from node.coordinator.interface.commands import BatchTransition
 from node.coordinator.interface.executions import Program
 from node.coordinator.interface.recordings import LookupKind, Recorder
-from node.coordinator.interface.rules import Transition
+from node.coordinator.interface.rules import Transition, end_before_restart
 from node.coordinator.interface.state import Attempt, CommandResponse, Effects, Execution, Gate, Scope, State
 from node.coordinator.interface.tables import InternalCommand
 
@@ -65,6 +65,10 @@ class IsolatedTransition(BatchTransition):
         """Let a retried execution wait until the recording shows that it was admitted."""
         x.gate = Gate.SLOT
         x.parked += 1
+
+    def restart(self, x: Execution, program: Program) -> None:
+        """End the execution without a successor, which has a recording of its own."""
+        end_before_restart(self, x)
 
     def settle_slots(self) -> None:
         """Do nothing: the recording determines which steps get a slot and which are rejected."""

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from node.language.policies.policy import PACKAGE_RESOURCES_MESSAGE, item_keys_in, wait_resources_message
 from node.language.steps.base import Step
+from node.language.v2.planner.handlers import describe_scope
 from node.language.v2.planner.step_graph import ERROR_PORT, StepGraph
 from node.language.v2.step_types import shape_of
 from node.language.v2.steps.analytics import is_analytics_step
 from node.language.v2.steps.approval_forms import ports_of
+from node.language.v2.steps.lifecycle import RACE, RESTART, is_built_in
 from node.language.v2.steps.respond import is_respond_step
 
 
@@ -80,7 +82,7 @@ def check_resources(graph: StepGraph) -> None:
 def check_item_keys(graph: StepGraph) -> None:
     for step in graph.steps.values():
         scope = graph.scope_of[step.id]
-        if scope and not graph.is_reminder(scope):
+        if scope in graph.steps and not graph.is_reminder(scope):
             continue
         for key_path in item_keys_in(step.policy):
             graph.problem(
@@ -92,9 +94,43 @@ def check_item_keys(graph: StepGraph) -> None:
 
 def check_responses(graph: StepGraph) -> None:
     for step in graph.steps.values():
-        if is_respond_step(step, 2) and (scope := graph.scope_of[step.id]):
+        if is_respond_step(step, 2) and graph.handler_of(step.id):
+            text = "compensations and finally steps cannot respond to a webhook; connect the step to an error port"
+            graph.problem(graph.path_of(step.id), text)
+        elif is_respond_step(step, 2) and (scope := graph.scope_of[step.id]):
             graph.problem(
                 graph.path_of(step.id),
                 f"a webhook gets only one response, but {scope!r} can run {step.id!r} many times; "
                 f"move the step before or after {scope!r}",
             )
+
+
+def check_races(graph: StepGraph) -> None:
+    sources: dict[str, set[str]] = {
+        step.id: set() for step in graph.steps.values() if is_built_in(step, RACE)
+    }
+    for edge in graph.flows:
+        if edge.target not in sources:
+            continue
+        sources[edge.target].add(edge.source)
+        if graph.scope_of[edge.source] != graph.scope_of[edge.target]:
+            text = f"a race cannot be connected to the {edge.handle} port of {edge.source!r}; put steps between them"
+            graph.problem(graph.path_of(edge.target), text)
+    for race, found in sources.items():
+        if len(found) < 2:
+            text = f"a race needs incoming edges from at least two steps, but {race!r} has {len(found)}"
+            graph.problem(graph.path_of(race), text)
+
+
+def check_restarts(graph: StepGraph) -> None:
+    restarts = {step.id: step for step in graph.steps.values() if is_built_in(step, RESTART)}
+    for step in restarts.values():
+        if scope := graph.scope_of[step.id]:
+            text = (
+                f"a restart ends the whole execution, so it cannot be part of {describe_scope(graph, scope)}"
+            )
+            graph.problem(graph.path_of(step.id), text)
+    for index, edge in enumerate(graph.flows):
+        if edge.source in restarts and edge.handle != ERROR_PORT:
+            text = f"{edge.target!r} would never run, because {edge.source!r} ends the execution; remove the edge"
+            graph.problem(f"edges[{index}]", text)

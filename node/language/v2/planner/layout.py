@@ -14,7 +14,8 @@ from node.language.steps.base import StepType
 from node.language.v2.planner.guards import Guards
 from node.language.v2.planner.references import References
 from node.language.v2.planner.shared_state import CONTEXT_TYPES, SharedStateOrder
-from node.language.v2.planner.step_graph import ERROR_PORT, ITEM, StepGraph
+from node.language.v2.planner.step_graph import ERROR_PORT, HANDLER, ITEM, StepGraph
+from node.language.v2.steps.lifecycle import RESTART, is_built_in
 from node.language.v2.steps.respond import is_respond_step
 
 
@@ -160,6 +161,8 @@ class LayoutBuilder:
             step_id: at + 1
             for at, step_id in enumerate(s for s in order if self._graph.body_port(self._graph.steps[s]))
         }
+        owners = {HANDLER + first: owner for first, owner in self._graph.handlers.items()}
+        bodies |= {scope: at for at, scope in enumerate(owners, len(bodies) + 1)}
         needs = self._needs(order, flows, group_of, len(groups))
         segments = tuple(
             SegmentPlan(
@@ -186,9 +189,11 @@ class LayoutBuilder:
             if edge.handle != self._graph.body_port(self._graph.steps[edge.source]) or not edge.handle
         }
         # A step that others reference by name is the final output only if there is no other candidate.
-        read = {name for names in self._references.reads.values() for name in names}
+        reads = self._references.reads
+        read = {name for reader in reads if not self._graph.handler_of(reader) for name in reads[reader]}
         ends = [index for index, step_id in enumerate(order) if step_id not in inner]
         ends.sort(key=lambda i: (self._graph.steps[order[i]].type in CONTEXT_TYPES, order[i] in read))
+        ends.sort(key=lambda i: not is_built_in(self._graph.steps[order[i]], RESTART))
         members: dict[int, list[int]] = {}  # body -> its segments
         for segment in segments:
             members.setdefault(segment.scope, []).append(segment.index)
@@ -204,8 +209,14 @@ class LayoutBuilder:
             edges=tuple(edges),
             exits={at: tuple(found) for at, found in exits.items()},
             bodies=tuple(
-                BodyPlan(index, tuple(members.get(index, ())), None, tuple(ends_of.get(loop, ())))
-                for loop, index in bodies.items()
+                BodyPlan(
+                    index,
+                    tuple(members.get(index, ())),
+                    terminals=tuple(ends_of.get(scope, ())),
+                    undoes=self._number.get(owners.get(scope, "")),
+                    is_finally=owners.get(scope) == "",
+                )
+                for scope, index in bodies.items()
             ),
             terminals=tuple(ends_of.get("", ())),
             state_uses=tuple(sorted(self._state.uses, key=lambda use: use.step)),
@@ -216,13 +227,18 @@ class LayoutBuilder:
         return [at[step_id] for step_id in order]
 
     def _sources(self, order: Sequence[str]) -> tuple[tuple[tuple[str, str | None], ...], ...]:
-        """Return each step's sources as (ID, handle) pairs in edge order, with `ITEM` for the loop item."""
+        """Return each step's sources as (ID, handle) pairs in edge order, with `ITEM` for the loop item.
+
+        A compensation has the sources of its step, followed by that step. The outcome for `finally` is an item.
+        """
         found: dict[str, list[tuple[str, str | None]]] = {}
         for edge in self._graph.flows:
             is_entry = edge.handle is not None and edge.handle == self._graph.body_port(
                 self._graph.steps[edge.source]
             )
             found.setdefault(edge.target, []).append((ITEM, None) if is_entry else (edge.source, edge.handle))
+        for first, owner in self._graph.handlers.items():
+            found[first] = [*found.get(owner, ()), (owner, None)] if owner else [(ITEM, None)]
         return tuple(tuple(found.get(step_id, ())) for step_id in order)
 
     def _needs(
@@ -239,7 +255,11 @@ class LayoutBuilder:
             for step_id, names in self._references.reads.items()
             for name in names
         ]
-        for source, target in pairs:
+        undo = {
+            self._number[owner]: self._number[first] for first, owner in self._graph.handlers.items() if owner
+        }
+        pairs += [(source, undo[target]) for source, target, _, _ in flows if target in undo]
+        for source, target in [*pairs, *undo.items()]:
             if group_of[source] != group_of[target]:
                 needs[group_of[target]].add(source)
         return needs

@@ -8,7 +8,14 @@ from node.language.definition import FlowEdge
 from node.language.steps.base import Step
 from node.language.v2.expressions.grammar import CompiledExpression
 from node.language.v2.expressions.templates import StepData
-from node.language.v2.planner.step_graph import SHOWN_MAX, StepGraph, reachable_from, topological_sort
+from node.language.v2.planner.handlers import describe_scope
+from node.language.v2.planner.step_graph import (
+    HANDLER,
+    SHOWN_MAX,
+    StepGraph,
+    reachable_from,
+    topological_sort,
+)
 
 
 class References:
@@ -63,6 +70,8 @@ class References:
             where = f"inside the loop {scope!r}; read the loop's results from its done port"
             if self._graph.is_reminder(scope):
                 where = f"downstream of the remind port of {scope!r}, and may run many times or not at all"
+            if scope.startswith(HANDLER):
+                where = f"part of {describe_scope(self._graph, scope)}, where alone its result can be read"
             self._graph.problem(path, f"node.{name}: that step is {where}")
             return
         if name in enclosing:
@@ -75,15 +84,20 @@ class References:
             return
         self.reads.setdefault(step.id, set()).add(name)
         depth = enclosing.index(scope)
-        pairs.add((name, step.id if depth == 0 else enclosing[depth - 1]))
+        reader = step.id if depth == 0 else enclosing[depth - 1]
+        if not scope and self._graph.handler_of(step.id):
+            return  # A handler reads the top-level results that exist when it runs, and delays no step.
+        if reader.startswith(HANDLER):  # The values of an iteration are saved when the compensated step ends.
+            reader = self._graph.handlers[reader.removeprefix(HANDLER)]
+        if reader != name:
+            pairs.add((name, reader))
 
     def execution_order(self) -> list[str]:
-        """Return the step IDs in dependency order. A body comes after its loop."""
-        pairs = [(edge.source, edge.target) for edge in self._graph.flows]
-        order, stuck = topological_sort(self._graph.steps, pairs + self.pairs)
+        """Return the step IDs in dependency order. A body comes after its loop, and handlers come last."""
+        order, stuck = topological_sort(self._graph.steps, self._graph.dependencies() + self.pairs)
         if stuck:
             self._report_late(set(stuck))
-        return order
+        return sorted(order, key=lambda step_id: bool(self._graph.handler_of(step_id)))
 
     def _report_late(self, stuck: set[str]) -> None:
         """Report references to steps that run later. The edges alone are known to have no cycle."""

@@ -6,7 +6,14 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from node.language.definition import FlowEdge
-from node.language.v2.planner.step_graph import SHOWN_MAX, StepGraph, reachable_from, topological_sort
+from node.language.v2.planner.handlers import describe_scope
+from node.language.v2.planner.step_graph import (
+    HANDLER,
+    SHOWN_MAX,
+    StepGraph,
+    reachable_from,
+    topological_sort,
+)
 
 LOOP_DEPTH_MAX: Final = 16
 """The maximum loop nesting. Each level adds an entry to the path of every attempt inside it."""
@@ -22,7 +29,7 @@ def find_scopes(graph: StepGraph) -> None:
     for edge in graph.flows:
         targets.setdefault(edge.source, []).append(edge)
         sources.setdefault(edge.target, []).append(edge)
-    order, stuck = topological_sort(graph.steps, [(edge.source, edge.target) for edge in graph.flows])
+    order, stuck = topological_sort(graph.steps, graph.dependencies())
     if stuck:
         _report_cycle(graph, stuck, targets)
         return
@@ -30,6 +37,12 @@ def find_scopes(graph: StepGraph) -> None:
     for step_id in order:
         incoming = sources.get(step_id, ())
         scopes: dict[str, FlowEdge | None] = {_target_scope(graph, edge): edge for edge in incoming}
+        if (
+            step_id in graph.handlers
+        ):  # A compensation is nested in the scope of the step that it compensates.
+            outer = graph.scope_of[HANDLER + step_id] = graph.scope_of.get(graph.handlers[step_id], "")
+            depths[HANDLER + step_id] = depths[outer] + 1
+            scopes = {HANDLER + step_id: None}
         scopes = scopes or {"": None}
         scope = max(scopes, key=lambda loop: (depths[loop], loop))
         graph.scope_of[step_id] = scope
@@ -43,6 +56,11 @@ def find_scopes(graph: StepGraph) -> None:
                 text = (
                     f"{step_id!r} is downstream of the remind port of {scope!r}, but also has other incoming edges "
                     f"({fed}). A reminder runs independently, so read earlier results with node.ID instead"
+                )
+            if handler := next((each for each in scopes if each.startswith(HANDLER)), ""):
+                text = (
+                    f"{step_id!r} belongs to {describe_scope(graph, handler)}, but also has incoming edges from "
+                    f"outside ({fed}). Remove those edges, and read earlier results with node.ID instead"
                 )
             graph.problem(graph.path_of(step_id), text)
             return

@@ -79,7 +79,9 @@ class SharedStateOrder:
             touches = self._reads_of_state(self._graph.steps[step_id], writers) | self._touches(
                 self._graph.steps[step_id]
             )
-            if touches:
+            if touches and self._graph.handler_of(step_id):
+                self.step_ids.add(step_id)  # It reads the latest state, whenever it runs.
+            elif touches:
                 touching.append((step_id, touches))
             if self._graph.scope_of[step_id] and any(touches.values()):
                 name = next(name for name, writes in touches.items() if writes)
@@ -88,16 +90,19 @@ class SharedStateOrder:
                     text = (
                         f"{name} would be changed by a reminder, which runs concurrently with all other steps"
                     )
+                if self._graph.handler_of(step_id):
+                    text = f"{name} can be read, but not changed, by compensations and finally steps"
                 self._graph.problem(self._graph.path_of(step_id), text)
         if not touching or not writers or self._graph.problems:
+            self.step_ids.clear()
             return []
         self._check_paths(order, touching)
-        self.step_ids = {step_id for step_id, _ in touching}
+        self.step_ids.update(step_id for step_id, _ in touching)
         rooted = sorted(
             {self._graph.root_step(step_id) for step_id, _ in touching}, key=self._number.__getitem__
         )
         self.step_ids.update(rooted)
-        self._record_state_uses(order)
+        self._record_state_uses([step_id for step_id in order if not self._graph.handler_of(step_id)])
         return list(pairwise(rooted))
 
     def _record_state_uses(self, order: Sequence[str]) -> None:

@@ -13,9 +13,12 @@ from node.language.v2.shapes import StepShape
 from node.language.v2.step_types import SHAPES, shape_of, with_templates
 from node.language.v2.steps.approval_forms import REMIND
 from node.language.v2.steps.http import READ_METHODS, method_of
+from node.language.v2.steps.lifecycle import RESTART, is_built_in, with_checked_inputs
 
 ITEM: Final = "\0item"
 """The pseudo step ID under which a body step finds the loop item. No real step can have this ID."""
+HANDLER: Final = "\0handler "
+"""The prefix of a handler's scope, which the ID of its first step follows. Other scopes have the ID of their loop."""
 ERROR_PORT: Final = "error"
 SHOWN_MAX: Final = 10
 """The maximum number of steps or references to list in an error."""
@@ -32,6 +35,7 @@ class StepGraph:
         self.reminded = {edge.source for edge in definition.edges if edge.handle == REMIND}
         self.flows = [self._plain_handle(edge) for edge in definition.edges]
         self.scope_of: dict[str, str] = {}  # step -> id of the innermost loop around it, "" for none
+        self.handlers: dict[str, str] = {}  # first step -> the step that it compensates, or "" for `finally`
 
     def problem(self, path: str, message: str) -> None:
         self.problems.append(ValidationIssue(path, message))
@@ -60,7 +64,17 @@ class StepGraph:
         return shape.loop if shape is not None else None
 
     def is_reminder(self, scope: str) -> bool:
-        return self.steps[scope].type == "approval"
+        return scope in self.steps and self.steps[scope].type == "approval"
+
+    def handler_of(self, step_id: str) -> str:
+        """Return the first step of the compensation or the `finally` steps that this step belongs to, or ""."""
+        scopes = self.enclosing_loops(step_id) if self.handlers else ()
+        return next((scope.removeprefix(HANDLER) for scope in scopes if scope.startswith(HANDLER)), "")
+
+    def dependencies(self) -> list[tuple[str, str]]:
+        """Return the (source, target) pairs of all edges, and of each step and its compensation."""
+        compensations = [(owner, first) for first, owner in self.handlers.items() if owner]
+        return [(edge.source, edge.target) for edge in self.flows] + compensations
 
     def enclosing_loops(self, step_id: str) -> list[str]:
         """Return the IDs of the loops that enclose a step, innermost first, followed by "" for the root."""
@@ -82,6 +96,8 @@ class StepGraph:
             own = types.get(str((step.data or {}).get("step")))
             return None if own is None else _custom_step_type(own, "args")
         found = types.get(step.type)
+        if found is not None and is_built_in(step, RESTART):
+            return with_checked_inputs(found, self.definition)
         fills_itself = shape_of(step) is not None or found is SAMPLED_TYPES.get(step.type)
         return found if found is None or fills_itself else _custom_step_type(found, None)
 

@@ -24,6 +24,8 @@ from node.language.values import Value, json_form
 FOR_EACH_ITEMS_MAX = 100_000
 """The default limit on loop items. Each running item is a scope in the execution's state."""
 WHILE_ROUNDS_MAX = 100
+DETACHED = "detached"
+"""The `on_cancel` of a child that its parent does not wait for."""
 
 _NOT_RETRIED_BY_POLICY = frozenset({"cancelled", "cannot_continue", "terminated"})
 """Errors of a child that only a person can retry, for example because a person has stopped the child."""
@@ -210,7 +212,7 @@ def wait_sub_workflow(step: Step, inputs: Sequence[Value], state: RunState, serv
         "workflow_id": workflow_id,
         "version": data.get("version"),
         "inputs": given,
-        "on_cancel": data.get("on_cancel") or "cancel",
+        "on_cancel": DETACHED if data.get("wait") is False else data.get("on_cancel") or "cancel",
     }
     return Suspend("child", name=workflow_id, data=request)
 
@@ -220,17 +222,25 @@ def run_sub_workflow(step: Step, inputs: Sequence[Value], state: RunState, servi
     outcome = state.resumed
     if type(outcome) is not dict:
         raise StepFailed("the sub-workflow reported no outcome", code="sub_workflow_failed", retryable=True)
-    if outcome.get("status") == "completed":
-        return {
-            "execution_id": outcome.get("execution_id"),
-            "status": "completed",
-            "value": to_plain_value(outcome.get("final_output")),
-        }
+    if outcome.get("status") in ("completed", "started"):
+        return child_result(outcome)
     error = outcome.get("error") or {}
     reason = error.get("message", "no reason given")
     text = f"sub-workflow {outcome.get('execution_id')} {outcome.get('status')}: {reason}"
     code = _to_text(error.get("code") or "sub_workflow_failed")
-    raise StepFailed(text, code=code, retryable=code not in _NOT_RETRIED_BY_POLICY)
+    if outcome.get("compensated"):
+        text += "; its writes were compensated, so it cannot be retried"
+    is_final = code in _NOT_RETRIED_BY_POLICY or outcome.get("compensated")
+    raise StepFailed(text, code=code, retryable=not is_final)
+
+
+def child_result(outcome: Mapping[str, Value]) -> Value:
+    """Return the result of a `sub_workflow` step whose child has completed, or is not waited for."""
+    return {
+        "execution_id": outcome.get("execution_id"),
+        "status": outcome["status"],
+        "value": to_plain_value(outcome.get("final_output")),
+    }
 
 
 # --- state that executions share, by key --------------------------------------------------------------------

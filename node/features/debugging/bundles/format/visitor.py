@@ -157,6 +157,7 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
     "SegmentDone": {FieldContent.STATE: "state", FieldContent.TEXT: "node"},
     "LimitRejected": {FieldContent.ERROR: "why"},
     "ChildEnded": {FieldContent.VALUE: "outcome"},
+    "ChildSettled": {FieldContent.VALUE: "outcome"},
     "RecordSnapshot": {FieldContent.RECORD: "record"},
     "PriorRecord": {FieldContent.RECORD: "record", FieldContent.OURS: "control payload"},
     "SettledStep": {FieldContent.OURS: "step ports", FieldContent.RESULT: "value"},
