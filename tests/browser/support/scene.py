@@ -120,7 +120,7 @@ NEWS: Json = {
     "name": "The weekly letter",
     "nodes": [
         _step(
-            "send", "send_mail", {"template": "news"}, rate={"key": "'mail'", "per_second": 0.002, "burst": 1}
+            "send", "send_mail", {"template": "news"}, rate={"key": "'mail'", "per_second": 2e-5, "burst": 1}
         )
     ],
     "edges": [],
