@@ -277,7 +277,9 @@ WAITING: Final[Mapping[str, StepTypeDoc]] = {
     "race": StepTypeDoc(
         "Continues with the first input that arrives, and cancels the steps that lead only to the other inputs.",
         "first, any, select, whichever, either, event gateway, cancel",
-        StepExample({}, (7, 8), {"winner": "paid", "value": 7}, when="The step `paid` finishes first."),
+        StepExample(
+            {}, (7, 8), has={"value": 7}, when="The 7 arrives first. `winner` is the ID of its step."
+        ),
         outside="It cancels the losing steps, and compensates those that have completed.",
     ),
     "restart": StepTypeDoc(

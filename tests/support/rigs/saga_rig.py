@@ -7,6 +7,7 @@ The step type `write` records its calls in `SagaDriver.effects`. After every bat
 from __future__ import annotations
 
 import json
+from itertools import pairwise
 
 from msgspec.msgpack import encode
 
@@ -54,7 +55,7 @@ def workflow(nodes, *paths, **policy):
     edges = []
     for path in paths:
         names = path.split()
-        for source, target in zip(names, names[1:], strict=False):
+        for source, target in pairwise(names):
             id, _, port = source.partition(":")
             edges.append({"source": id, "target": target.partition(":")[0], "sourceHandle": port or None})
     return {"language": 2, "nodes": nodes, "edges": edges, "policy": policy}

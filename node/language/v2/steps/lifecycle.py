@@ -38,8 +38,9 @@ def with_checked_inputs(restart: StepType, definition: Definition) -> StepType:
     """Make a `restart` step fail on invalid inputs, while the execution can still be retried or compensated."""
 
     def run(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+        given: Value = restart.run(step, inputs, state, services)
         try:
-            return bind_inputs(definition, restart.run(step, inputs, state, services))
+            return bind_inputs(definition, given)
         except LoadError as error:
             raise StepFailed(f"restart: {error.text}", code=error.code, retryable=False) from None
 

@@ -235,6 +235,7 @@ def test_each_state_is_computed_byte_for_byte_whatever_happens(first):
         m.LookupKind.CHILD_WITHOUT_EFFECTS,
     }  # tests/sim/coordinator/test_payments.py
     elsewhere.add(m.LookupKind.CHILD_ACTIVE_TIME)  # tests/features/workflows/releases/test_active_time.py
+    elsewhere.add(m.LookupKind.CHILD_ABANDONED)  # tests/unit/coordinator/sagas/test_compensation.py
     assert seen.keys() >= set(m.LookupKind) - elsewhere
 
 

@@ -270,3 +270,12 @@ def test_a_child_that_is_not_waited_for_starts_once_and_outlives_its_parent(driv
     assert driver.result("call") == {"execution_id": child, "status": "started", "value": None}
     driver.run()
     assert (driver.root.status, driver.written) == ("completed", ["other", "flight", "hotel", "pay", "close"])
+
+
+def test_an_abandoned_child_is_neither_awaited_nor_compensated(driver):
+    driver.register("trip", trip())
+    driver.start(workflow([*undoable("before"), call(on_cancel="abandon")], "before call"))
+    driver.run(until=["pay"])
+    driver.apply(c.Cancel(ROOT, ""))
+    driver.run(until=["pay"])
+    assert (driver.written[3:], driver.root.status) == (["undo_before"], "cancelled")
