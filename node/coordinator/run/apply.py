@@ -114,7 +114,7 @@ def apply(state: State, batch: Batch[Any], rule: TransitionFactory = BatchTransi
             transition.recorder.take_images()
     if transition.carried:
         revert_unused_claims(transition)
-    if transition.slots_of or transition.without_rate or transition.keys_to_settle:
+    if transition.slots_of or transition.without_rate or transition.keys_to_settle or transition.freed_keys:
         transition.settle_slots()
     if transition.recorder.images:
         transition.recorder.take_images()

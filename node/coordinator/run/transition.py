@@ -23,6 +23,7 @@ from node.coordinator.state.executions.execution import (
     ParentAttempt,
     Scope,
 )
+from node.coordinator.state.executions.key_index import BusinessKey
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import scope_at
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
@@ -47,6 +48,7 @@ class Transition(ApplyContext, ABC):
         "beginning",
         "caller",
         "carried",
+        "freed_keys",
         "keys_to_settle",
         "observer",
         "recorder",
@@ -69,6 +71,8 @@ class Transition(ApplyContext, ABC):
         """
         self.keys_to_settle: tuple[SlotKey, ...] = ()
         """Further concurrency keys whose waiters may be admitted at the end of the batch."""
+        self.freed_keys: tuple[BusinessKey, ...] = ()
+        """The business keys that go to their next waiter at the end of the batch."""
         self.without_rate: list[tuple[Execution, Program, Scope, Attempt, str]] = []
         """The steps that fail at the end of the batch because their rate limiter is full, each with the message."""
         self.carried: list[tuple[int, RequestKey, ChangeRequest | None]] = []
@@ -195,4 +199,4 @@ class Transition(ApplyContext, ABC):
 
     @abstractmethod
     def settle_slots(self) -> None:
-        """Assign the concurrency slots that the batch has requested or released so far."""
+        """Assign the concurrency slots and business keys that the batch has requested or released so far."""

@@ -67,6 +67,7 @@ def check_invariants(state: State) -> None:
     assert runs == {row: list(live) for row, live in state.runs.items()}, "the runs of starters are others"
     assert tenants == state.tenants, f"tenants: counted {tenants}, kept {state.tenants}"
     state.keyed.check_invariants()
+    state.business_keys.check_invariants(list(state.executions.values()))
     rebuilt = SlotIndex()
     for x in state.executions.values():
         index_all_slots(rebuilt, x, state.definitions[x.plan].program)
@@ -159,7 +160,8 @@ def _check_execution(
         handlers = sum(body in program.handlers for body, _ in execution.scopes or ())
         runs_steps = saga.running is not None and not saga.waits_for
         assert handlers == runs_steps + (saga.finally_status == "running") <= 1
-    assert (execution.gate == Gate.RATE) == (execution.gate_due > 0)
+    assert (execution.gate in (Gate.RATE, Gate.WINDOW, Gate.DELAY)) == (execution.gate_due > 0)
+    assert (execution.gate >= Gate.WINDOW) == (execution.pending_start is not None)
     for key, body_scope in (execution.scopes or {}).items():
         assert key == (body_scope.body, body_scope.path)
         assert body_scope.path, "only the root has no path"

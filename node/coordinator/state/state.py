@@ -24,6 +24,7 @@ from node.coordinator.state.cost.node_time import NodeTime
 from node.coordinator.state.cost.usage import UsageTable
 from node.coordinator.state.executions.deadletters import DeadLetters
 from node.coordinator.state.executions.execution import Execution, Gate, Stage, encode_execution
+from node.coordinator.state.executions.key_index import KeyIndex
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.recordings import RulesInForce, rules_in_force
 from node.coordinator.state.executions.scopes import has_next_step, scopes_of
@@ -90,6 +91,7 @@ class State(TableOwner):
         "access",
         "audit",
         "breakers",
+        "business_keys",
         "changed",
         "deadletters",
         "dedupe",
@@ -149,6 +151,7 @@ class State(TableOwner):
         self.tenants: dict[str, list[int]] = {}  # tenant -> [live executions, bytes of values they hold]
         self.keyed = KeyedState()
         self.slots = SlotIndex()
+        self.business_keys = KeyIndex()
         self.runs: dict[tuple[str, str, str], dict[str, Execution]] = {}
         """The live executions of each trigger, oldest first, by (table, tenant, name)."""
         self.runs_maybe_waiting: dict[tuple[str, str, str], dict[str, Execution]] = {}
@@ -209,6 +212,7 @@ class State(TableOwner):
         self.held += execution.held
         self.count_live(execution.tenant, 1, execution.held)
         self.add_trigger_run(execution)
+        self.business_keys.add(execution)
         if execution.gate != Gate.OPEN:
             self.add_waiting_run(execution)
         for index in self.extensions[ExecutionIndex]:

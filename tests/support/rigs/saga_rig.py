@@ -185,7 +185,7 @@ class SagaDriver:
         return list(expand(x.journal, self.state.definitions[x.plan].plan))
 
     def check_recordings(self):
-        for x in self.executions.values():
+        for x in [each for each in self.executions.values() if each.recording]:
             definition = self.state.definitions[x.plan]
             parts = [part for part in parts_of(self._moves) if part.recording == x.recording]
             timeline = Timeline(

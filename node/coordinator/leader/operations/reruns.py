@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.coordinator.run.commands.executions import MESSAGE_REFUSED
+from node.coordinator.run.commands.starts import MESSAGE_REFUSED
 from node.coordinator.state.executions.execution import Execution
 from node.errors import Conflict
 

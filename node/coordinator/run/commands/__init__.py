@@ -1,4 +1,4 @@
-"""The coordinator's core commands, with one module per subject. Read `executions.py` first.
+"""The coordinator's core commands, with one module per subject. Read `starts.py` and `executions.py` first.
 
 The commands of features are in their folders (node/features). Tags below 200 are reserved, and a feature uses the next
 free ones.
@@ -26,7 +26,6 @@ from node.coordinator.run.commands.executions import (
     GrantWrites,
     Lost,
     Signal,
-    Start,
     TimerFired,
     Withdrawn,
 )
@@ -59,6 +58,7 @@ from node.coordinator.run.commands.operations import (
     Terminate,
 )
 from node.coordinator.run.commands.payloads import DropPayloads, PayloadStored, PinPayload
+from node.coordinator.run.commands.starts import Start
 from node.coordinator.run.commands.tenants import (
     CountDroppedAttempt,
     DeleteSecret,

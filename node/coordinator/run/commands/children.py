@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from node.coordinator.run.lifecycle.admission import begin_again
+from node.coordinator.run.lifecycle.business_keys import KEY_IN_USE, why_key_in_use
 from node.coordinator.run.lifecycle.children import (
     attach,
     continue_child,
@@ -26,6 +27,7 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.effects import CommandResponse, EndedChild
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage, decode_execution
+from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import is_compensated, scope_at
 from node.coordinator.state.state import State, StoredDefinition
@@ -108,6 +110,8 @@ class ContinueChild(InternalCommand, frozen=True, tag=43):
             self._fail(t, waiting, "its history is too long (limit journal_max)")
         elif problem := why_writes_would_repeat(t.state, child, definition.program):
             self._fail(t, waiting, problem)
+        elif in_use := why_key_in_use(t.state, business_key_of(child)):
+            self._deliver_error(t, waiting, KEY_IN_USE, f"it cannot be continued now, because {in_use}")
         elif len(t.state.executions) >= limits.executions_max:
             text = f"{len(t.state.executions)} executions are running (limit executions_max)"
             self._deliver_error(t, waiting, "limit_exceeded", text)

@@ -1,8 +1,6 @@
-"""Commands that start, signal and cancel executions, and that report on their attempts and timers."""
+"""Commands that signal and cancel executions, and that report on their attempts and timers."""
 
 from __future__ import annotations
-
-from typing import Any, Final
 
 from node.coordinator.run.accounting import record_usage
 from node.coordinator.run.approvals.approval_quorum import (
@@ -14,168 +12,31 @@ from node.coordinator.run.approvals.approval_quorum import (
 )
 from node.coordinator.run.approvals.approval_requests import remind
 from node.coordinator.run.approvals.decisions import may_still_wait, waiting_attempt_key, waiting_for
-from node.coordinator.run.approvals.initiators import record_initiator
-from node.coordinator.run.extension_points import StartAdmission, TimerOwner
+from node.coordinator.run.extension_points import TimerOwner
 from node.coordinator.run.interventions.operator_actions import return_undispatched
-from node.coordinator.run.lifecycle.activation import accept, grant_write
+from node.coordinator.run.lifecycle.activation import grant_write
 from node.coordinator.run.lifecycle.admission import (
-    admission_refusal,
     admit_after_rate,
-    begin,
-    why_full,
 )
-from node.coordinator.run.lifecycle.idempotency_keys import (
-    key_limit_refusal,
-    remember_key,
-    response_if_repeated,
-)
+from node.coordinator.run.lifecycle.business_keys import gate_time_reached
 from node.coordinator.run.lifecycle.resolution import withdraw
 from node.coordinator.run.lifecycle.results import apply_result
 from node.coordinator.run.lifecycle.termination import end_execution, expire_execution
-from node.coordinator.run.lifecycle.triggers import TriggerStart, trigger_rows_of
-from node.coordinator.run.lifecycle.version_routing import record_routing
-from node.coordinator.run.lifecycle.waits import deliver_signal, fire_timer
+from node.coordinator.run.lifecycle.triggers import trigger_rows_of
+from node.coordinator.run.lifecycle.waits import accept_signal, fire_timer
 from node.coordinator.run.recordings.recorded_events import LATER, WritesGranted
 from node.coordinator.run.retries.failures import lose_attempt
 from node.coordinator.run.transition import Transition
-from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
-from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
+from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE, STAGE_QUEUED
-from node.coordinator.state.executions.execution import Attempt, AttemptKey, Execution, Scope, Stage
-from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
+from node.coordinator.state.executions.execution import Attempt, AttemptKey, Execution, Gate, Scope, Stage
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import decided_status, times_migrated
-from node.coordinator.state.executions.trigger_origin import TriggerOrigin
-from node.coordinator.state.resources.workflows import NO_DRAW
 from node.coordinator.state.timers import GATE_TIMER, LATE_TIMER
-from node.feature_levels import APPROVAL_QUORUM_LEVEL, LEVEL_0_23
-from node.language.messages import NewDataKey, SegmentResult, StepError, UsageAmount
-
-MESSAGE_REFUSED: Final = "message_refused"
-
-
-class Start(Command, frozen=True, tag=1, gc=False):
-    """Accept an execution of a definition that is in the state (or comes earlier in the same batch)."""
-
-    id: str
-    plan: bytes
-    workflow_id: str
-    workflow_version: int | None
-    context: bytes | None
-    priority: int
-    tags: dict[str, str]
-    tenant: str
-    timeout_s: float  # of the whole execution; 0: none
-    key: str | None = None  # idempotency key
-    digest: bytes = b""  # of the request, to detect a reused key
-    keys: list[str] | None = None  # policy keys; None: there are none, or they come from `context`
-    trace: str = ""  # see trace_ids; with a `tracestate` from feature level 2 on
-    starter: TriggerOrigin | None = None  # from feature level 4 on, as is `claim`
-    claim: bytes = b""  # data for the trigger's table
-    by_admin: bool = False  # see `Execution.by_admin`; from feature level 5 on
-    row: NewDataKey | None = None  # its own key (see `ValueProtection`); from feature level 8 on
-    label: str = ""  # see `Execution`; from feature level 10 on, as is `draw`
-    draw: int = NO_DRAW
-    # If set, it fails with this message and only stores its inputs. From feature level 11 on.
-    refused: str = ""
-    passes_budgets: bool = False  # it skips every `StartAdmission`; from feature level 14 on
-
-    def apply(self, t: Transition) -> CommandResponse:
-        state = t.state
-        if self.key is not None:  # first, because the workflow may have changed or been deleted
-            earlier = response_if_repeated(state, self)
-            if earlier is not None:
-                return earlier
-        definition = state.definitions.get(self.plan)
-        if definition is None:
-            return CommandRefused(
-                "definition_unknown", "the definition is not stored; include it in the request"
-            )
-        known = state.executions.get(self.id)
-        if known is not None:
-            return StartAccepted(self.id, known, True)
-        missing = state.payloads.reference_problem(self.tenant, self.context)
-        if missing:
-            return CommandRefused("payload_unknown", missing)
-        full = why_full(
-            t, definition.program, self.tenant, self.workflow_id, self.id, self.context, self.keys
-        )
-        refused = key_limit_refusal(state, self) if self.key is not None else None
-        if refused is not None:
-            return refused
-        starter, is_unchecked = self.starter, True
-        for admission in state.extensions[StartAdmission]:
-            is_unchecked &= admission.is_idle(state)
-        is_admitted = is_unchecked or self.passes_budgets
-        if starter is not None:
-            start = TriggerStart(self.id, self.tenant, self.claim, self.refused)
-            claimed = trigger_rows_of(state, starter).claim(t, start, starter, full)
-            if isinstance(claimed, CommandRefused):
-                return claimed
-            starter = claimed
-        elif full:
-            return CommandRefused("overloaded", full, limit="concurrency.max")
-        elif not is_admitted:
-            # a trigger's start waits instead, as nobody would retry it
-            refused = admission_refusal(t, self.tenant, self.workflow_id, self.priority)
-            if refused is not None:
-                return refused
-        if self.key is not None:
-            remember_key(state, self)
-        x = accept(
-            t,
-            self.id,
-            definition,
-            workflow_id=self.workflow_id,
-            version=self.workflow_version,
-            context=self.context,
-            priority=self.priority,
-            tags=self.tags,
-            tenant=self.tenant,
-            timeout_s=self.timeout_s,
-            keys=self.keys,
-            trace=self.trace,
-            starter=starter,
-            is_recorded_later=True,
-        )
-        if state.level >= APPROVAL_QUORUM_LEVEL:
-            x.started_by, x.by_admin = (), self.by_admin
-            record_initiator(t, x)
-        if self.row is not None:
-            state.extensions.only(ValueProtection).create_keys(t, x, self.row)
-        if self.refused:
-            t.recorder.begin_recording(x)
-            end_execution(
-                t,
-                x,
-                definition.program,
-                "failed",
-                StepError(MESSAGE_REFUSED, self.refused, None, retryable=False),
-            )
-            return StartAccepted(x.id, x)
-        if self.label:
-            record_routing(t, x, self.label, self.draw)
-        program = definition.program
-        is_plain = (
-            program.workflow_concurrency is None
-            and program.workflow_rate is None
-            and starter is None
-            and self.row is None
-        )
-        t.recorder.begin_recording(x, is_plain=is_plain and is_unchecked and not x.release)
-        begin(t, x, program, is_admitted=is_admitted)
-        if starter is not None:
-            trigger_rows_of(state, starter).accepted(t, x, starter)
-        return StartAccepted(x.id, x)
-
-    def audit_description(self) -> AuditDescription:
-        by = (
-            f" for {self.starter.table.removesuffix('s')} {self.starter.name}"
-            if self.starter is not None
-            else ""
-        )
-        return AuditDescription("startExecution", self.id, self.workflow_id + by)
+from node.feature_levels import LEVEL_0_23
+from node.language.messages import SegmentResult, StepError, UsageAmount
 
 
 class _AttemptCommand(InternalCommand, frozen=True):
@@ -295,7 +156,8 @@ class TimerFired(_AttemptCommand, frozen=True, tag=5):
             x = t.state.executions.get(self.id)
             if x is not None:
                 t.touch(x)
-                admit_after_rate(t, x, t.state.definitions[x.plan].program)
+                continue_at = admit_after_rate if x.gate == Gate.RATE else gate_time_reached
+                continue_at(t, x, t.state.definitions[x.plan].program)
             return None
         if self.segment < 0:
             x = t.state.executions.get(self.id)
@@ -421,15 +283,7 @@ class Signal(Command, frozen=True, tag=8):
         if refused is not None:
             return refused
         t.touch(x, self)
-        if self.key is not None:
-            x.signal_ids = x.signal_ids or {}
-            x.signal_ids[self.key] = None
-            if len(x.signal_ids) > limits.signals_max:
-                del x.signal_ids[next(iter(x.signal_ids))]  # evict the oldest; repetitions arrive soon
-        about: dict[str, Any] = {"name": self.name, "by": self.by, "_key": self.key}
-        entry = operation_entry(t.now, "signal_received", **about) if self.by else None
-        x.journal.append(entry or JournalEntry(EntryKind.SIGNALLED, t.now, text=self.name))
-        deliver_signal(t, x, program, self.name, self.payload, to)
+        accept_signal(t, x, program, self.name, self.payload, key=self.key, by=self.by, to=to)
         return x
 
     def audit_description(self) -> AuditDescription:

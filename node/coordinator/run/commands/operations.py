@@ -28,6 +28,7 @@ from node.coordinator.run.lifecycle.admission import (
     begin_fork,
     why_full,
 )
+from node.coordinator.run.lifecycle.business_keys import KEY_IN_USE, why_key_in_use
 from node.coordinator.run.lifecycle.idempotency_keys import (
     key_limit_refusal,
     remember_key,
@@ -48,6 +49,7 @@ from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
 from node.coordinator.state.executions.execution import PHASE_MASK, Execution, SegmentPhase, decode_execution
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
+from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.saga import PERSON
 from node.coordinator.state.executions.scopes import scope_at, times_migrated, values_of
@@ -156,6 +158,8 @@ class Revive(Command, frozen=True, tag=34):
             )
         if missing := why_values_are_gone(state, x, self.value):
             return CommandRefused("conflict", f"execution {x.id} cannot continue: {missing}")
+        if in_use := why_key_in_use(state, business_key_of(x)):
+            return CommandRefused(KEY_IN_USE, f"execution {x.id} cannot be retried while {in_use}")
         program = definition.program
         revive(t, x, definition, attribution_of(self))
         retried_by_person(x)
@@ -316,6 +320,9 @@ class Fork(Command, frozen=True, tag=36):
             return response
         if closed := state.extensions.only(ValueProtection).why_unusable(state, x.key_rows or ()):
             return CommandRefused("conflict", f"execution {x.origin} cannot be forked: {closed}")
+        x.business_key = x.business_key or definition.program.business_key_in(x.keys)
+        if in_use := why_key_in_use(state, business_key_of(x)):
+            return CommandRefused(KEY_IN_USE, f"execution {x.origin} cannot be forked while {in_use}")
         remember_key(state, self)
         x.created_at = t.now
         entry = operation_entry(

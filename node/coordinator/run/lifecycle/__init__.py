@@ -1,6 +1,6 @@
 """The normal path of an execution. To follow a step, read these modules in order:
 
-- `admission.py`: The execution may start.
+- `business_keys.py` and `admission.py`: The execution may start.
 - `activation.py`, `limits.py` and `step_rates.py`: The step becomes ready, and passes its concurrency and rate limits.
 - `results.py`: A worker reports its result.
 - `waits.py`, `children.py` and `loops.py`: The step waits, and resumes later.

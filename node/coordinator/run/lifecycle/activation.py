@@ -148,6 +148,8 @@ def make_live(t: Transition, x: Execution, definition: StoredDefinition) -> None
     state.executions[x.id] = x
     state.count_live(x.tenant, 1, 0)
     state.add_trigger_run(x)
+    x.pending_start = None
+    state.business_keys.add(x)
     t.touch(x)
     if x.key_rows:
         state.extensions.only(ValueProtection).count_users(t, x, 1)

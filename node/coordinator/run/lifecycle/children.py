@@ -11,6 +11,7 @@ from node.coordinator.run.encoded_values import NIL, STARTED, truncate_error
 from node.coordinator.run.lifecycle.activation import accept, resume_step
 from node.coordinator.run.lifecycle.admission import begin, why_full
 from node.coordinator.run.lifecycle.attempts import park_with_timeout, unpark
+from node.coordinator.run.lifecycle.business_keys import KEY_IN_USE, why_key_in_use, with_batch
 from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
 from node.coordinator.run.lifecycle.resolution import report_late
 from node.coordinator.run.lifecycle.version_routing import record_routing, routing_key_of
@@ -39,7 +40,7 @@ from node.language.v2.steps.control import DETACHED
 from node.telemetry.trace_ids import execution_span, with_parent_span
 from node.tenants import key_of
 from node.values.encrypted_format import ENCRYPTED_MARKER, blank_opaque_values, is_opaque
-from node.values.policy_keys import KEYS_NEEDED, compute_routing_key
+from node.values.policy_keys import KEYS_NEEDED, compute_keys_or_shared, compute_routing_key
 from node.values.references import fields_of
 from thaiyyal.api.workflows.names import VersionPin, split_name
 
@@ -165,6 +166,13 @@ def _accept_child(
     full = why_full(t, definition.program, x.tenant, workflow_id, child_id, context, keys, ancestors)
     if full:
         return "limit_exceeded", full, True
+    if definition.plan.key is not None:
+        keys = keys or compute_keys_or_shared(expressions, context, x.tenant, child_id)
+    business_key = definition.program.business_key_in(keys)
+    if in_use := why_key_in_use(state, (x.tenant, workflow_id, business_key)):
+        return KEY_IN_USE, f"workflow {workflow_id} was not started, because {in_use}", True
+    if definition.plan.window is not None and definition.plan.window.size:
+        context = with_batch(context)  # The starts of children are not combined.
     child = accept(
         t,
         child_id,
@@ -184,7 +192,8 @@ def _accept_child(
         trace=with_parent_span(x.trace, execution_span(x.id, x.generation)) if x.trace else "",
     )
     child.started_by, child.by_admin = x.started_by, x.by_admin
-    child.ancestors = ancestors
+    child.ancestors, child.business_key = ancestors, business_key
+    state.business_keys.add(child)
     record_routing(t, child, chosen.label, draw)
     if row is not None:
         protection.create_child_keys(t, x, scope, child, row)

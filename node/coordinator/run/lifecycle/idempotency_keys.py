@@ -66,15 +66,36 @@ def key_limit_refusal(state: State, command: KeyedRequest) -> CommandRefused | N
 
 def remember_key(state: State, command: KeyedRequest) -> None:
     """Store the command's new idempotency key, if it has one."""
-    if command.key is None:
-        return
-    key = _dedupe_key(command)
-    state.dedupe[key] = DedupeRecord(command.id, command.digest, state.now, state.accepted)
-    if key[0] == command.tenant:
-        state.dedupe_order.append(key)
-        state.dedupe_counts[command.tenant] = state.dedupe_counts.get(command.tenant, 0) + 1
-        return
-    sent = state.sent.setdefault(key[0], deque())
-    sent.append(key)
-    if len(sent) > state.limits.schedules.sent_known_max:
-        del state.dedupe[sent.popleft()]
+    if command.key is not None:
+        _remember(state, _dedupe_key(command), command.id, command.digest)
+
+
+def remember_joined(state: State, command: KeyedRequest, execution_id: str) -> None:
+    """Store which execution a start has joined. Its own ID is remembered too, because it may be forwarded twice."""
+    if command.key is not None:
+        _remember(state, _dedupe_key(command), execution_id, command.digest)
+    else:
+        _remember(state, _joined_key(command), execution_id, b"")
+
+
+def response_if_joined(state: State, command: KeyedRequest) -> StartAccepted | None:
+    """Return the response for a start that has already joined another execution, or None."""
+    earlier = state.dedupe.get(_joined_key(command))
+    return earlier and StartAccepted(earlier.execution_id, state.executions.get(earlier.execution_id), True)
+
+
+def _joined_key(command: KeyedRequest) -> tuple[str, str]:
+    return f"{command.tenant}\njoined{SENDER_KEY_SUFFIX}", command.id
+
+
+def _remember(state: State, key: tuple[str, str], execution_id: str, digest: bytes) -> None:
+    is_clients = not key[0].endswith(SENDER_KEY_SUFFIX)
+    order = state.dedupe_order if is_clients else state.sent.setdefault(key[0], deque())
+    # A start that joins an execution gets no number of its own, but the numbers must increase.
+    number = max(state.accepted, state.dedupe[order[-1]].number + 1 if order else 0)
+    state.dedupe[key] = DedupeRecord(execution_id, digest, state.now, number)
+    order.append(key)
+    if is_clients:
+        state.dedupe_counts[key[0]] = state.dedupe_counts.get(key[0], 0) + 1
+    elif len(order) > state.limits.schedules.sent_known_max:
+        del state.dedupe[order.popleft()]

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from node.coordinator.run.lifecycle.activation import enqueue_attempt
 from node.coordinator.run.lifecycle.admission import admit_with_slot, slots_in_use
 from node.coordinator.run.lifecycle.attempts import unpark
+from node.coordinator.run.lifecycle.business_keys import hand_over_keys
 from node.coordinator.run.lifecycle.step_rates import reserve_rate
 from node.coordinator.run.lifecycle.termination import end_execution
 from node.coordinator.run.recordings.recorded_events import LimitRejected, SlotAcquired
@@ -34,7 +35,9 @@ from node.language.messages import StepError
 def settle_slots(t: Transition) -> None:
     """Update the slot index at the end of a batch, and admit the waiters of each key that has changed."""
     state = t.state
-    while t.slots_of or t.without_rate or t.keys_to_settle:
+    while t.slots_of or t.without_rate or t.keys_to_settle or t.freed_keys:
+        while t.freed_keys:
+            hand_over_keys(t)
         refused, t.without_rate = t.without_rate, []
         for each in refused:
             _fail_without_rate(t, *each)

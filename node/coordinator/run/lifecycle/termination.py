@@ -34,6 +34,7 @@ from node.coordinator.state.executions.execution import (
     Stage,
 )
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
+from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.saga import Saga
 from node.coordinator.state.executions.scopes import decided_status, is_doomed, parent_scope, scopes_of
@@ -199,6 +200,9 @@ def finish(t: Transition, x: Execution, status: str) -> None:
     state.count_live(x.tenant, -1, -x.held)
     definition.references -= 1
     del state.executions[x.id]
+    if x.business_key or x.pending_start is not None:
+        state.business_keys.remove(x)
+        t.freed_keys += (business_key_of(x),)
     if x.starter is not None:
         state.drop_trigger_run(x)
     for observer in state.extensions[EndObserver]:

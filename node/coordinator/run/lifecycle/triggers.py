@@ -83,6 +83,9 @@ class TriggerRows(Rows[K, R]):
         """Handle the execution that was created after a successful `claim`. It does not have its turn yet."""
         raise NotImplementedError
 
+    def joined(self, t: Transition, x: Execution, starter: TriggerOrigin) -> None:
+        """Handle a start that has joined the execution `x` after a successful `claim`. No `ended` follows for it."""
+
     def waits_for(self, state: State, x: Execution, starter: TriggerOrigin) -> str:
         """Describe what an execution that has its turn still waits for, or return "" if it can start."""
         raise NotImplementedError

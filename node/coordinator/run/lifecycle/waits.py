@@ -34,7 +34,7 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.executions.approval_request import DECIDED, TIMED_OUT
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage
-from node.coordinator.state.executions.journal import EntryKind, JournalEntry
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import steps_left
 from node.coordinator.state.flow_control.keyed_state import KeyedLimitExceeded
@@ -187,6 +187,28 @@ def _time_out(t: Transition, x: Execution, program: Program, scope: Scope, attem
     fail_attempt(t, x, program, scope, attempt, error, None)
     if child_id is not None:
         abandon_or_cancel_child(t, child_id)
+
+
+def accept_signal(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    name: str,
+    payload: bytes,
+    *,
+    key: str | None,
+    by: str,
+    to: tuple[Scope, Attempt] | None = None,
+) -> None:
+    """Record a new signal with its idempotency key and its sender, and deliver it."""
+    if key is not None:
+        x.signal_ids = x.signal_ids or {}
+        x.signal_ids[key] = None
+        if len(x.signal_ids) > t.state.limits.signals_max:
+            del x.signal_ids[next(iter(x.signal_ids))]  # evict the oldest; repetitions arrive soon
+    entry = operation_entry(t.now, "signal_received", name=name, by=by, _key=key) if by else None
+    x.journal.append(entry or JournalEntry(EntryKind.SIGNALLED, t.now, text=name))
+    deliver_signal(t, x, program, name, payload, to)
 
 
 def deliver_signal(

@@ -6,6 +6,7 @@ compensations, and waits until the child has run them. That child then ends as `
 
 from __future__ import annotations
 
+from node.coordinator.run.lifecycle.business_keys import why_key_in_use
 from node.coordinator.run.lifecycle.children import has_compensations, may_be_in_doubt, outcome_of
 from node.coordinator.run.recordings.recorded_events import ChildSettled
 from node.coordinator.run.retries.revival import revive
@@ -14,6 +15,7 @@ from node.coordinator.run.sagas.compensations import add_compensation, take_comp
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.effects import EndedChild
 from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import State, StoredDefinition
 from node.language.messages import StepError
@@ -46,6 +48,8 @@ def reopen_child(t: Transition, x: Execution, child: Execution, definition: Stor
     """Make a completed child live again, to run its compensations. Its `finally` steps do not run again."""
     assert child.saga is not None
     finally_status = child.saga.finally_status
+    if why_key_in_use(t.state, business_key_of(child)):
+        child.business_key = ""  # A later execution holds it, and compensation must not wait for that one.
     revive(t, child, definition, {"parent": x.id}, event="execution_reopened")
     child.saga.finally_status = finally_status
     text = f"cancelled: execution {x.id}, which started it, is compensating its writes"

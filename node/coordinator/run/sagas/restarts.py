@@ -60,7 +60,8 @@ def _accept_successor(t: Transition, x: Execution, program: Program) -> Executio
     if x.starter is not None:
         start_timeout(t, successor)
     assert successor.saga is not None, "it has a restart step"
-    successor.saga.restarted_from = x.id
+    successor.saga.restarted_from, successor.business_key = x.id, x.business_key
+    t.state.business_keys.add(successor)
     successor.started_by, successor.by_admin, successor.ancestors = x.started_by, x.by_admin, x.ancestors
     successor.label, successor.draw, successor.paused = x.label, x.draw, x.paused
     successor.signals, successor.signal_ids = x.signals, x.signal_ids and dict(x.signal_ids)

@@ -18,7 +18,7 @@ from node.feature_levels import LEVEL_0_23
 
 DECLARED_STAGES: Final = frozenset({Stage.TIMER, Stage.SIGNAL, Stage.BREAKPOINT, Stage.CHILD})
 """Backoff, limits, circuit breakers and dead letters are not among these, because a worse version causes them."""
-_DECLARED_GATES: Final = frozenset({Gate.TURN, Gate.AFTER, Gate.BUDGET})
+_DECLARED_GATES: Final = frozenset({Gate.TURN, Gate.AFTER, Gate.BUDGET, Gate.WINDOW, Gate.KEY, Gate.DELAY})
 
 
 def active_s(state: State, x: Execution, now: float) -> float | None:

@@ -72,7 +72,8 @@ WAITS_MAX: Final = 16
 class Gate(IntEnum):
     """The condition that an execution waits for before its first step.
 
-    It passes its trigger's conditions first, then extensions, and then its workflow's concurrency and rate limits.
+    It passes `WINDOW`, `KEY` and `DELAY` first, then its trigger's conditions, then extensions, and then its workflow's
+    concurrency and rate limits.
     """
 
     OPEN = 0
@@ -81,6 +82,19 @@ class Gate(IntEnum):
     TURN = 3  # a concurrency slot of its trigger
     AFTER = 4  # a dependency that its trigger defines
     BUDGET = 5  # a budget is used up; from feature level 14 on
+    WINDOW = 6  # it collects starts, for `debounce` or `batch`; this and the next two need feature level 20
+    KEY = 7  # another execution holds its business key
+    DELAY = 8  # its start time has not come
+
+
+class PendingStart(Struct, array_like=True):
+    """The state of an execution at the gates `WINDOW`, `KEY` and `DELAY`."""
+
+    on_conflict: str
+    start_at: float = 0.0
+    starts: int = 1  # the number of starts that it combines
+    batch: list[bytes] = []  # the inputs of each start of an open batch
+    batch_bytes: int = 0
 
 
 class LoopState(Struct, array_like=True):
@@ -362,7 +376,7 @@ class Execution(_ScopeBase, array_like=True, kw_only=True):
     origin: str | None = None  # the execution that it was forked from
     keys: list[str] | None = None  # values of its policies' key expressions at the start
     gate: int = Gate.OPEN
-    gate_due: float = 0.0  # of Gate.RATE, in cluster time
+    gate_due: float = 0.0  # of the gates RATE, WINDOW and DELAY, in cluster time
     trace: str = ""  # the caller's trace context; "": not traced
     loops_again: int = 0  # loop restarts, which reuse paths and keys with higher attempt numbers
     error_chars: int = 0  # length of the untruncated error messages in the journal
@@ -402,6 +416,8 @@ class Execution(_ScopeBase, array_like=True, kw_only=True):
     is_timed: bool = False  # its declared waits are measured; from feature level 20 on, like the next field
     stopwatch: Stopwatch | None = None  # None until its first declared wait
     saga: Saga | None = None  # None unless it, or its parent, may need cleanup; from feature level 20 on
+    business_key: str = ""  # from feature level 20 on, like the next field
+    pending_start: PendingStart | None = None
 
 
 Scope = Execution | LoopBody

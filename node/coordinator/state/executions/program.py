@@ -59,9 +59,8 @@ def key_expressions(plan: ControlPlan) -> tuple[str, ...]:
     policies = [segment.policy for segment in plan.segments if segment.policy is not None]
     found = [part for p in policies for part in (p.fairness, p.concurrency, p.rate)]
     parts = [part for part in (plan.concurrency, plan.rate, *found) if part is not None]
-    return tuple(
-        dict.fromkeys([part.key for part in parts if part.key is not None and not uses_item(part.key)])
-    )
+    texts = [*(part.key for part in parts), plan.key]
+    return tuple(dict.fromkeys([text for text in texts if text is not None and not uses_item(text)]))
 
 
 def _item_key(text: str | None) -> str:
@@ -101,6 +100,7 @@ class Program:
         "has_slots",
         "hedged",
         "in_degree",
+        "is_keyed",
         "keys",
         "last_steps",
         "last_types",
@@ -167,6 +167,7 @@ class Program:
         )
         self.retries: Final = tuple((p.retry if p else None) or _ONE_ATTEMPT for p in self.policies)
         self.keys: Final = key_expressions(plan)
+        self.is_keyed: Final = plan.key is not None or plan.window is not None
         self.destinations: tuple[tuple[str, str] | None, ...] | None = None
         """The external destination of each segment, for circuit breakers. It is computed lazily."""
         self._check(plan)
@@ -347,6 +348,10 @@ class Program:
 
     def _key(self, text: str | None) -> int:
         return -1 if text is None or uses_item(text) else self.keys.index(text)
+
+    def business_key_in(self, keys: list[str] | None) -> str:
+        """Return the value of `policy.key` among an execution's policy keys, or ""."""
+        return "" if self.plan.key is None or keys is None else keys[self.keys.index(self.plan.key)]
 
     def segment_of(self, step: int) -> int:
         """Return the segment that contains a step."""

@@ -159,6 +159,8 @@ def values_of(execution: Execution) -> Iterator[bytes]:
     yield from _saved_values(execution)
     if execution.saga is not None:
         yield from execution.saga.values()
+    if execution.pending_start is not None:
+        yield from execution.pending_start.batch
 
 
 def spawn_values(progress: SavedLoopProgress) -> tuple[bytes, ...]:
@@ -184,6 +186,7 @@ def held_bytes(execution: Execution) -> int:
     total += sum(len(payload) for queue in (execution.signals or {}).values() for payload in queue)
     total += sum([approval.size for approval in execution.closed or ()])
     total += sum(map(len, execution.saga.values())) if execution.saga is not None else 0
+    total += sum(map(len, execution.pending_start.batch)) if execution.pending_start is not None else 0
     for scope in scopes_of(execution):
         total += sum(map(len, scope.outputs.values())) + sum(map(len, _saved_values(scope)))
         for attempt in scope.attempts.values():

@@ -41,6 +41,8 @@ WAITS_AT_GATE: Final = 1
 """The value of `Gate.SLOT`."""
 WAITS_FOR_TURN: Final = 3
 """The value of `Gate.TURN`. At this value and above, an execution has not reached its workflow's limit yet."""
+WAITS_IN_WINDOW: Final = 6
+"""The value of `Gate.WINDOW`. At this value and above, an execution has not reached its trigger's limit yet."""
 WHOLE: Final = -1
 """The pseudo-segment with which a whole execution claims a slot of its workflow's limit."""
 TURN: Final = -2
@@ -180,7 +182,7 @@ def _claim_at(
     segment, path = location
     if segment == TURN:
         starter = x.starter
-        if starter is None:
+        if starter is None or x.gate >= WAITS_IN_WINDOW:
             return None
         if x.gate == WAITS_FOR_TURN:
             return (x.tenant, starter.key), None, (-x.priority, x.created_at, x.number, TURN, (), x.id)

@@ -1,0 +1,230 @@
+"""The command that starts an execution."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from node.coordinator.run.approvals.initiators import record_initiator
+from node.coordinator.run.extension_points import StartAdmission
+from node.coordinator.run.lifecycle.activation import accept
+from node.coordinator.run.lifecycle.admission import (
+    admission_refusal,
+    begin,
+    why_full,
+)
+from node.coordinator.run.lifecycle.business_keys import (
+    KEY_IN_USE,
+    NO_OPTIONS,
+    StartOptions,
+    begin_keyed,
+    execution_to_join,
+    join_window,
+    why_start_conflicts,
+)
+from node.coordinator.run.lifecycle.idempotency_keys import (
+    key_limit_refusal,
+    remember_joined,
+    remember_key,
+    response_if_joined,
+    response_if_repeated,
+)
+from node.coordinator.run.lifecycle.termination import end_execution
+from node.coordinator.run.lifecycle.triggers import TriggerStart, trigger_rows_of
+from node.coordinator.run.lifecycle.version_routing import record_routing
+from node.coordinator.run.lifecycle.waits import accept_signal
+from node.coordinator.run.transition import Transition
+from node.coordinator.run.value_protection import ValueProtection
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
+from node.coordinator.state.executions.execution import Execution, Gate
+from node.coordinator.state.executions.key_index import BusinessKey
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.flow_control.slots import workflow_name
+from node.coordinator.state.resources.workflows import NO_DRAW
+from node.feature_levels import APPROVAL_QUORUM_LEVEL
+from node.language.messages import NewDataKey, StepError
+from node.values.policy_keys import compute_keys_or_shared
+
+MESSAGE_REFUSED: Final = "message_refused"
+
+
+class Start(Command, frozen=True, tag=1, gc=False):
+    """Accept an execution of a definition that is in the state (or comes earlier in the same batch)."""
+
+    id: str
+    plan: bytes
+    workflow_id: str
+    workflow_version: int | None
+    context: bytes | None
+    priority: int
+    tags: dict[str, str]
+    tenant: str
+    timeout_s: float  # of the whole execution; 0: none
+    key: str | None = None  # idempotency key
+    digest: bytes = b""  # of the request, to detect a reused key
+    keys: list[str] | None = None  # policy keys; None: there are none, or they come from `context`
+    trace: str = ""  # see trace_ids; with a `tracestate` from feature level 2 on
+    starter: TriggerOrigin | None = None  # from feature level 4 on, as is `claim`
+    claim: bytes = b""  # data for the trigger's table
+    by_admin: bool = False  # see `Execution.by_admin`; from feature level 5 on
+    row: NewDataKey | None = None  # its own key (see `ValueProtection`); from feature level 8 on
+    label: str = ""  # see `Execution`; from feature level 10 on, as is `draw`
+    draw: int = NO_DRAW
+    # If set, it fails with this message and only stores its inputs. From feature level 11 on.
+    refused: str = ""
+    passes_budgets: bool = False  # it skips every `StartAdmission`; from feature level 14 on
+    options: StartOptions | None = None  # from feature level 20 on
+
+    def apply(self, t: Transition) -> CommandResponse:
+        state = t.state
+        if self.key is not None:  # first, because the workflow may have changed or been deleted
+            earlier = response_if_repeated(state, self)
+            if earlier is not None:
+                return earlier
+        definition = state.definitions.get(self.plan)
+        if definition is None:
+            return CommandRefused(
+                "definition_unknown", "the definition is not stored; include it in the request"
+            )
+        known = state.executions.get(self.id)
+        if known is not None:
+            return StartAccepted(self.id, known, True)
+        missing = state.payloads.reference_problem(self.tenant, self.context)
+        if missing:
+            return CommandRefused("payload_unknown", missing)
+        full = why_full(
+            t, definition.program, self.tenant, self.workflow_id, self.id, self.context, self.keys
+        )
+        refused = key_limit_refusal(state, self) if self.key is not None else None
+        if refused is not None:
+            return refused
+        key, conflict = None, ""
+        if (self.options is not None or definition.program.is_keyed) and not self.refused:
+            key, options = self._business_key(definition.program), self.options or NO_OPTIONS
+            if (earlier := response_if_joined(state, self)) is not None:
+                return earlier
+            if options.signal and (
+                missing := state.payloads.reference_problem(self.tenant, options.signal.payload)
+            ):
+                return CommandRefused("payload_unknown", missing)
+            if (existing := execution_to_join(state, definition.program, key, options)) is not None:
+                return self._join(t, existing)
+            conflict = why_start_conflicts(state, definition.program, key, options)
+            if conflict and (self.starter is None or options.signal is not None):
+                return CommandRefused(KEY_IN_USE, conflict)
+        starter, is_unchecked = self.starter, True
+        for admission in state.extensions[StartAdmission]:
+            is_unchecked &= admission.is_idle(state)
+        is_admitted = is_unchecked or self.passes_budgets
+        if starter is not None:
+            start = TriggerStart(self.id, self.tenant, self.claim, self.refused)
+            claimed = trigger_rows_of(state, starter).claim(t, start, starter, full or conflict)
+            if isinstance(claimed, CommandRefused):
+                return claimed
+            starter = claimed
+        elif full:
+            return CommandRefused("overloaded", full, limit="concurrency.max")
+        elif not is_admitted:
+            # a trigger's start waits instead, as nobody would retry it
+            refused = admission_refusal(t, self.tenant, self.workflow_id, self.priority)
+            if refused is not None:
+                return refused
+        if self.key is not None:
+            remember_key(state, self)
+        x = accept(
+            t,
+            self.id,
+            definition,
+            workflow_id=self.workflow_id,
+            version=self.workflow_version,
+            context=self.context,
+            priority=self.priority,
+            tags=self.tags,
+            tenant=self.tenant,
+            timeout_s=self.timeout_s,
+            keys=self.keys,
+            trace=self.trace,
+            starter=starter,
+            is_recorded_later=True,
+        )
+        if state.level >= APPROVAL_QUORUM_LEVEL:
+            x.started_by, x.by_admin = (), self.by_admin
+            record_initiator(t, x)
+        if self.row is not None:
+            state.extensions.only(ValueProtection).create_keys(t, x, self.row)
+        if self.refused:
+            t.recorder.begin_recording(x)
+            end_execution(
+                t,
+                x,
+                definition.program,
+                "failed",
+                StepError(MESSAGE_REFUSED, self.refused, None, retryable=False),
+            )
+            return StartAccepted(x.id, x)
+        if self.label:
+            record_routing(t, x, self.label, self.draw)
+        program = definition.program
+        if key is not None:
+            self._buffer_signal(t, x, program)
+            begin_keyed(t, x, program, key[2], self.options or NO_OPTIONS)
+        else:
+            is_unlimited = program.workflow_concurrency is None and program.workflow_rate is None
+            is_plain = (
+                is_unlimited and starter is None and self.row is None and is_unchecked and not x.release
+            )
+            t.recorder.begin_recording(x, is_plain=is_plain)
+            begin(t, x, program, is_admitted=is_admitted)
+        if starter is not None:
+            trigger_rows_of(state, starter).accepted(t, x, starter)
+        return StartAccepted(x.id, x)
+
+    def _business_key(self, program: Program) -> BusinessKey:
+        key = self.options.business_key if self.options is not None else ""
+        if not key and program.plan.key is not None:
+            keys = self.keys or compute_keys_or_shared(program.keys, self.context, self.tenant, self.id)
+            key = program.business_key_in(keys)
+        return self.tenant, workflow_name(self.workflow_id, self.plan), key
+
+    def _join(self, t: Transition, x: Execution) -> CommandResponse:
+        """Answer with an existing execution. If that still collects starts, it receives these inputs."""
+        if self.starter is not None:
+            rows = trigger_rows_of(t.state, self.starter)
+            claimed = rows.claim(t, TriggerStart(x.id, self.tenant, self.claim, ""), self.starter, "")
+            if isinstance(claimed, CommandRefused):
+                return claimed
+            rows.joined(t, x, claimed)
+        remember_joined(t.state, self, x.id)
+        if x.gate != Gate.WINDOW:
+            return StartAccepted(x.id, x, True)
+        t.touch(x)
+        program = t.state.definitions[x.plan].program
+        is_batch = program.plan.window is not None and program.plan.window.size > 0
+        protection = t.state.extensions.only(ValueProtection)
+        if x.key_rows and not is_batch:
+            protection.count_users(t, x, -1)
+            x.key_rows = None
+        if self.row is not None:
+            protection.create_keys(t, x, self.row, origin=x.key_rows[0] if x.key_rows else b"")
+        x.by_admin |= self.by_admin
+        record_initiator(t, x)
+        if not is_batch:
+            x.tags, x.priority = self.tags, self.priority
+        if self.plan == x.plan and self.keys is not None:
+            x.keys = self.keys
+        self._buffer_signal(t, x, program)
+        join_window(t, x, self.context, self.options or NO_OPTIONS)
+        return StartAccepted(x.id, x)
+
+    def _buffer_signal(self, t: Transition, x: Execution, program: Program) -> None:
+        if self.options is not None and (signal := self.options.signal) is not None:
+            accept_signal(t, x, program, signal.name, signal.payload, key=signal.key, by=signal.by)
+
+    def audit_description(self) -> AuditDescription:
+        by = (
+            f" for {self.starter.table.removesuffix('s')} {self.starter.name}"
+            if self.starter is not None
+            else ""
+        )
+        return AuditDescription("startExecution", self.id, self.workflow_id + by)

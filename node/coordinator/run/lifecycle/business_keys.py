@@ -1,0 +1,235 @@
+"""Business keys, delayed starts, and the `debounce` and `batch` policies. From feature level 20.
+
+Before admission.py, a start passes up to three gates:
+
+- `Gate.WINDOW`: Later starts with the same key join the execution, until its window closes.
+- `Gate.KEY`: The conflict rule applies. An execution holds its key from here until it has its final status.
+- `Gate.DELAY`: The execution waits for its start time.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Struct
+
+from node.coordinator.run.lifecycle.admission import begin
+from node.coordinator.run.lifecycle.termination import end_execution, leave_gate
+from node.coordinator.run.lifecycle.timeouts import start_timeout, suspend_timeout
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.active_time import update_stopwatch
+from node.coordinator.state.executions.execution import Execution, Gate, PendingStart
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
+from node.coordinator.state.executions.key_index import BusinessKey, business_key_of
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import decided_status
+from node.coordinator.state.state import State
+from node.coordinator.state.timers import GATE_TIMER, TimerKey, TimerSet
+from node.language import codec
+from node.language.messages import StepError
+from node.values.references import array_of, fields_of, object_of
+
+KEY_IN_USE: Final = "key_in_use"
+CONFLICT_RULES: Final = ("reject", "use_existing", "replace", "queue")
+key_waiters_max: Final = 1000
+"""The maximum number of executions that wait for one key. Changing it changes the rules of `apply`."""
+batch_bytes_max: Final = 1024 * 1024
+"""A batch closes once its inputs take this many bytes. Changing it changes the rules of `apply`."""
+_BATCH: Final = codec.encode("batch")
+_NO_INPUTS: Final = codec.encode({})
+
+
+class FirstSignal(Struct, frozen=True, array_like=True):
+    """A signal that starts its execution.
+
+    `after` is the key's newest live execution when the leader found no receiver, or "". The start is refused if another
+    one has appeared since then, and the leader sends the signal to that one instead.
+    """
+
+    name: str
+    payload: bytes
+    key: str | None = None  # idempotency key
+    by: str = ""
+    after: str = ""
+
+
+class StartOptions(Struct, frozen=True, array_like=True):
+    """The options of a start that concern its business key and its start time."""
+
+    business_key: str = ""  # It overrides `policy.key`.
+    on_conflict: str = ""  # One of `CONFLICT_RULES`, or "" for the default.
+    start_at: float = 0.0  # in cluster time
+    signal: FirstSignal | None = None
+
+    def conflict_rule(self, program: Program) -> str:
+        """Return the conflict rule. Combined starts queue by default, because their callers cannot be refused later."""
+        is_acknowledged = program.plan.window is not None or self.signal is not None
+        return self.on_conflict or ("queue" if is_acknowledged else "reject")
+
+
+NO_OPTIONS: Final = StartOptions()
+
+
+def why_key_in_use(state: State, key: BusinessKey) -> str:
+    """Return why an execution cannot take this key now, or "" if it can."""
+    claimants = state.business_keys.claimants(key) if key[2] else ()
+    return f"execution {claimants[0].id} holds the business key" if claimants else ""
+
+
+def execution_to_join(
+    state: State, program: Program, key: BusinessKey, options: StartOptions
+) -> Execution | None:
+    """Return the execution that takes the place of a new one, if there is one."""
+    if program.plan.window is not None:
+        return state.business_keys.collector(key)
+    claimants = state.business_keys.claimants(key) if options.on_conflict == "use_existing" else ()
+    return claimants[0] if claimants else None
+
+
+def why_start_conflicts(state: State, program: Program, key: BusinessKey, options: StartOptions) -> str:
+    """Return why a start that joins no execution is refused, or "" if it is not."""
+    users = state.business_keys.get(key, ())
+    if options.signal is not None and users and users[-1].id != options.signal.after:
+        return f"execution {users[-1].id} has just taken the business key"
+    rule = options.conflict_rule(program)
+    if len(users) > key_waiters_max and rule != "replace":
+        return f"{len(users) - 1} executions already wait for the business key (limit key_waiters_max)"
+    return why_key_in_use(state, key) if rule == "reject" and program.plan.window is None else ""
+
+
+def begin_keyed(t: Transition, x: Execution, program: Program, key: str, options: StartOptions) -> None:
+    """Begin an execution that has just been accepted, and whose recording has not started."""
+    x.business_key = key
+    x.pending_start = pending = PendingStart(options.conflict_rule(program), options.start_at)
+    suspend_timeout(t, x)
+    x.deadline_left = 0.0
+    if program.plan.window is None:
+        _wait(t, x, Gate.KEY)
+        t.state.business_keys.add(x)
+        _claim_key(t, x, program)
+        return
+    _wait(t, x, Gate.WINDOW)
+    t.state.business_keys.add(x)
+    pending.starts = 0
+    _collect(t, x, program, x.context)
+
+
+def join_window(t: Transition, x: Execution, context: bytes | None, options: StartOptions) -> None:
+    """Add a start to the execution that collects the starts of its key. The latest inputs and options win."""
+    program = t.state.definitions[x.plan].program
+    assert x.pending_start is not None
+    x.pending_start.on_conflict, x.pending_start.start_at = options.conflict_rule(program), options.start_at
+    _set_context(t, x, context)
+    _collect(t, x, program, context)
+
+
+def _collect(t: Transition, x: Execution, program: Program, context: bytes | None) -> None:
+    window, pending = program.plan.window, x.pending_start
+    assert pending is not None
+    pending.starts += 1
+    if window is not None and window.size:
+        pending.batch.append(context or _NO_INPUTS)
+        pending.batch_bytes += len(pending.batch[-1])
+        t.count_bytes(x, len(pending.batch[-1]))
+    closes_at = min(t.now + window.wait_s, x.created_at + window.max_wait_s) if window is not None else t.now
+    is_full = window is not None and 0 < window.size <= pending.starts
+    if is_full or closes_at <= t.now or pending.batch_bytes >= batch_bytes_max:
+        _close_window(t, x, program)
+    elif closes_at != x.gate_due:
+        _wait(t, x, Gate.WINDOW, closes_at)
+
+
+def _close_window(t: Transition, x: Execution, program: Program) -> None:
+    pending = x.pending_start
+    assert pending is not None
+    if pending.batch:
+        _set_context(t, x, with_batch(x.context, pending.batch))
+        t.count_bytes(x, -pending.batch_bytes)
+        pending.batch, pending.batch_bytes = [], 0
+    x.journal.append(operation_entry(t.now, "starts_combined", starts=pending.starts))
+    _wait(t, x, Gate.KEY)
+    if not x.business_key:
+        t.state.business_keys.remove(x)
+    _claim_key(t, x, program)
+
+
+def with_batch(context: bytes | None, batch: list[bytes] | None = None) -> bytes:
+    """Return the inputs with the field `batch`, which by default lists only these inputs."""
+    fields = [field for field in fields_of(context or _NO_INPUTS) or () if field[0] != _BATCH]
+    return object_of([*fields, (_BATCH, array_of(batch or [context or _NO_INPUTS]))])
+
+
+def _set_context(t: Transition, x: Execution, context: bytes | None) -> None:
+    t.count_bytes(x, len(context or b"") - len(x.context or b""))
+    t.retain_payloads(x, context or b"")
+    x.context = context
+
+
+def _claim_key(t: Transition, x: Execution, program: Program) -> None:
+    """Apply the conflict rule to an execution at `Gate.KEY`. Its recording starts here, as its inputs are now final."""
+    assert x.pending_start is not None
+    t.recorder.begin_recording(x)
+    rule = x.pending_start.on_conflict
+    claimants = t.state.business_keys.claimants(business_key_of(x)) if x.business_key else ()
+    others = [each for each in claimants if each is not x]
+    if not others:
+        _take_key(t, x, program)
+    elif rule == "replace":
+        for other in reversed(others):
+            _cancel(t, other, f"execution {x.id} has replaced it")
+    elif rule == "use_existing":
+        _cancel(t, x, f"execution {others[0].id} holds its business key, and is used instead")
+    elif rule == "reject":
+        text = (
+            f"execution {others[0].id} holds the business key; retry this execution after that one has ended"
+        )
+        end_execution(t, x, program, "failed", StepError(KEY_IN_USE, text, None, retryable=False))
+
+
+def _cancel(t: Transition, x: Execution, reason: str) -> None:
+    if not x.status and not decided_status(x):
+        t.touch(x)
+        x.journal.append(JournalEntry(EntryKind.CANCELLING, t.now, text=reason))
+        error = StepError("cancelled", f"cancelled: {reason}", None, retryable=False)
+        end_execution(t, x, t.state.definitions[x.plan].program, "cancelled", error)
+
+
+def hand_over_keys(t: Transition) -> None:
+    """Give each key that was freed in this batch to the execution that has waited longest."""
+    freed, t.freed_keys = t.freed_keys, ()
+    for key in freed:
+        claimants = t.state.business_keys.claimants(key)
+        if claimants and (x := claimants[0]).gate == Gate.KEY:
+            t.touch(x)
+            _take_key(t, x, t.state.definitions[x.plan].program)
+
+
+def _take_key(t: Transition, x: Execution, program: Program) -> None:
+    assert x.pending_start is not None
+    if x.pending_start.start_at > t.now:
+        _wait(t, x, Gate.DELAY, x.pending_start.start_at)
+        return
+    leave_gate(t, x)
+    x.pending_start = None
+    if x.starter is None:  # Otherwise the timeout starts on admission.
+        start_timeout(t, x)
+    begin(t, x, program)
+
+
+def gate_time_reached(t: Transition, x: Execution, program: Program) -> None:
+    """Continue an execution whose window has closed, or whose start time has come."""
+    if x.gate_due > t.now:
+        return
+    if x.gate == Gate.WINDOW:
+        _close_window(t, x, program)
+    elif x.gate == Gate.DELAY:
+        _take_key(t, x, program)
+
+
+def _wait(t: Transition, x: Execution, gate: Gate, until: float = 0.0) -> None:
+    leave_gate(t, x)
+    x.gate, x.gate_due = gate, until
+    x.parked += 1
+    update_stopwatch(x, t.now)
+    if until:
+        t.fx.timers.append(TimerSet(TimerKey(x.id, GATE_TIMER, (), 0), until))
