@@ -63,6 +63,8 @@ from thaiyyal.errors import ApiError, ApprovalRequired, ClientError, NotRecorded
 from thaiyyal.files import File
 from thaiyyal.models import (
     TERMINAL,
+    Cleanup,
+    CleanupStep,
     Event,
     Execution,
     ExecutionError,
@@ -152,6 +154,8 @@ __all__ = [
     "ApprovalRequired",
     "AuditCalls",
     "ChangeRequestNotExecuted",
+    "Cleanup",
+    "CleanupStep",
     "Client",
     "ClientError",
     "ClusterCalls",

@@ -63,6 +63,35 @@ class Step:
     usage: Usage | None = None
     child: str | None = None  # id of its child execution; set only by time travel
     in_doubt: bool = False  # it is a write that may have taken effect, although it has no result
+    phase: str | None = None  # "compensation" or "finally"; None in the normal flow
+    compensates: str | None = None  # the step whose compensation it belongs to
+
+
+@dataclass(frozen=True, slots=True)
+class CleanupStep:
+    """A step that a `Cleanup` refers to, with its loop path."""
+
+    step: str
+    path: tuple[int, ...] = ()
+    child: str | None = None  # in `running`: the child execution that the cleanup waits for
+    error: ExecutionError | None = None  # in `failures`
+    dead_letter: str | None = None  # in `failures`; None if the compensation was given up
+
+
+@dataclass(frozen=True, slots=True)
+class Cleanup:
+    """The state of an execution's compensations and `finally` steps."""
+
+    outcome: str | None  # how the normal flow ended: completed, failed, cancelled or restarted
+    compensation: str  # none, pending, running, blocked, completed, failed or skipped
+    compensated: int
+    remaining: int
+    running: CleanupStep | None
+    in_doubt: tuple[CleanupStep, ...]  # the writes that block it, until you call `resolve`
+    failures: tuple[CleanupStep, ...]
+    skipped: tuple[CleanupStep, ...]  # the steps whose compensations a termination has skipped
+    finally_status: str = field(metadata=json_key("finally"))
+    can_retry: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +144,9 @@ class Execution:
     expected_end: ExpectedTime | None = None
     waited_for_regions_s: float | None = None  # None if it has not waited for another region
     duration_s: float | None = None  # from `created_at` to `finished_at`; None until the end
+    cleanup: Cleanup | None = None  # None if it has no compensations or `finally` steps
+    restarted_as: str | None = None  # its successor, if it ended at a `restart` step
+    restarted_from: str | None = None
 
     eta = RenamedField[ExpectedTime | None]()
 

@@ -13,6 +13,7 @@ from cli.common import exits
 from cli.common.approval_options import change_request_options, current_approval_settings
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
+from cli.ui.cleanup_output import cleanup_lines
 from cli.ui.output import one_line, out_console, print_json, status_text
 from thaiyyal.client import ApiError, ApprovalRequired, ChangeRequestNotExecuted, Client, Execution
 
@@ -120,4 +121,6 @@ def show_changed(outcomes: Sequence[tuple[str, ChangeOutcome]], *, as_json: bool
     else:
         for execution in executions:
             out_console().print(execution.id, status_text(execution.status))
+            for line in cleanup_lines(execution):
+                click.echo(one_line(f"  {line}"), err=True)
     report_unchanged(outcomes)

@@ -35,22 +35,26 @@ _REFUSALS_SHOWN = 5
 async def follow(
     client: Client, execution: Execution, count: StepCount, *, as_json: bool, lines: bool
 ) -> Execution:
-    """Follow an execution until it ends, and return it.
+    """Follow an execution until it ends, and return it. If it restarts, follow and return its successors instead.
 
     A terminal shows a live display. Otherwise, one line is printed for each event if `lines` is set.
     """
     try:
-        events = _events_with_breakpoint_notices(client, execution.id)
-        if as_json or not err_console().is_terminal:
-            async for event in events:
-                count.update(event)
-                if lines and as_json:
-                    print_json_line(event_object(event))
-                elif lines:
-                    click.echo(event_line(event))
-        else:
-            await _draw(client, execution.id, events, count)
-        return await client.wait(execution.id)
+        while True:
+            events = _events_with_breakpoint_notices(client, execution.id)
+            if as_json or not err_console().is_terminal:
+                async for event in events:
+                    count.update(event)
+                    if lines and as_json:
+                        print_json_line(event_object(event))
+                    elif lines:
+                        click.echo(event_line(event))
+            else:
+                await _draw(client, execution.id, events, count)
+            if not count.restarted_as:
+                return await client.wait(execution.id)
+            execution = await client.get(count.restarted_as)
+            count.reset()
     except asyncio.CancelledError:
         note(f"the execution continues; follow it with: thaiyyal-node executions watch {execution.id}")
         raise
@@ -64,6 +68,8 @@ async def _events_with_breakpoint_notices(client: Client, execution_id: str) -> 
     reported: set[str | None] = set()
     async for event in client.events(execution_id):
         yield event
+        if event.type == "cleanup_blocked":
+            note(f"the cleanup waits for in-doubt writes to be resolved: thaiyyal-node why {execution_id}")
         if (
             event.type != "step_waiting"
             or not is_at_breakpoint(event.detail.get("waits_for"))

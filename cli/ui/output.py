@@ -25,6 +25,7 @@ from rich.table import Table
 from rich.text import Text
 
 from cli.debugging.paused_steps import is_at_breakpoint, steps_at_breakpoints
+from cli.ui.cleanup_output import cleanup_event_text, cleanup_lines
 from cli.ui.encoding_fallback import is_unicode
 from cli.ui.hints import with_node
 from thaiyyal.client import TERMINAL, Event, Execution, ExecutionSummary, Step, Usage
@@ -335,21 +336,31 @@ class StepCount:
     """Counts the steps that have run and their loop iterations, from events or from an execution's steps."""
 
     def __init__(self, steps: Iterable[Step] = ()) -> None:
+        self.reset(steps)
+
+    def reset(self, steps: Iterable[Step] = ()) -> None:
+        """Start to count for another execution."""
+        self.restarted_as = ""  # The successor that the events have named.
         self._ran: set[str] = set()
         self._failed: set[str] = set()
         self._loop_runs: Counter[str] = Counter()
         # Steps outside loops, or in summarized loops whose iterations are not counted.
         self._outside: set[str] = set()
+        self._is_in_handler = False
         for step in steps:
             if step.status == "completed":
-                self._add(step.id, step.path)
+                self._add(step.id, () if step.phase else step.path)
             elif step.status in ("failed", "outcome_unknown"):
                 self._failed.add(step.id)
 
     def update(self, event: Event) -> None:
         """Update the counts from an event."""
         if event.step is not None and event.type in ("step_completed", "dead_letter_resolved"):
-            self._add(event.step, event.path)
+            self._add(event.step, () if self._is_in_handler else event.path)
+        elif event.type == "execution_restarted":
+            self.restarted_as = event.detail["restarted_as"]
+        elif event.type.startswith(("compensation_", "finally_")):
+            self._is_in_handler = event.type.endswith("_started")
         elif event.step is not None and event.type == "step_failed":
             self._failed.add(event.step)
         elif event.type == "loop_progress" and event.detail["done"]:
@@ -428,6 +439,8 @@ def print_execution(execution: Execution, *, steps: bool = False, count: StepCou
                 if integration
                 else "to use your own step type, put it in a project's steps/ folder, or start nodes with --load MODULE"
             )
+    for text in cleanup_lines(execution):
+        console.print(Text(one_line(text)))
     if execution.usage is not None:
         console.print(f"used      {usage_text(execution.usage)}")
     if steps and execution.steps:
@@ -441,9 +454,11 @@ def print_execution(execution: Execution, *, steps: bool = False, count: StepCou
         )
     if any(step.in_doubt for step in execution.steps or ()):
         note(f"a write is in doubt, and may have taken effect: thaiyyal-node why {execution.id}")
+    elif execution.cleanup is not None and (execution.cleanup.in_doubt or execution.cleanup.failures):
+        note(f"the cleanup needs attention: thaiyyal-node why {execution.id}")
     if steps_at_breakpoints(execution):
         note(f"inspect the paused step: thaiyyal-node debug inspect {execution.id}")
-    if execution.status == "completed":
+    if execution.status == "completed" and not execution.restarted_as:
         console.print(Text.assemble(("result    ", "green"), _result_text(execution.final_output)))
 
 
@@ -514,6 +529,9 @@ def _step_row(execution: Execution, step: Step) -> tuple[Any, ...]:
         result = f"held at {step.waits_for}"
     if step.in_doubt:
         result = f"in doubt: {result or 'it may have taken effect'}"
+    if step.phase:
+        role = f"compensates {step.compensates}" if step.compensates else "finally"
+        result = f"{role}: {result}" if result else role
     return (
         Text(SYMBOLS.get(step.status, "·"), style=COLOURS.get(step.status, "")),
         step.id + path,
@@ -574,6 +592,8 @@ class StepBoard:
         if kind.startswith("execution_"):
             status = kind.removeprefix("execution_")
             self.status = {"accepted": "queued", "started": "running"}.get(status, status)
+        elif event.step is not None and kind.startswith("compensation_"):
+            self._notes[event.step] = kind.replace("_", " ")
         elif event.step is not None:
             self._update_step(event, event.step)
         if self.status in TERMINAL:
@@ -665,11 +685,14 @@ _STATE_AFTER = {
     "timer_fired": "running",
     "signal_received": "running",
     "attempt_failed": "queued",
+    "step_dead_lettered": "waiting",
 }
 
 
 def event_detail_text(event: Event) -> str:
     """Summarize an event's details in a few words."""
+    if text := cleanup_event_text(event):
+        return one_line(text)
     detail = event.detail
     message = detail.get("message") or detail.get("reason")
     if event.type == "execution_migrated":

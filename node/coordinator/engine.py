@@ -140,6 +140,43 @@ class StepView(Struct, frozen=True, kw_only=True, array_like=True):
     waits_for: str | None = None
     usage: Usage | None = None  # The total of all attempts, including other steps of the same task.
     in_doubt: bool = False  # it is a write that may have taken effect, although it has no result
+    phase: str = ""  # compensation | finally; "" in the normal flow
+    compensates: str = ""  # The step whose compensation it belongs to.
+
+
+class StepPlace(Struct, frozen=True, array_like=True):
+    """A step in one loop iteration."""
+
+    step: str
+    path: tuple[int, ...]
+
+
+class RunningCompensation(StepPlace, frozen=True):
+    """The step that is being compensated. `child` is the child execution that the cleanup waits for."""
+
+    child: str | None = None
+
+
+class CleanupFailure(StepPlace, frozen=True):
+    """A step whose compensation has failed, or a failed `finally` step. Without a dead letter, it was given up."""
+
+    error: StepError
+    dead_letter: str | None = None
+
+
+class CleanupView(Struct, frozen=True, kw_only=True, array_like=True):
+    """The state of an execution's compensations and `finally` steps. docs/reference/api.md describes the fields."""
+
+    outcome: str | None
+    compensation: str
+    compensated: int
+    remaining: int
+    running: RunningCompensation | None
+    in_doubt: list[StepPlace]
+    failures: list[CleanupFailure]
+    skipped: list[StepPlace]
+    finally_status: str
+    can_retry: bool
 
 
 class SignalView(Struct, frozen=True, array_like=True):
@@ -179,6 +216,9 @@ class ExecutionView(Struct, frozen=True, kw_only=True, array_like=True):
     expected_end: tuple[float, float] | None = (
         None  # An 80% prediction interval. Only the leader's `get` sets it.
     )
+    cleanup: CleanupView | None = None
+    restarted_as: str = ""  # Its successor, if it has ended at a `restart` step.
+    restarted_from: str = ""
 
 
 class ExecutionSummary(Struct, frozen=True, kw_only=True, array_like=True):

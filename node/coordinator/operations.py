@@ -75,6 +75,16 @@ class SkipOperation(Struct, frozen=True, array_like=True, tag=5):
     reason: str = ""
 
 
+class ResolveOperation(Struct, frozen=True, array_like=True, tag=7):
+    """Resolve an in-doubt write that blocks a cleanup. `value` is its encoded result, or None if it took no effect."""
+
+    step: str
+    path: tuple[int, ...] = ()
+    value: BigValue | None = None
+    by: str = ""
+    reason: str = ""
+
+
 class ForkOperation(Struct, frozen=True, array_like=True, tag=6):
     """Start execution `id` with the results that the original had before `step`. The original is not changed.
 
@@ -122,7 +132,9 @@ class ForkOperation(Struct, frozen=True, array_like=True, tag=6):
         return [name for name, is_replaced in replaced.items() if is_replaced]
 
 
-InPlaceOperation = PauseOperation | ResumeOperation | TerminateOperation | RetryOperation | SkipOperation
+InPlaceOperation = (
+    PauseOperation | ResumeOperation | TerminateOperation | RetryOperation | SkipOperation | ResolveOperation
+)
 """An operation that changes the execution itself. A fork creates another one."""
 Operation = InPlaceOperation | ForkOperation
 

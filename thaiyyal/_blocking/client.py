@@ -201,8 +201,8 @@ class SyncClient(BlockingClient):
         Pass a definition as `workflow` (an object or JSON text), or a registered workflow as `workflow_id` (`order`,
         `order@8` or `order@staging`). A file in `inputs` is `bytes`, or a `File` with a type and name.
 
-        With `wait_s`, return when the execution ends or the time is up. If a busy cluster only accepts starts that do
-        not wait, the client starts the execution first and then waits for it.
+        With `wait_s`, return when the execution ends or the time is up, following restarts like `wait`. If a busy
+        cluster only accepts starts that do not wait, the client starts the execution first and then waits for it.
         """
         return self._wait(
             self._calls.start(
@@ -238,7 +238,10 @@ class SyncClient(BlockingClient):
         return self._wait(self._calls.get(execution_id, steps=steps, inputs=inputs, wait_s=wait_s))
 
     def wait(self, execution_id: str, *, timeout_s: float | None = None) -> Execution:
-        """Wait for an execution to end with any status, and return it. Raises `WaitTimeout` after `timeout_s`."""
+        """Wait for an execution to end with any status, and return it. Raises `WaitTimeout` after `timeout_s`.
+
+        If the execution restarts, this waits for its last successor, and returns that.
+        """
         return self._wait(self._calls.wait(execution_id, timeout_s=timeout_s))
 
     def list(
@@ -375,7 +378,7 @@ class SyncClient(BlockingClient):
     def terminate(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
         """Immediately end an execution and the children that it waits for.
 
-        Interrupted writes are recorded as in doubt.
+        Interrupted writes are recorded as in doubt. No compensation runs, and `cleanup.skipped` lists those steps.
         """
         return self._wait(self._calls.terminate(execution_id, reason=reason, by=by))
 
@@ -395,6 +398,27 @@ class SyncClient(BlockingClient):
     ) -> Execution:
         """Skip a waiting or failed step, and continue with `value` as its result."""
         return self._wait(self._calls.skip(execution_id, step, value, path=path, reason=reason, by=by))
+
+    def resolve(
+        self,
+        execution_id: str,
+        step: str,
+        *,
+        took_effect: bool,
+        result: Any = None,
+        path: Sequence[int] = (),
+        reason: str = "",
+        by: str = "",
+    ) -> Execution:
+        """State whether an in-doubt write in `cleanup.in_doubt` took effect, so that the cleanup can continue.
+
+        If it did, its compensation runs and receives `result`.
+        """
+        return self._wait(
+            self._calls.resolve(
+                execution_id, step, took_effect=took_effect, result=result, path=path, reason=reason, by=by
+            )
+        )
 
     @overload
     def fork(

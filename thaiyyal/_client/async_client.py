@@ -217,8 +217,8 @@ class Client:
         Pass a definition as `workflow` (an object or JSON text), or a registered workflow as `workflow_id` (`order`,
         `order@8` or `order@staging`). A file in `inputs` is `bytes`, or a `File` with a type and name.
 
-        With `wait_s`, return when the execution ends or the time is up. If a busy cluster only accepts starts that do
-        not wait, the client starts the execution first and then waits for it.
+        With `wait_s`, return when the execution ends or the time is up, following restarts like `wait`. If a busy
+        cluster only accepts starts that do not wait, the client starts the execution first and then waits for it.
         """
         request = Start(
             workflow=workflow,
@@ -249,7 +249,7 @@ class Client:
             response = await self._connection.call("POST", "/v1/executions", body=body, key=key)
         execution = parse_execution(response)
         left_s = until - time.monotonic()
-        if execution.is_terminal or left_s <= 0:
+        if (execution.is_terminal and not execution.restarted_as) or left_s <= 0:
             return execution
         try:
             ended = await self.wait(execution.id, timeout_s=left_s)
@@ -271,7 +271,7 @@ class Client:
         first_wait = _wait_slice_s if timeout_s is None else min(timeout_s, _wait_slice_s)
         started = time.monotonic()
         execution = await self.start(workflow, wait_s=first_wait, **options)
-        if not execution.is_terminal:
+        if not execution.is_terminal or execution.restarted_as:
             left = None if timeout_s is None else timeout_s - (time.monotonic() - started)
             execution = await self.wait(execution.id, timeout_s=left)
         if execution.status != "completed":
@@ -289,15 +289,20 @@ class Client:
         return parse_execution(await self._connection.call("GET", path, query=query, answer_s=wait_s))
 
     async def wait(self, execution_id: str, *, timeout_s: float | None = None) -> Execution:
-        """Wait for an execution to end with any status, and return it. Raises `WaitTimeout` after `timeout_s`."""
+        """Wait for an execution to end with any status, and return it. Raises `WaitTimeout` after `timeout_s`.
+
+        If the execution restarts, this waits for its last successor, and returns that.
+        """
         deadline = None if timeout_s is None else time.monotonic() + timeout_s
         while True:
             left = _wait_slice_s if deadline is None else min(_wait_slice_s, deadline - time.monotonic())
             execution = await self.get(execution_id, wait_s=max(0.0, left))
-            execution_id = execution.id  # a partial id would cost a search in every request
-            if execution.is_terminal:
+            execution_id = (
+                execution.restarted_as or execution.id
+            )  # a partial id would cost a search each time
+            if execution.is_terminal and not execution.restarted_as:
                 return execution
-            if deadline is not None and time.monotonic() >= deadline:
+            if deadline is not None and time.monotonic() >= deadline and not execution.restarted_as:
                 raise WaitTimeout(execution, timeout_s or 0.0)
 
     async def list(
@@ -444,7 +449,7 @@ class Client:
     async def terminate(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
         """Immediately end an execution and the children that it waits for.
 
-        Interrupted writes are recorded as in doubt.
+        Interrupted writes are recorded as in doubt. No compensation runs, and `cleanup.skipped` lists those steps.
         """
         return await self._control_execution(execution_id, "terminate", reason=reason, by=by)
 
@@ -467,6 +472,27 @@ class Client:
         value = await upload_if_large(self._connection, value)
         return await self._control_execution(
             execution_id, what, value=value, path=list(path), reason=reason, by=by
+        )
+
+    async def resolve(
+        self,
+        execution_id: str,
+        step: str,
+        *,
+        took_effect: bool,
+        result: Any = None,
+        path: Sequence[int] = (),
+        reason: str = "",
+        by: str = "",
+    ) -> Execution:
+        """State whether an in-doubt write in `cleanup.in_doubt` took effect, so that the cleanup can continue.
+
+        If it did, its compensation runs and receives `result`.
+        """
+        what = f"steps/{_quote_segment(step)}/resolve"
+        result = await upload_if_large(self._connection, result)
+        return await self._control_execution(
+            execution_id, what, took_effect=took_effect, result=result, path=list(path), reason=reason, by=by
         )
 
     @overload

@@ -8,7 +8,6 @@ Examples:
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Any
 
 import click
@@ -31,7 +30,7 @@ PARENT = "executions"
     "wait_s",
     type=click.FloatRange(0),
     default=0.0,
-    help="Seconds to wait for the execution to end.",
+    help="Seconds to wait for the execution to end. If it restarts, its last successor is shown.",
 )
 @click.option(
     "--output", "-o", "save", metavar="DIR|FILE", help="Save the files in the result to this folder or file."
@@ -42,15 +41,16 @@ PARENT = "executions"
 @json_option
 def command(execution_id: str, wait_s: float, save: str | None, addresses: list[str], as_json: bool) -> None:
     async def request(client: Client) -> tuple[Execution, Any]:
-        if wait_s:
-            with suppress(WaitTimeout):
-                await client.wait(execution_id, timeout_s=wait_s)
         try:
-            execution = await client.get(execution_id, steps=True, inputs=True)
+            id = (await client.wait(execution_id, timeout_s=wait_s)).id if wait_s else execution_id
+        except WaitTimeout as timeout:
+            id = timeout.execution.id
+        try:
+            execution = await client.get(id, steps=True, inputs=True)
         except ApiError as error:
             if error.code != "invalid_query":  # Older nodes respond with this code.
                 raise
-            execution = await client.get(execution_id, steps=True)
+            execution = await client.get(id, steps=True)
         return execution, await client.fetch(execution.final_output) if save is not None else None
 
     execution, result = call_node(addresses, request)

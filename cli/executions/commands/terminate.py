@@ -3,6 +3,8 @@
 Running steps are stopped and their results are discarded. Each interrupted write is recorded as in doubt, because it
 may have taken effect. Use `executions cancel` to wait for running writes instead.
 
+No compensation or `finally` step runs. The command lists those that it skipped.
+
 \b
 Example:
   thaiyyal-node executions terminate ID --reason "runaway loop"

@@ -1,5 +1,6 @@
 """Follow an execution step by step until it ends.
 
+If the execution restarts, the command follows its successors.
 With --json, or if the output is not a terminal, the command prints one event per line.
 
 \b

@@ -11,10 +11,12 @@ import time
 from typing import Annotated, Any, Final
 
 from msgspec import json as msgspec_json
+from msgspec.structs import asdict
 
 from node.api.responses.replies import Reply
 from node.coordinator.engine import (
     TERMINAL,
+    CleanupView,
     ExecutionEvent,
     ExecutionView,
     StepView,
@@ -173,12 +175,34 @@ def execution_json(view: ExecutionView) -> bytes:
         parts += [b',"started_by":', _encode(starter_object(view.starter))]
     if view.expected_end is not None:
         parts += [b',"expected_end":', _encode(range_object(view.expected_end))]
+    if view.cleanup is not None:
+        parts += [b',"cleanup":', _encode(cleanup_object(view.cleanup))]
+    if view.restarted_as:
+        parts.append(b',"restarted_as":"%b"' % view.restarted_as.encode())
+    if view.restarted_from:
+        parts.append(b',"restarted_from":"%b"' % view.restarted_from.encode())
     if view.deduplicated:
         parts.append(b',"deduplicated":true')
     if view.signal is not None:
         parts += [b',"signal":', _encode({"taken": view.signal.taken, "waits": view.signal.waits})]
     parts.append(b"}\n")
     return b"".join(parts)
+
+
+def cleanup_object(cleanup: CleanupView) -> dict[str, Any]:
+    """Render the state of an execution's compensations and `finally` steps."""
+    return {
+        "outcome": cleanup.outcome,
+        "compensation": cleanup.compensation,
+        "compensated": cleanup.compensated,
+        "remaining": cleanup.remaining,
+        "running": cleanup.running and asdict(cleanup.running),
+        "in_doubt": [asdict(each) for each in cleanup.in_doubt],
+        "failures": [asdict(each) | {"error": error_object(each.error)} for each in cleanup.failures],
+        "skipped": [asdict(each) for each in cleanup.skipped],
+        "finally": cleanup.finally_status,
+        "can_retry": cleanup.can_retry,
+    }
 
 
 def starter_object(starter: TriggerOrigin) -> dict[str, Any]:
@@ -200,7 +224,7 @@ def execution_reply(view: ExecutionView, *, is_new: bool = False) -> Reply:
 
 def step_object(step: StepView) -> dict[str, Any]:
     """Render the state of one step."""
-    return {
+    data: dict[str, Any] = {
         "id": step.id,
         "type": step.type,
         "status": step.status,
@@ -213,6 +237,11 @@ def step_object(step: StepView) -> dict[str, Any]:
         "waits_for": step.waits_for,
         "usage": None if step.usage is None else usage_object(step.usage),
     }
+    if step.phase:
+        data["phase"] = step.phase
+    if step.compensates:
+        data["compensates"] = step.compensates
+    return data
 
 
 def event_object(event: ExecutionEvent) -> dict[str, Any]:

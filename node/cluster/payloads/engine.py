@@ -583,7 +583,7 @@ class PayloadEngine(ClusterEngine):
     ) -> Any:
         """Inline, decrypt or mask the values in a response, according to the caller's permissions."""
         tenant = getattr(response, "tenant", tenant)
-        if type(response) is ExecutionView and response.error is None and response.steps is None:
+        if type(response) is ExecutionView and not (response.error or response.steps or response.cleanup):
             return await self._with_results(response, is_own=is_own)
         if (known := recorded_reads.get()) is not None:  # the leader decrypted these to compute the response
             known.update(getattr(response, "on_record", ()))
@@ -617,7 +617,12 @@ class PayloadEngine(ClusterEngine):
 
     async def _resolve_view(self, view: ExecutionView) -> ExecutionView:
         """Resolve an execution view for the caller. Most views need no work."""
-        if view.error is None and view.steps is None and not _has_opaque_results(view):
+        if (
+            view.error is None
+            and view.steps is None
+            and view.cleanup is None
+            and not _has_opaque_results(view)
+        ):
             return view
         resolved: ExecutionView = await self._resolve_response(view, ExecutionView, view.tenant)
         return resolved

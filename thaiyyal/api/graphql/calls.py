@@ -44,6 +44,7 @@ IDEMPOTENT_MUTATIONS: Final = frozenset(
         "retryExecution",
         "forkExecution",
         "skipStep",
+        "resolveWrite",
         "continueExecution",
         "addBreakpoint",
     }

@@ -1,4 +1,4 @@
-"""Turns operator requests (cancel, pause, resume, terminate, retry, skip) into commands."""
+"""Turns operator requests (cancel, pause, resume, terminate, retry, skip, resolve) into commands."""
 
 from __future__ import annotations
 
@@ -25,6 +25,7 @@ from node.coordinator.leader.versions.definition_store import DefinitionStore
 from node.coordinator.operations import (
     InPlaceOperation,
     PauseOperation,
+    ResolveOperation,
     ResumeOperation,
     RetryOperation,
     SkipOperation,
@@ -98,6 +99,7 @@ class OperationHandler:
         if self._executions.live(id) is None:
             await self._executions.ended(id)  # Raises NotFound unless the caller can see it.
         (by, claimed_by), reason = self._commands.caller_names(operation.by), operation.reason
+        size = len(by) + len(claimed_by) + len(reason)
         command: c.Command
         match operation:
             case PauseOperation():
@@ -110,14 +112,32 @@ class OperationHandler:
                 return await self._revive(id, operation, key)
             case SkipOperation():
                 return await self._skip(id, operation, key)
+            case ResolveOperation(step, path):
+                value = await self._prepare_resolution(id, operation)
+                command = c.ResolveWrite(id, step, path, value, by, reason, key, claimed_by)
+                size += len(value or b"")
         try:
-            x: Execution = await self._commands.propose(command, size=len(by) + len(claimed_by) + len(reason))
+            x: Execution = await self._commands.propose(command, size=size)
         except NotFound:
             ended, plan = await self._executions.ended(id)
             if is_repetition(ended, key):
                 return view_of(ended, plan, nobody_runs, meters=self._executions.meters)
             raise Conflict(f"execution {id} is already {ended.status}") from None
         return self._executions.view(x)
+
+    async def _prepare_resolution(self, id: str, operation: ResolveOperation) -> bytes | None:
+        """Authorize a person's finding about an in-doubt write, and return its result in the stored form."""
+        x = self._replica.state.executions.get(id)
+        if x is None:
+            return None
+        self._authorizer.check_intervention(x.workflow_id)
+        program = self._replica.state.definitions[x.plan].program
+        if operation.value is None:
+            return None
+        step = self._step_index(program.plan, operation.step)
+        return await self._replacements.prepare_replacement_result(
+            x, program, step, operation.value, operation.path
+        )
 
     # ---- Retry ---------------------------------------------------------------------------------------------
 

@@ -6,11 +6,14 @@ import json
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+from msgspec.structs import replace
+
 from node.coordinator.engine import ExecutionSummary, ExecutionView, Status, StepStatus, StepView
+from node.coordinator.leader.reads.cleanup_views import cleanup_view, handler_steps
 from node.coordinator.run.lifecycle.loop_summaries import PROGRESS
 from node.coordinator.state.cost.usage import decode_usage, sum_usages
 from node.coordinator.state.executions.deadletters import letter_id
-from node.coordinator.state.executions.execution import AttemptKey, Execution, Stage
+from node.coordinator.state.executions.execution import PHASE_MASK, AttemptKey, Execution, SegmentPhase, Stage
 from node.coordinator.state.executions.journal import (
     MIGRATED,
     EntryKind,
@@ -84,7 +87,7 @@ def view_of(
     usage = sum_usages(_attempt_usages(x)) if steps else None
     for meter in meters:
         usage = meter.with_total(x, plan, usage)
-    return ExecutionView(
+    view = ExecutionView(
         id=x.id,
         workflow_id=x.workflow_id,
         workflow_version=x.workflow_version,
@@ -106,6 +109,14 @@ def view_of(
         origin=x.origin,
         starter=x.starter,
         label=x.label,
+    )
+    if (saga := x.saga) is None:
+        return view
+    return replace(
+        view,
+        cleanup=cleanup_view(x, saga, plan),
+        restarted_as=saga.restarted_as,
+        restarted_from=saga.restarted_from,
     )
 
 
@@ -183,6 +194,9 @@ def step_views(x: Execution, plan: ControlPlan, is_running: IsRunning) -> list[S
                 found[(step, ())] = _StepDraft()
     _read_journal(x, plan, found)
     _read_attempts(x, plan, is_running, found)
+    handlers = {} if x.saga is None else handler_steps(plan)
+    if plan.races:
+        _mark_race_losers(x, plan, found)
     if x.status:
         for state in found.values():
             if state.status in ("queued", "running", "waiting"):
@@ -206,11 +220,24 @@ def step_views(x: Execution, plan: ControlPlan, is_running: IsRunning) -> list[S
             waits_for=state.waits_for,
             usage=sum_usages(state.usages) if state.usages else None,
             in_doubt=state.in_doubt,
+            phase="" if step not in handlers else "compensation" if handlers[step] else "finally",
+            compensates=handlers.get(step, ""),
         )
         for (step, path), state in sorted(found.items(), key=lambda item: item[0])
         if not path
         or state.status != "pending"  # The outcome of such a step was lost when its loop was summarized.
     ]
+
+
+def _mark_race_losers(
+    x: Execution, plan: ControlPlan, found: dict[tuple[int, tuple[int, ...]], _StepDraft]
+) -> None:
+    """Show the steps that a race has stopped as cancelled, even after a retry, which does not run them again."""
+    root = (segment for segment in plan.segments if segment.scope == 0)
+    for segment, phase in zip(root, x.phases, strict=False):
+        for step in segment.steps if phase & PHASE_MASK == SegmentPhase.SKIPPED else ():
+            if found[step, ()].status == "pending":
+                found[step, ()].status = "cancelled"
 
 
 def _read_journal(
@@ -286,6 +313,9 @@ def _read_operation(
     elif about["event"] == "step_skipped" and about["step"] in numbers:
         state = found.setdefault((numbers[about["step"]], entry.path), _StepDraft())
         state.status, state.finished_at, state.waits_for = "skipped", entry.at, None
+    elif about["event"] == "write_resolved" and about["step"] in numbers:
+        state = found.setdefault((numbers[about["step"]], entry.path), _StepDraft())
+        state.status, state.finished_at = "completed" if about["took_effect"] else "failed", entry.at
 
 
 def _failed_step(plan: ControlPlan, steps: tuple[int, ...], error: StepError) -> int:

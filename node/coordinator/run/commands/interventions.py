@@ -36,6 +36,7 @@ KINDS_BY_ACTION: Final[dict[str, InterventionKind]] = {
     "continueExecution": "edited_input",
     "redriveDeadLetters": "edited_input",
     "resolveDeadLetter": "supplied_result",
+    "resolveWrite": "supplied_result",
     "skipStep": "skip",
     "purgeDeadLetters": "purge",
     "forkExecution": "changed_fork",
@@ -82,7 +83,7 @@ def intervention_kind(record: AuditRecord) -> InterventionKind | None:
 
 def affected_execution(record: AuditRecord) -> str | None:
     """Return the ID of the execution that an intervention changed or created, or None if its record names none."""
-    if record.action in ("continueExecution", "skipStep", "forkExecution"):
+    if record.action in ("continueExecution", "skipStep", "resolveWrite", "forkExecution"):
         return record.target
     found = _EXECUTION.search(record.about)
     return found[1] if found else None

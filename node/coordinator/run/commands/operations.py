@@ -276,7 +276,8 @@ class ResolveWrite(Command, frozen=True, tag=44):
         return x
 
     def audit_description(self) -> AuditDescription:
-        return AuditDescription("resolveWrite", self.id, f"step {self.step}")
+        finding = "no effect" if self.value is None else "took effect"
+        return AuditDescription("resolveWrite", self.id, f"{finding}: {format_place(self.step, self.path)}")
 
 
 def format_place(step: str, path: tuple[int, ...]) -> str:

@@ -50,6 +50,7 @@ from node.coordinator.interface.views import (
     ForkPreview,
     Operation,
     PauseOperation,
+    ResolveOperation,
     ResumeOperation,
     RetryOperation,
     SkipOperation,
@@ -111,6 +112,20 @@ class SkipBody(Struct, frozen=True, forbid_unknown_fields=True):
     key: ShortText | None = None
 
 
+class ResolveWriteBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The body of `POST /v1/executions/{id}/steps/{step}/resolve`.
+
+    If the write took effect, its compensation receives `result`. `path` selects the iteration of a step in a loop.
+    """
+
+    took_effect: bool
+    result: AnyValue | UnsetType = UNSET
+    path: LoopPath = []
+    reason: ReasonText = ""
+    by: ClaimedBy = ""
+    key: ShortText | None = None
+
+
 class ForkBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The body of `POST /v1/executions/{id}/fork`.
 
@@ -149,7 +164,7 @@ class Why(Struct, frozen=True):
 _EXECUTION: Final = {200: "Execution", 202: "Execution"}
 
 
-def _operation_route(request: str, name: str, value: str = "") -> Route:
+def _operation_route(request: str, name: str, value: str = "", *, body_optional: bool = True) -> Route:
     """Return the route of an operation. `value` names the body field whose data enters the execution."""
     return Route(
         request,
@@ -157,7 +172,7 @@ def _operation_route(request: str, name: str, value: str = "") -> Route:
         Permission.OPERATE,
         _EXECUTION,
         classify_body=execution_field_classifier(value) if value else None,
-        body_optional=True,
+        body_optional=body_optional,
         problems=UPDATE_PROBLEMS,
         resource=CHECKED_ON_LOOKUP,
         row="executions id",
@@ -227,7 +242,10 @@ async def resume(call: Call, body: OperationBody) -> AnyReply:
     row="executions id",
 )
 async def terminate(call: Call, body: OperationBody) -> AnyReply:
-    """End the execution and the children that it waits for immediately. Interrupted writes are recorded as in doubt."""
+    """End the execution and the children that it waits for immediately. Interrupted writes are recorded as in doubt.
+
+    No compensation or `finally` step runs. The response's `cleanup` lists the compensations that were skipped.
+    """
     return await _operate(call, TerminateOperation(body.by, body.reason), body.key)
 
 
@@ -235,7 +253,8 @@ async def terminate(call: Call, body: OperationBody) -> AnyReply:
 async def retry(call: Call, body: OperationBody) -> AnyReply:
     """Continue a failed execution from its unfinished steps.
 
-    A write that is in doubt keeps its idempotency key, and a write that has succeeded is not sent again.
+    A write that is in doubt keeps its idempotency key, and a write that has succeeded is not sent again. The response
+    is 409 with the code `compensated` if the execution's writes have been compensated.
     """
     return await _operate(call, RetryOperation(body.by, body.reason), body.key)
 
@@ -249,6 +268,27 @@ async def skip(call: Call, body: SkipBody) -> AnyReply:
     value = _NIL if body.value is UNSET else encode_raw_json(bytes(body.value), "value")
     step = call.parameters["step"]
     operation = SkipOperation(step, tuple(body.path), value, body.by, body.reason)
+    return await _operate(call, operation, body.key)
+
+
+@_operation_route(
+    "POST /v1/executions/{id}/steps/{step}/resolve", "resolveWrite", "result", body_optional=False
+)
+async def resolve(call: Call, body: ResolveWriteBody) -> AnyReply:
+    """State whether an in-doubt write took effect, so that the compensations or the restart can continue.
+
+    The write is compensated only if it took effect. The response is 409 unless `cleanup.in_doubt` lists the step.
+    """
+    if call.node.level() < LEVEL_0_23:
+        raise Conflict(
+            f"resolving a write requires cluster feature level {LEVEL_0_23}: upgrade all nodes first"
+        )
+    value = _NIL if body.result is UNSET else encode_raw_json(bytes(body.result), "result")
+    if not body.took_effect and value != _NIL:
+        raise invalid_value("result", "a write that took no effect has no result")
+    operation = ResolveOperation(
+        call.parameters["step"], tuple(body.path), value if body.took_effect else None, body.by, body.reason
+    )
     return await _operate(call, operation, body.key)
 
 

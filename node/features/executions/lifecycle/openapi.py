@@ -31,6 +31,13 @@ DURATION: Final[Json] = {
     "description": "Seconds from `created_at` to `finished_at`, including queues and waits. Null until the end.",
 }
 
+_PLACE: Final[Json] = {"step": TEXT, "path": {"type": "array", "items": COUNT}}
+
+
+def _list_of(name: str, description: str) -> Json:
+    return {"type": "array", "items": ref(name), "description": f"{description} At most 100 are listed."}
+
+
 SCHEMAS: Final[dict[str, Json]] = {
     "StartBody": _DEFINITION,
     "BatchItem": _DEFINITION,
@@ -82,6 +89,12 @@ SCHEMAS: Final[dict[str, Json]] = {
                 "description": "Seconds that commits and tasks on the critical path spent on round trips to other "
                 "regions. Absent if there were none.",
             },
+            "cleanup": ref("Cleanup"),
+            "restarted_as": {
+                **TEXT,
+                "description": "The execution that a `restart` step replaced this one with.",
+            },
+            "restarted_from": {**TEXT, "description": "The execution whose `restart` step started this one."},
             "deduplicated": {
                 "type": "boolean",
                 "description": "True if an earlier request with the same idempotency key started this execution.",
@@ -105,8 +118,39 @@ SCHEMAS: Final[dict[str, Json]] = {
             "expected_end",
             "waited_for_regions_s",
             "signal",
+            "cleanup",
+            "restarted_as",
+            "restarted_from",
         ),
     ),
+    "Cleanup": {
+        **object_of(
+            {
+                "outcome": {
+                    "anyOf": [{"enum": ["completed", "failed", "cancelled", "restarted"]}, {"type": "null"}],
+                    "description": "How the normal flow ended. Null while it runs.",
+                },
+                "compensation": {
+                    "enum": ["none", "pending", "running", "blocked", "completed", "failed", "skipped"]
+                },
+                "compensated": {**COUNT, "description": "The number of completed compensations."},
+                "remaining": {**COUNT, "description": "The number of compensations that have not ended."},
+                "running": {"anyOf": [ref("RunningCompensation"), {"type": "null"}]},
+                "in_doubt": _list_of("StepPlace", "The writes that a person must resolve first."),
+                "failures": _list_of("CleanupFailure", "The failed compensations and `finally` steps."),
+                "skipped": _list_of("StepPlace", "The steps whose compensations a termination has skipped."),
+                "finally": {"enum": ["none", "pending", "running", "completed", "failed", "skipped"]},
+                "can_retry": {
+                    "type": "boolean",
+                    "description": "True if it failed, and was not compensated.",
+                },
+            }
+        ),
+        "description": "The state of the compensations and `finally` steps. Absent if there are none.",
+    },
+    "StepPlace": object_of(_PLACE),
+    "RunningCompensation": object_of(_PLACE | {"child": TEXT_OR_NULL}),
+    "CleanupFailure": object_of(_PLACE | {"error": ref("ExecutionError"), "dead_letter": TEXT_OR_NULL}),
     "ExpectedTime": {
         **object_of({"earliest": TIME, "latest": TIME}),
         "description": "The 80% prediction interval, based on the durations of earlier executions.",
@@ -130,7 +174,10 @@ SCHEMAS: Final[dict[str, Json]] = {
                 "anyOf": [ref("Usage"), {"type": "null"}],
                 "description": "The usage of all attempts, including the steps that ran in the same task.",
             },
-        }
+            "phase": {"enum": ["compensation", "finally"], "description": "Absent in the normal flow."},
+            "compensates": {**TEXT, "description": "The step whose compensation this step belongs to."},
+        },
+        optional=("phase", "compensates"),
     ),
     "ExecutionError": object_of(
         {

@@ -1,0 +1,61 @@
+"""State whether an in-doubt write took effect, so that the execution's cleanup can continue.
+
+Compensations and restarts wait while a write is in doubt. Check in the external system first: `thaiyyal-node why ID`
+shows the write's idempotency key. The write is compensated only if it took effect.
+
+\b
+Examples:
+  thaiyyal-node executions resolve ID charge --took-effect --value '{"id": 7}'
+  thaiyyal-node executions resolve ID charge --no-effect
+"""
+
+from __future__ import annotations
+
+import click
+
+from cli.common.approval_options import change_request_options
+from cli.common.files import json_value
+from cli.common.node_calls import call_node
+from cli.common.options import json_option, node_option
+from cli.executions.batch_changes import by_option, reason_option, show_changed
+from cli.executions.forks import iteration_option
+
+PARENT = "executions"
+
+
+@click.command()
+@click.argument("execution_id", metavar="ID")
+@click.argument("step")
+@click.option("--took-effect", is_flag=True, help="The write took effect.")
+@click.option("--no-effect", is_flag=True, help="The write did not take effect.")
+@click.option("--value", metavar="JSON|@FILE", help="Result of the write, which its compensation receives.")
+@iteration_option("Loop iteration, if STEP is inside loops.")
+@reason_option
+@by_option
+@change_request_options
+@node_option
+@json_option
+def command(
+    execution_id: str,
+    step: str,
+    took_effect: bool,
+    no_effect: bool,
+    value: str | None,
+    path: tuple[int, ...] | None,
+    reason: str,
+    by: str,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    if took_effect == no_effect:
+        raise click.UsageError("give either --took-effect or --no-effect")
+    if no_effect and value is not None:
+        raise click.UsageError("a write that took no effect has no result; remove --value")
+    result = None if value is None else json_value(value, "--value")
+    execution = call_node(
+        addresses,
+        lambda client: client.resolve(
+            execution_id, step, took_effect=took_effect, result=result, path=path or (), reason=reason, by=by
+        ),
+    )
+    show_changed([(execution.id, execution)], as_json=as_json)
