@@ -13,6 +13,7 @@ from typing import Protocol
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.state import SENDER_KEY_SUFFIX, DedupeRecord, State
+from node.feature_levels import LEVEL_0_23
 
 
 class KeyedRequest(Protocol):
@@ -91,8 +92,9 @@ def _joined_key(command: KeyedRequest) -> tuple[str, str]:
 def _remember(state: State, key: tuple[str, str], execution_id: str, digest: bytes) -> None:
     is_clients = not key[0].endswith(SENDER_KEY_SUFFIX)
     order = state.dedupe_order if is_clients else state.sent.setdefault(key[0], deque())
-    # A start that joins an execution gets no number of its own, but the numbers must increase.
-    number = max(state.accepted, state.dedupe[order[-1]].number + 1 if order else 0)
+    number = state.accepted
+    if order and state.level >= LEVEL_0_23:  # A start that joins an execution has no number of its own.
+        number = max(number, state.dedupe[order[-1]].number + 1)
     state.dedupe[key] = DedupeRecord(execution_id, digest, state.now, number)
     order.append(key)
     if is_clients:
