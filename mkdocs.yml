@@ -34,6 +34,7 @@ nav: # An entry without a title uses the first heading of its page.
       - Handle failures:
           - guides/payments.md
           - guides/retries.md
+          - guides/sagas.md
           - guides/execution-control.md
           - guides/dead-letter-queue.md
           - guides/circuit-breakers.md
@@ -42,6 +43,7 @@ nav: # An entry without a title uses the first heading of its page.
           - guides/approvals.md
           - guides/approval-reminders.md
           - guides/signals.md
+          - guides/races.md
           - guides/signed-links.md
       - Triggers:
           - guides/schedules.md
@@ -192,6 +194,8 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/language/functions.md
           - reference/language/step-types.md
           - reference/language/error-handling.md
+          - reference/language/compensation.md
+          - reference/language/race-and-restart.md
           - reference/language/loops.md
           - reference/language/waits.md
           - reference/language/shared-state.md
