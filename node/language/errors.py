@@ -10,6 +10,9 @@ WorkflowError
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
 
 class WorkflowError(Exception):
     """Base of this package's errors."""
@@ -19,7 +22,8 @@ class StepFailed(WorkflowError):
     """A step failed. `text` is the message without the `error executing node <id>: ` prefix.
 
     `retry_after_s` is the retry delay that the rejecting service requested. `in_doubt` says whether a write may have
-    taken effect. If it is None, the error code decides.
+    taken effect. If it is None, the error code decides. `response` holds the `status`, `headers` and `body` of an HTTP
+    error, which become fields of the error value.
     """
 
     def __init__(
@@ -31,6 +35,7 @@ class StepFailed(WorkflowError):
         type: str = "",
         retry_after_s: int = 0,
         in_doubt: bool | None = None,
+        response: Mapping[str, Any] | None = None,
     ) -> None:
         super().__init__(text)
         self.text = text
@@ -39,6 +44,7 @@ class StepFailed(WorkflowError):
         self.type = type
         self.retry_after_s = retry_after_s
         self.in_doubt = in_doubt
+        self.response = response
 
 
 class EngineCrash(StepFailed):

@@ -255,6 +255,9 @@ class SegmentResult(Struct, frozen=True, array_like=True):
     marked: ClassifiedDataUse | None = None  # Since feature level 8.
     # (breakpoint ID, error of its condition). Never in the Raft log.
     problems: tuple[tuple[str, str], ...] = ()
+    # An encoded object with the `status`, `headers` and `body` of an HTTP error that an error port or a guard handles.
+    # It is separate from `error`, which the journal and dead letters store. Since feature level 20.
+    error_response: bytes | None = None
 
 
 class Edge(Struct, frozen=True, array_like=True):

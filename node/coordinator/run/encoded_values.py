@@ -58,6 +58,12 @@ def error_for_journal(x: Execution, error: StepError) -> StepError:
     return error
 
 
+def with_error_fields(error_value: bytes, fields: bytes) -> bytes:
+    """Add the fields of an encoded object, whose values may be encrypted, to the `error` of an error value."""
+    (name, error), *rest = fields_of(error_value) or ()
+    return object_of([(name, object_of([*(fields_of(error) or ()), *(fields_of(fields) or ())])), *rest])
+
+
 def with_item(item: bytes | None, edited: bytes) -> bytes | None:
     """Return the loop context with its item replaced."""
     if item is None:

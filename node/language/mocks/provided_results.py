@@ -12,7 +12,7 @@ from typing import Final
 
 from node.language.mocks.sample_steps import SAMPLED_TYPES
 from node.language.steps.base import RunState, Services, Step, StepFailed, StepType
-from node.language.v2.steps.control import caught_error, wait_for_each
+from node.language.v2.steps.control import caught_error, response_of, wait_for_each
 from node.language.values import Value
 
 TEST_RUN_KEY: Final = "_trial"
@@ -92,7 +92,9 @@ def _run_given(step: Step, inputs: Sequence[Value], state: RunState, services: S
     if error is None or value["failed_step"] != step.id or not (step.data or {}).get("fails"):
         return value
     code, kind = str(error.get("code") or "failed"), str(error.get("type") or "")
-    raise StepFailed(str(error.get("message") or code), code=code, retryable=False, type=kind)
+    raise StepFailed(
+        str(error.get("message") or code), code=code, retryable=False, type=kind, response=response_of(error)
+    )
 
 
 def _run_pick(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:

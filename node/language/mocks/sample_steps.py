@@ -145,7 +145,13 @@ def _run(step: Step, inputs: Sequence[Value], state: RunState, services: Service
         error = entry[ERROR]
         code = error.get("code") or "failed"
         message = error.get("message") or f"the sample makes this step fail with {code}"
-        raise StepFailed(message, code=code, retryable=is_retried, type=error.get("type") or "")
+        raise StepFailed(
+            message,
+            code=code,
+            retryable=is_retried,
+            type=error.get("type") or "",
+            response=control.response_of(error),
+        )
     is_timeout = has_key(entry, TIMEOUT)
     if is_timeout and not (waits and real.type in ("wait_signal", "approval")):
         raise StepFailed("the sample makes this step time out", code="timeout", retryable=is_retried)

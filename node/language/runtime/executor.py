@@ -66,10 +66,10 @@ _NO_OUTER: Final = codec.encode("outer") + codec.encode(None)
 class _WalkAborted(Exception):
     """Ends the walk because a step failed."""
 
-    def __init__(self, error: StepError, retry_after_s: int = 0) -> None:
+    def __init__(self, error: StepError, failure: StepFailed | None = None) -> None:
         super().__init__(error.message)
         self.error = error
-        self.retry_after_s = retry_after_s
+        self.failure = failure
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,7 +141,7 @@ def _walk(
         except _WalkAborted:
             raise
         except StepFailed as error:
-            raise _WalkAborted(_step_error(step, error, state), error.retry_after_s) from error
+            raise _WalkAborted(_step_error(step, error, state), error) from error
         except CodecError as error:
             failed = StepFailed(
                 f"the result cannot be passed on: {error}", code="result_invalid", retryable=False
@@ -467,12 +467,13 @@ class _SegmentRun:
         self._step_started_ns = now_ns
         return value
 
-    def finished(self, error: StepError | None = None, retry_after_s: int = 0) -> SegmentResult:
+    def finished(self, error: StepError | None = None, failure: StepFailed | None = None) -> SegmentResult:
         state: bytes | None = None
         segment = self.segment
         continues = segment.edges_out if error is None else segment.error_edges and self.task.level >= 7
         if segment.shared_state and (continues or (error is None and self.plan.has_handlers)):
             state = self.state.encode()
+        response = failure.response if failure and segment.error_edges and self.task.level >= 20 else None
         return SegmentResult(
             self.outputs,
             self._live_edges(),
@@ -482,8 +483,9 @@ class _SegmentRun:
             usage=self._usage_with_input_digest(error)
             if segment.effect == "read" and self._services.digests_inputs
             else None,
-            retry_after_s=retry_after_s,
+            retry_after_s=failure.retry_after_s if failure else 0,
             problems=self.problems,
+            error_response=codec.encode(response) if response else None,
         )
 
     def _usage_with_input_digest(self, error: StepError | None) -> Usage | None:
@@ -595,7 +597,7 @@ def run_segment_now(plan: Plan, task: Task, services: Services) -> SegmentResult
             run.walk.close()
             return run.waiting(handover)
     except _WalkAborted as stopped:
-        return run.finished(stopped.error, stopped.retry_after_s)
+        return run.finished(stopped.error, stopped.failure)
     except CodecError as error:
         return _unreadable_task_result(error)
     return run.finished()
@@ -627,7 +629,7 @@ async def run_segment(plan: Plan, task: Task, services: Services) -> SegmentResu
     except StopIteration:
         return run.finished()
     except _WalkAborted as stopped:
-        return run.finished(stopped.error, stopped.retry_after_s)
+        return run.finished(stopped.error, stopped.failure)
     except CodecError as codec_error:
         return _unreadable_task_result(codec_error)
 

@@ -32,6 +32,7 @@ def encrypt_result(
         outputs={step: encryptor.encrypt(value) for step, value in result.outputs.items()},
         state=None if result.state is None else encryptor.encrypt(result.state),
         error=None if result.error is None else encrypt_error(result.error, encryptor, policy),
+        error_response=result.error_response and encrypt_fields(result.error_response, encryptor),
         wait=wait,
         spawn=None if result.spawn is None else _encrypt_spawn(result.spawn, encryptor),
     )

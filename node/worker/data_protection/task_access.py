@@ -229,6 +229,7 @@ def _redacted(result: SegmentResult, redactor: Redactor) -> SegmentResult:
         outputs={step: redactor.value(value) for step, value in result.outputs.items()},
         state=None if result.state is None else redactor.value(result.state),
         error=None if result.error is None else _redacted_error(result.error, redactor),
+        error_response=result.error_response and redactor.value(result.error_response),
         wait=None if result.wait is None else _redacted_wait(result.wait, redactor),
         spawn=None if result.spawn is None else _redacted_spawn(result.spawn, redactor),
     )

@@ -268,7 +268,7 @@ class ReportHandler:
             result = msgspec.structs.replace(result, error=msgspec.structs.replace(result.error, item=""))
         if result.error is not None and self._replica.state.level < LEVEL_0_23:
             result = msgspec.structs.replace(
-                result, error=msgspec.structs.replace(result.error, in_doubt=None)
+                result, error=msgspec.structs.replace(result.error, in_doubt=None), error_response=None
             )
         if self._placement.observes_tasks and ready is not None and worker is not None:
             idle_s = time - ready.attempt.since - duration_s(result)

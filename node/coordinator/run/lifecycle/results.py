@@ -38,7 +38,7 @@ from node.coordinator.state.state import State
 from node.feature_levels import ERROR_PORT_VARIABLES_LEVEL
 from node.language.messages import SegmentResult, StepError, Wait
 from node.language.v2.steps.approval_forms import REMIND_S_MIN
-from node.values.references import REFERENCE_MARKER, REFERENCE_MARKER_BYTE
+from node.values.references import REFERENCE_MARKER, REFERENCE_MARKER_BYTE, is_object
 
 
 def apply_result(
@@ -122,7 +122,7 @@ def _store_outputs(
 def _value_problem(t: Transition, x: Execution, scope: Scope, result: SegmentResult) -> str | None:
     """Check a result's payloads and apply its key report. Return why either is invalid, or None."""
     payloads, tenant = t.state.payloads, x.tenant
-    why = payloads.reference_problem(tenant, *result.outputs.values())
+    why = payloads.reference_problem(tenant, *result.outputs.values(), result.error_response)
     if not why and result.spawn is not None:
         why = payloads.reference_problem(tenant, *result.spawn.items, result.spawn.carry)
     if not why and result.wait is not None and result.wait.kind == "child":
@@ -169,6 +169,8 @@ def _problem(program: Program, attempt: Attempt, result: SegmentResult, state: S
         return "the runner reported a step that is not in its segment"
     if not steps.issuperset(result.timings):
         return "the runner timed a step that is not in its segment"
+    if result.error_response is not None and not is_object(result.error_response):
+        return "the runner reported an HTTP error whose response is not an object"
     if result.wait is not None:
         if result.wait.step not in steps:
             return "the runner reported a wait of a step that is not in its segment"

@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.run.encoded_values import RECEIVED, error_for_journal, truncate_error
+from node.coordinator.run.encoded_values import RECEIVED, error_for_journal, truncate_error, with_error_fields
 from node.coordinator.run.lifecycle.activation import make_ready_again
 from node.coordinator.run.lifecycle.attempts import close_attempt, drop_edit, leave_active, park, record_end
 from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
@@ -294,7 +294,7 @@ def fail_permanently(
     if is_handled:
         if result is not None and result.state is not None and t.state.level >= ERROR_PORT_VARIABLES_LEVEL:
             store_shared_state(t, x, scope, result.state)
-        _handle_failure(t, x, program, scope, attempt, error, plan)
+        _handle_failure(t, x, program, scope, attempt, error, plan, result.error_response if result else None)
         return
     close_attempt(t, x, program, scope, attempt.segment, SegmentPhase.FAILED)
     fail_scope(t, x, program, x if ends_test_run and scope.body not in program.handler_of else scope, error)
@@ -308,6 +308,7 @@ def _handle_failure(
     attempt: Attempt,
     error: StepError,
     plan: SegmentPlan,
+    response: bytes | None,
 ) -> None:
     """Make the error the output of a step with an error port or a guard, and activate only its error edges."""
     step = plan.steps[-1]
@@ -323,6 +324,9 @@ def _handle_failure(
         place=error.place if len(error.path) > len(scope.path) else "",
     )
     encoded = codec.encode(value)
+    if response is not None:
+        encoded = with_error_fields(encoded, response)
+        t.retain_payloads(x, response)
     t.count_bytes(x, len(encoded) - len(scope.outputs.get(step, b"")))
     scope.outputs[step] = encoded
     close_attempt(t, x, program, scope, attempt.segment, SegmentPhase.DONE)

@@ -84,6 +84,7 @@ class RecordingDecryptor:
             outputs=self.values(result.outputs),
             state=self.value(result.state),
             error=self.error(result.error),
+            error_response=self.value(result.error_response),
             wait=wait,
             spawn=spawn,
         )

@@ -87,7 +87,7 @@ def _run_in_new_loop(running: Coroutine[Any, Any, Value]) -> Value:
     return asyncio.run(running)
 
 
-def failure_of(error: StepError, retry_after_s: int = 0) -> StepFailed:
+def failure_of(error: StepError, retry_after_s: int = 0, response: bytes | None = None) -> StepFailed:
     """Convert a recorded error back to the exception that its step raised."""
     text = error.message.removeprefix(f"error executing node {error.node}: ")
     return StepFailed(
@@ -97,6 +97,7 @@ def failure_of(error: StepError, retry_after_s: int = 0) -> StepFailed:
         type=error.type,
         retry_after_s=retry_after_s,
         in_doubt=error.in_doubt,
+        response=codec.decode(response) if response else None,
     )
 
 
@@ -105,7 +106,7 @@ def recorded_outcome(visit: StepVisit) -> Outcome:
     result = visit.report.result
     if visit.kind == "failed":
         assert result.error is not None
-        return failure_of(result.error, result.retry_after_s)
+        return failure_of(result.error, result.retry_after_s, result.error_response)
     if visit.kind == "spawns":
         spawn = result.spawn
         assert spawn is not None

@@ -277,6 +277,8 @@ class TaskClassifier(TaskTransform):
             outputs={step: self._encrypt_output(step, value) for step, value in result.outputs.items()},
             state=None if result.state is None else self._encryptor(self._state).encrypt(result.state),
             error=None if result.error is None else self._encrypt_error(result.error, policy),
+            error_response=result.error_response
+            and encrypt_fields(result.error_response, self._encryptor(self._error_label(result.error))),
             wait=wait,
             spawn=spawn,
             marked=self.classification_update(),
@@ -326,10 +328,13 @@ class TaskClassifier(TaskTransform):
             [(name, results if name == _RESULTS else encryptor.encrypt(each)) for name, each in fields]
         )
 
+    def _error_label(self, error: StepError | None) -> _Label:
+        """Return an error's label. An error that belongs to no step may reveal any input, so it gets all classes."""
+        step = self._step_named(error.node if error else None)
+        return self._seen[step.index] if step else _merge_labels([self._task_label, self._state])
+
     def _encrypt_error(self, error: StepError, policy: StepPolicy | None) -> StepError:
-        """Encrypt an error. An error that belongs to no step may reveal any input, so it gets all classes."""
-        blamed = [label for step, label in self._seen.items() if self._plan.steps[step].id == error.node]
-        label = _merge_labels(blamed or [self._task_label, self._state])
+        label = self._error_label(error)
         encryptor = self._encryptor(label)
         if label.classes and (texts := self._texts()):
             encryptor = texts.for_error(self._step_named(error.node), error.code, encryptor)

@@ -27,6 +27,9 @@ WHILE_ROUNDS_MAX = 100
 DETACHED = "detached"
 """The `on_cancel` of a child that its parent does not wait for."""
 
+RESPONSE_FIELDS = ("status", "headers", "body")
+"""The additional fields of an HTTP error."""
+
 _NOT_RETRIED_BY_POLICY = frozenset({"cancelled", "cannot_continue", "terminated"})
 """Errors of a child that only a person can retry, for example because a person has stopped the child."""
 _LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
@@ -51,6 +54,11 @@ def caught_error(value: Value) -> Mapping[str, Value] | None:
     ):
         return value["error"]  # type: ignore[no-any-return]
     return None
+
+
+def response_of(error: Mapping[str, Value]) -> dict[str, Value]:
+    """Return the `RESPONSE_FIELDS` of a caught error. The result is empty unless it is an HTTP error."""
+    return {name: error[name] for name in RESPONSE_FIELDS if name in error}
 
 
 def error_value(
@@ -162,8 +170,8 @@ def _reraise_if_error(value: Value) -> None:
     """If the value is an error value, raise it again so that a later guard can handle it."""
     error = caught_error(value)
     if error is not None:
-        kind = _to_text(error.get("type") or "")
-        raise StepFailed(_to_text(error["message"]), code=_to_text(error["code"]), retryable=False, type=kind)
+        message, code, kind = map(_to_text, (error["message"], error["code"], error.get("type") or ""))
+        raise StepFailed(message, code=code, retryable=False, type=kind, response=response_of(error))
 
 
 def run_timeout(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
@@ -185,7 +193,10 @@ def run_try_catch(step: Step, inputs: Sequence[Value], state: RunState, services
         return {"value": value, "error_caught": False}
     if data.get("continue_on_error") is False:
         raise StepFailed(
-            f"error caught: {_to_text(error['message'])}", code=_to_text(error["code"]), retryable=False
+            f"error caught: {_to_text(error['message'])}",
+            code=_to_text(error["code"]),
+            retryable=False,
+            response=response_of(error),
         )
     result: dict[str, Value] = {
         "value": data.get("fallback_value"),

@@ -36,7 +36,7 @@ from node.language.v2.expressions.scope import ExpressionError, ExpressionScope,
 from node.language.v2.expressions.templates import compile_template
 from node.language.v2.shapes import duration_s
 from node.language.v2.steps.http_request_bodies import encode_request_body, encoded_fields
-from node.language.v2.steps.http_response_bodies import body_value, preview_body
+from node.language.v2.steps.http_response_bodies import body_value, error_response, preview_body
 from node.language.values import Value
 
 READ_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
@@ -94,6 +94,7 @@ async def run_http(step: Step, inputs: Sequence[Value], state: RunState, service
             retryable=is_retryable,
             retry_after_s=retry_after_s(response.headers, services.now) if is_retryable else 0,
             in_doubt=not is_refusal(response),
+            response=error_response(response),
         )
     try:
         body = body_value(response)
@@ -102,7 +103,7 @@ async def run_http(step: Step, inputs: Sequence[Value], state: RunState, service
             f"{request.method} {uris.redact_url(response.url or request.url, strict=True)} answered {response.status} "
             f"with a JSON content type but invalid JSON ({error}): {preview_body(response)}"
         )
-        raise StepFailed(text, code="http_bad_json") from None
+        raise StepFailed(text, code="http_bad_json", response=error_response(response)) from None
     if data.get("response") != "full":
         return body
     status, headers = float(response.status), dict(response.headers)

@@ -8,12 +8,15 @@ from typing import Final
 from urllib.parse import unquote_to_bytes
 
 from node.language.charsets import MULTI_BYTE_CODECS, codec_for_charset
+from node.language.codec import CodecError, encode
 from node.language.steps.base import HttpResponse
 from node.language.steps.json_text import decode_whole
 from node.language.values import Bytes, Value
 
 PREVIEW_CHARS: Final = 200
 """The length of a response preview in error messages."""
+ERROR_PART_BYTES_MAX: Final = 32 * 1024
+"""The size limit for the body of an HTTP error, and for its headers. The Raft log stores both."""
 _NAME_CHARS_MAX: Final = 255
 _PARAMETER: Final = re.compile(r';\s*([^=;\s]+)\s*=\s*("(?:[^"\\]|\\.)*"|[^;]*)')
 _IS_FILE: Final = re.compile(
@@ -45,6 +48,23 @@ def body_value(response: HttpResponse) -> Value:
         return decode_whole(value.removeprefix("\ufeff"))
     except RecursionError as error:
         raise ValueError(str(error)) from None
+
+
+def error_response(response: HttpResponse) -> dict[str, Value]:
+    """Return the `status`, `headers` and `body` of an HTTP error. A body that is invalid JSON is given as text.
+
+    A part that is too large is omitted instead of truncated, because a secret that is cut in two cannot be redacted.
+    """
+    body: Value = None
+    if len(response.body) <= ERROR_PART_BYTES_MAX:
+        try:
+            body = body_value(response)
+            encode([[[body]]])  # The error value adds levels of nesting.
+        except (ValueError, CodecError):
+            body = _text_or_bytes(response)
+    headers = dict(response.headers)
+    fits = sum(len(name) + len(value) for name, value in headers.items()) <= ERROR_PART_BYTES_MAX
+    return {"status": float(response.status), "headers": headers if fits else {}, "body": body}
 
 
 def preview_body(response: HttpResponse) -> str:

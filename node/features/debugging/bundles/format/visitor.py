@@ -146,6 +146,7 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
         FieldContent.STATE: "state",
         FieldContent.KEYS: "marked",
         FieldContent.ERROR: "problems",
+        FieldContent.VALUE: "error_response",
     },
     "Wait": {
         FieldContent.OURS: "kind",

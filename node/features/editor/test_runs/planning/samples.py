@@ -29,7 +29,7 @@ from node.language.v2.expressions import dates
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.steps.approval_decisions import CLAIMED_BY, DECISIONS, decision_problem
 from node.language.v2.steps.approval_forms import CHOICE, REMIND, approval_spec_of, validate_response
-from node.language.v2.steps.control import caught_error
+from node.language.v2.steps.control import caught_error, response_of
 from node.language.values import Bytes, Value, from_json
 
 depth_max: Final = 100
@@ -210,7 +210,7 @@ def _result_problems(step: MockedStep, entry: Value, place: str) -> Iterator[Val
     elif word == ERROR:
         error = entry[ERROR]
         if type(error) is not dict or any(
-            k not in _ERROR_KEYS or type(v) is not str for k, v in error.items()
+            k not in _ERROR_KEYS or type(error[k]) is not str for k in error.keys() - response_of(error)
         ):
             yield ValidationIssue(
                 f"{place}.{ERROR}", "must be an object with the strings `code` and `message`"
@@ -245,7 +245,7 @@ def entry_from_result(step_type: str, result: Value) -> Value:
     The result may be a caught failure. Files and dates are not converted to JSON.
     """
     if (error := caught_error(result)) is not None:
-        return {ERROR: {name: error[name] for name in _ERROR_KEYS if error.get(name)}}
+        return {ERROR: {name: error[name] for name in _ERROR_KEYS if error.get(name)} | response_of(error)}
     if step_type in ("wait_signal", "approval") and result["timed_out"]:
         return {TIMEOUT: True}
     if step_type == "approval":

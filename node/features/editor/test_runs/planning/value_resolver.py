@@ -207,6 +207,7 @@ class StepValueResolver:
             if not self._is_handled(step_id):
                 return ResolvedValue(NO_VALUE, step_inputs.is_reached, {step_id: f"it fails: {error.text}"})
             failure = error_value(step_id, code=error.code, message=error.text, type=error.type, attempts=1)
+            failure["error"].update(error.response or {})
             return ResolvedValue(failure, step_inputs.is_reached)
 
     def _is_handled(self, step_id: str) -> bool:
