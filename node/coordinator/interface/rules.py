@@ -39,7 +39,7 @@ from node.coordinator.run.lifecycle.attempts import (
 from node.coordinator.run.lifecycle.children import outcome_of, resume_with_child_outcome
 from node.coordinator.run.lifecycle.limits import admit_waiters, give_slot, reject_at_limit
 from node.coordinator.run.lifecycle.loop_summaries import PROGRESS, add_journal_entry
-from node.coordinator.run.lifecycle.resolution import reopen
+from node.coordinator.run.lifecycle.resolution import reopen, scope_done
 from node.coordinator.run.lifecycle.step_rates import cancel_rate_reservation
 from node.coordinator.run.lifecycle.termination import (
     abandon_or_cancel_child,
@@ -61,7 +61,7 @@ from node.coordinator.run.lifecycle.version_routing import record_routing
 from node.coordinator.run.retries.dead_letters import redrive_dead_letter, unpause
 from node.coordinator.run.retries.failures import RETRY_AFTER_S_MAX, may_retry, retry_delay_s
 from node.coordinator.run.retries.in_doubt_writes import in_doubt_write, key_suffix, leaves_doubt
-from node.coordinator.run.retries.legacy_retries import with_retry_state
+from node.coordinator.run.retries.legacy_retries import derive_retry_state, with_retry_state
 from node.coordinator.run.retries.loop_progress import (
     CANNOT_CONTINUE,
     LOOP_HAS_WRITTEN,
@@ -78,6 +78,8 @@ from node.coordinator.run.retries.retry_tracking import (
 from node.coordinator.run.retries.revival import loop_has_written, revive, why_writes_would_repeat
 from node.coordinator.run.retries.saved_progress import discard_loop_progress, has_progress, restart_with_edit
 from node.coordinator.run.sagas.child_cleanup import child_settled
-from node.coordinator.run.sagas.compensations import blocking_writes
+from node.coordinator.run.sagas.compensations import blocking_writes, needs_of
+from node.coordinator.run.sagas.inheritance import compensated_refusal, compensated_steps, handler_refusal
+from node.coordinator.run.sagas.races import decided_races, losers_of
 from node.coordinator.run.sagas.restarts import end_before_restart
 from node.coordinator.run.transition import Transition

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
 from node.coordinator.run.extension_points import pause_in
+from node.coordinator.run.sagas.inheritance import compensated_refusal, compensated_steps, handler_refusal
+from node.coordinator.run.sagas.races import decided_races
 from node.coordinator.state.executions.execution import PHASE_MASK, Execution, SegmentPhase, Stage
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_of
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.scopes import scope_at
+from node.coordinator.state.executions.scopes import is_compensated, scope_at
 from node.coordinator.state.state import State
 from node.language.analysis.state_uses import StateUse, first_state_dependency, readers_of_inputs
 
@@ -114,10 +116,16 @@ def build_fork(
     if step not in ids:
         return f"the workflow has no step {step!r}"
     segment = segment_of(program, ids.index(step))
+    if refusal := handler_refusal(program, step):
+        return refusal
     if program.scope_of[segment] != 0:
         loop = ids[program.segments[program.loop_of[program.scope_of[segment]]].steps[0]]
         return f"step {step} is inside the loop {loop}: fork from {loop}"
     inherited = _inherited_segments(origin, program, segment)
+    if is_compensated(origin) and segment in program.roots[0] and program.first_steps[segment] == step:
+        inherited = set()  # It starts again from the beginning, including any other first steps.
+    if refusal := _saga_refusal(origin, program, segment, inherited, results):
+        return refusal
     if (
         program.level == 1
         and inherited
@@ -258,12 +266,38 @@ def _is_settled(x: Execution, program: Program, segment: int) -> bool:
 
 
 def _inherited_segments(x: Execution, program: Program, segment: int) -> set[int]:
-    """Return the settled root segments that are downstream of neither `segment` nor an unsettled one."""
-    again = {segment, *(s for s in _root(program) if not _is_settled(x, program, s))}
-    stack = list(again)
+    """Return the settled root segments that are downstream of neither `segment` nor an unsettled one.
+
+    The losers of a race run again only if its winner does. A `restart` step always runs again.
+    """
+    races = decided_races(program, x)
+    stack = [segment, *program.restarts, *(s for s in _root(program) if not _is_settled(x, program, s))]
+    again: set[int] = set()
     while stack:
-        for edge in program.edges_out[stack.pop()]:
-            if edge.target not in again:
-                again.add(edge.target)
-                stack.append(edge.target)
+        at = stack.pop()
+        if at not in again and not any(at in race.losers and race.winner not in again for race in races):
+            again.add(at)
+            stack += [edge.target for edge in program.edges_out[at]]
+            stack += [loser for race in races if race.winner == at for loser in race.losers]
     return {s for s in _root(program) if s not in again}
+
+
+def _saga_refusal(
+    x: Execution, program: Program, segment: int, inherited: set[int], given: Collection[str]
+) -> str:
+    """Return why a fork cannot start at a race's loser, or cannot inherit a compensated step. Otherwise return ""."""
+    names, losers = program.first_steps, set()
+    for race in decided_races(program, x):
+        if segment in inherited and segment in race.losers:
+            return (
+                f"step {names[segment]} lost the race {names[race.race]}, which stays decided: fork from its winner, "
+                f"{program.last_steps[race.winner]}, to run the race again"
+            )
+        losers.update(race.losers if race.winner in inherited else ())
+    was_compensated = compensated_steps(x, program)
+    for at in sorted(inherited - losers) if is_compensated(x) else ():
+        body = program.segments[at].body
+        for id in [names[at], *(program.steps_in(body) if body is not None else ())]:
+            if was_compensated(id, None) and names[at] not in given:
+                return compensated_refusal(id, names[at], program)
+    return ""

@@ -27,7 +27,6 @@ from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Attempt,
     Execution,
-    InheritedProgress,
     ParentAttempt,
     Scope,
     Stage,
@@ -269,8 +268,8 @@ def open_inherited(t: Transition, x: Execution, program: Program, scope: Scope, 
     segment, inherited = attempt.segment, scope.brought[attempt.segment]
     attempt.failures, attempt.items_before = inherited.failures, inherited.items_before
     attempt.resume, attempt.edited = inherited.resume, inherited.edited  # their size is already counted
-    scope.brought[segment] = InheritedProgress(
-        inherited.given, inherited.left_s, inherited.until, inherited.expires_s
+    scope.brought[segment] = replace(
+        inherited, failures=0, backoff_s=None, resume=None, edited=None, items_before=0
     )
     if inherited.backoff_s is not None:
         attempt.due = t.now + inherited.backoff_s

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from node.coordinator.run.extension_points import StartAdmission, report_biased_outcome
 from node.coordinator.run.lifecycle.activation import open_segment
-from node.coordinator.run.lifecycle.resolution import reopen
-from node.coordinator.run.lifecycle.termination import end_execution, finish, leave_gate
+from node.coordinator.run.lifecycle.resolution import reopen, scope_done
+from node.coordinator.run.lifecycle.termination import end_execution, leave_gate
 from node.coordinator.run.lifecycle.timeouts import start_timeout
 from node.coordinator.run.lifecycle.triggers import trigger_rows_of
 from node.coordinator.run.transition import Transition
@@ -97,7 +97,7 @@ def unavailable_slots(
 def begin(t: Transition, x: Execution, program: Program, *, is_admitted: bool = False) -> None:
     """Start an accepted execution's first steps, or make it wait. `is_admitted` skips the `StartAdmission`s."""
     if x.unresolved == 0:
-        finish(t, x, "completed")
+        scope_done(t, x, program, x)
     elif x.starter is not None:
         x.gate = Gate.TURN
         t.state.add_waiting_run(x)

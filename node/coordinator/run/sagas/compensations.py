@@ -30,6 +30,8 @@ def register_compensation(
     They run only if the step has no `undo`.
     """
     has_undo = attempt.segment in program.undo_of
+    if scope.brought and attempt.segment in scope.brought and scope.brought[attempt.segment].has_taken_effect:
+        return
     if (has_undo or child) and scope.body not in program.handler_of:
         entry = _capture(x, program, scope, attempt, "" if has_undo else child)
         if has_undo and result is not None:
@@ -57,7 +59,7 @@ def _capture(x: Execution, program: Program, scope: Scope, attempt: Attempt, chi
     if segment not in program.undo_of:
         return entry
     if scope.body:
-        needs = [step for step in _needs_of(program, program.undo_of[segment]) if step not in x.outputs]
+        needs = [step for step in needs_of(program, program.undo_of[segment]) if step not in x.outputs]
         entry.values = {
             ids[step]: value for step, value in results_visible_in(x, program, scope, needs).items()
         }
@@ -72,11 +74,12 @@ def _capture(x: Execution, program: Program, scope: Scope, attempt: Attempt, chi
     return entry
 
 
-def _needs_of(program: Program, body: int) -> Iterator[int]:
+def needs_of(program: Program, body: int) -> Iterator[int]:
+    """Yield the steps whose results a body, or a loop in it, reads."""
     for segment in program.bodies[body].segments:
         yield from program.needs[segment]
         if (inner := program.segments[segment].body) is not None:
-            yield from _needs_of(program, inner)
+            yield from needs_of(program, inner)
 
 
 def add_compensation(t: Transition, x: Execution, key: str, entry: Compensation) -> None:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from node.coordinator.run.sagas.cancellation import cancel_part
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.executions.execution import Execution, Scope
+from node.coordinator.state.executions.execution import PHASE_MASK, Execution, Scope, SegmentPhase
 from node.coordinator.state.executions.program import Program
 from node.language import codec
 
@@ -37,3 +39,30 @@ def losers_of(program: Program, race: int, winner: int) -> list[int]:
         if any(edge.target == race or (edge.target in lost and not leads_elsewhere) for edge in flows):
             lost.add(segment)
     return sorted(lost - {race})
+
+
+class DecidedRace(NamedTuple):
+    """The segments of a race that has a winner."""
+
+    race: int
+    winner: int
+    losers: list[int]
+
+
+def decided_races(program: Program, scope: Scope) -> list[DecidedRace]:
+    """Return the races of a scope that a completed segment has reached, as `reopen` would decide them."""
+    chosen, winners = frozenset(scope.chosen or ()), dict[int, int]()
+    for source, body in enumerate(program.scope_of if program.races else ()):
+        if body == scope.body and scope.phases[program.local[source]] & PHASE_MASK == SegmentPhase.DONE:
+            for edge in program.edges_out[source]:
+                is_live = (edge.live_by_default and ~source not in chosen) or edge.number in chosen
+                if edge.flow and is_live and edge.target in program.races:
+                    winners.setdefault(edge.target, source)
+    found = [DecidedRace(race, winner, losers_of(program, race, winner)) for race, winner in winners.items()]
+    # A race that has itself lost another one may have been cancelled before anything arrived.
+    return [
+        each
+        for each in found
+        if scope.phases[program.local[each.race]] & PHASE_MASK != SegmentPhase.SKIPPED
+        or all(scope.phases[program.local[at]] & PHASE_MASK >= SegmentPhase.DONE for at in each.losers)
+    ]

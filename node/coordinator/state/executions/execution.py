@@ -172,6 +172,7 @@ class InheritedProgress(Struct, array_like=True, frozen=True):
     resume: bytes | None = None  # for this and the next two, see `Attempt`
     edited: bytes | None = None
     items_before: int = 0
+    has_taken_effect: bool = False  # in the origin, so the fork does not compensate it; from level 20 on
 
 
 class BreakpointStop(Struct, array_like=True, frozen=True):

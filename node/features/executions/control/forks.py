@@ -29,7 +29,7 @@ from node.coordinator.interface.leader_extensions import (
 )
 from node.coordinator.interface.recordings import InheritedValues
 from node.coordinator.interface.registry import check_analytics_access, check_feature_levels
-from node.coordinator.interface.rules import build_fork
+from node.coordinator.interface.rules import build_fork, handler_refusal
 from node.coordinator.interface.state import (
     Execution,
     StartAccepted,
@@ -213,6 +213,12 @@ async def _prepare(
     if operation.inputs is None:
         check_not_refused(origin)
     own, state = Program(plan), coordinator.replica.state
+    if refusal := handler_refusal(own, operation.step):
+        raise Conflict(refusal)
+    if origin.saga is not None and origin.saga.outcome and not origin.status:
+        raise Conflict(
+            f"execution {origin.id} is running its compensations or finally steps: fork it when it has ended"
+        )
     target = await _target(coordinator, origin, own, operation)
     program = target.program
     inputs, state_uses = await _bind_inputs(coordinator, origin, target, operation.inputs)

@@ -26,6 +26,12 @@ from node.coordinator.interface.state import (
 )
 from node.features.workflows.migrations.layout import MigrationLayout, SettledSteps
 from node.features.workflows.migrations.reasons import CannotMigrate, MigrationFinding
+from node.features.workflows.migrations.sagas import (
+    check_compensations,
+    check_deadline,
+    check_no_cleanup,
+    gained_compensations,
+)
 from node.features.workflows.migrations.version_diff import VersionPair
 from node.language.messages import WorkflowClassification
 
@@ -78,10 +84,17 @@ class MigrationFit:
         """The step whose change to the shared state was not saved, if any. See `MigrationState`."""
         self._check_signals()
         self._check_classification()
+        check_compensations(x, versions, self.past)
+        gained = list(gained_compensations(state, x, versions, self.past))
+        self.compensations = [each for each in gained if isinstance(each, str)]
+        """The top-level steps that have taken effect and gain `undo`, in topological order."""
+        self.effects |= {each: None for each in gained if not isinstance(each, str)}
+        self.deadline_left_s = check_deadline(x, versions, state.now)
 
     def _check_execution(self) -> None:
         if self._x.ending:
             raise CannotMigrate("ending")
+        check_no_cleanup(self._x)
         if self._old.program.level != self._new.program.level:
             raise CannotMigrate("language")
         if len(self._x.journal) >= self._state.limits.journal_max:

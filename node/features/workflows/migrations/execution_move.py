@@ -28,9 +28,9 @@ from node.coordinator.interface.rules import (
     admit_waiters,
     admit_with_slot,
     close_approval,
+    derive_retry_state,
     discard_loop_progress,
     drop_edit,
-    finish,
     input_replaced,
     leave_gate,
     open_segment,
@@ -38,6 +38,7 @@ from node.coordinator.interface.rules import (
     pause_ready_attempts,
     redrive_dead_letter,
     resume_paused_attempts,
+    scope_done,
     unpark,
 )
 from node.coordinator.interface.state import (
@@ -62,6 +63,7 @@ from node.feature_levels import LEVEL_0_23
 from node.features.workflows.migrations.breakpoints import lift_breakpoints, restore_breakpoints
 from node.features.workflows.migrations.compatibility import MigrationFit
 from node.features.workflows.migrations.inputs import MigratedInputs, with_defaults
+from node.features.workflows.migrations.sagas import move_deadline, register_gained
 from node.features.workflows.migrations.version_diff import VersionPair
 from node.language.messages import TRY_BITS, try_number_of
 
@@ -104,6 +106,11 @@ def move_execution(
     pending = sorted(skipped.difference([versions.new.ids[step] for step in fit.layout.skipped]))
     version_fields = {"from_version": x.workflow_version, "to_version": version, "_pending": pending or None}
     x.journal.append(operation_entry(t.now, MIGRATED, **(history_fields | version_fields)))
+    if versions.new.program.has_cleanup:
+        derive_retry_state(t.state, x, versions.old.program)
+        register_gained(x, versions.old, fit.compensations)
+    if fit.deadline_left_s is not None:
+        move_deadline(t, x, versions.new.program.plan.max_execution_time_s or 0.0, fit.deadline_left_s)
     lifted = lift_breakpoints(t, x, versions, fit)
     _end_waits(t, x, versions, fit)
     freed = t.state.slots.forget(x.id)
@@ -327,7 +334,7 @@ def _continue_execution(
         x.journal.append(JournalEntry(EntryKind.SKIPPED, t.now, new.segment_of[steps[-1][0]], steps=steps))
     if x.unresolved == 0:
         leave_gate(t, x)
-        finish(t, x, "completed")
+        scope_done(t, x, program, x)
     elif x.gate == Gate.OPEN:
         for segment in fit.layout.ready:
             if segment not in x.attempts:

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Any
 
+from node.coordinator.interface.rules import decided_races, losers_of
 from node.coordinator.interface.state import LIVE, PHASE_MASK, Execution, SegmentPhase
 from node.features.workflows.migrations.reasons import CannotMigrate
 from node.features.workflows.migrations.version_diff import StepSources, VersionPair
@@ -41,6 +42,16 @@ class SettledSteps:
             ):
                 self.settled.update(segment.steps)
         self.results = {step: value for step, value in x.outputs.items() if step in self.settled}
+        program = versions.old.program
+        self.races = decided_races(program, x)
+        self.cancelled = {
+            versions.old.ids[step]
+            for race in self.races
+            for at in race.losers
+            if x.phases[program.local[at]] & PHASE_MASK == SegmentPhase.SKIPPED
+            for step in program.segments[at].steps
+        }
+        """The IDs of the steps that a race has cancelled. A write that finished late may have a result."""
 
     def has_failed(self, step: int) -> bool:
         """Return whether the step's result is a caught failure."""
@@ -113,11 +124,51 @@ class MigrationLayout:
             last = max([*self._done, *started], default=-1)
             settled = {versions.steps[step] for step in past.settled if step in versions.steps}
             self.skipped = {step for step in settled if step < last and step not in self._done}
+        self._winners: dict[int, int] = {}  # The winner of each decided race.
+        self._losers: set[int] = set()
+        for race in past.races:
+            self._map_race(versions, *race)
         for segment in versions.new.root:  # Segments are in topological order.
             self._place(segment)
 
+    def _map_race(self, versions: VersionPair, race: int, winner: int, losers: list[int]) -> None:
+        """Preserve the outcome of a race. The new version may only add losers, or remove those that never ran."""
+        old, new = versions.old, versions.new
+        name, ids = (
+            old.program.first_steps[race],
+            (old.program.first_steps[race], old.program.last_steps[winner]),
+        )
+        race, winner = [new.segment_of.get(new.numbers.get(id, -1), -1) for id in ids]
+        edges = new.program.edges_out[winner] if winner >= 0 else ()
+        if race not in new.program.races or not any(edge.flow and edge.target == race for edge in edges):
+            raise CannotMigrate("race_changed", name)
+        found = losers_of(new.program, race, winner)
+        before = {old.ids[step] for at in losers for step in old.program.segments[at].steps}
+        after = {new.ids[step] for at in found for step in new.program.segments[at].steps}
+        if before & new.numbers.keys() != after & old.numbers.keys():
+            raise CannotMigrate("race_changed", name)
+        self._winners[race] = winner
+        self._losers.update(found)
+
+    def _place_loser(self, segment: SegmentPlan) -> None:
+        has_results = any(step in self._done for step in segment.steps)
+        is_done = has_results and self._past.cancelled.isdisjoint(
+            self._new.ids[step] for step in segment.steps
+        )
+        self.phases[self._new.program.local[segment.index]] = (
+            SegmentPhase.DONE if is_done else SegmentPhase.SKIPPED
+        )
+        self.skipped.update([step for step in segment.steps if step not in self._done])
+        self.joins.pop(segment.index, None)
+        self._follow_edges(segment, is_cancelled=not is_done)
+
     def _place(self, segment: SegmentPlan) -> None:
         program, at = self._new.program, segment.index
+        if at in self._losers:
+            self._place_loser(segment)
+            return
+        if at in program.races and bool(self.phases[program.local[at]] & LIVE) != (at in self._winners):
+            raise CannotMigrate("race_changed", program.first_steps[at])
         before = self._waits_for.get(at)
         remaining = segment.steps if before is not None else self._remaining_steps(segment)
         if before is None:
@@ -171,9 +222,9 @@ class MigrationLayout:
                 if new is not None:
                     raise CannotMigrate("step_before", self._new.ids[step], self._new.ids[new])
 
-    def _follow_edges(self, segment: SegmentPlan) -> None:
+    def _follow_edges(self, segment: SegmentPlan, *, is_cancelled: bool = False) -> None:
         program, ports = self._new.program, self._new.ports.of_edges
-        source = self._done.get(segment.steps[-1])
+        source = None if is_cancelled else self._done.get(segment.steps[-1])
         has_failed = source is not None and self._past.has_failed(source)
         if has_failed:
             self.chosen.append(~segment.index)

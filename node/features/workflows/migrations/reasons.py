@@ -60,6 +60,11 @@ REFUSALS: Final = {
     "marks": "the new version classifies data differently ({other}), and a migration does not encrypt or "
     "decrypt data",
     "ending": "the execution is already ending",
+    "compensating": "the losers of a race are still stopping or being compensated: migrate again afterwards",
+    "undo_gone": "{step} may still have to be compensated, but has no undo in the new version",
+    "undo_values": "the new compensation of {step} reads {other}, which was not stored when {step} ran",
+    "race_changed": "a step has already reached the race {step}, and its branches differ in the new version",
+    "deadline_passed": "the deadline of the new version has already passed for this execution",
     "history_full": "its history is full (limit journal_max)",
     "still_running": "{step} was still running when the migration stopped waiting: migrate again, or wait "
     "longer (--hold-for)",
@@ -69,6 +74,8 @@ REFUSALS: Final = {
 EFFECTS: Final = {
     "begins_anew": "{step} has changed and restarts",
     "redriven": "the dead letter of {step} is redriven",
+    "not_compensated": "{step} has already run in a loop or lost a race, so its new undo does not apply to "
+    "those writes",
     "letter_stays": "the dead letter of {step} remains, because running it again may repeat writes: check "
     "what it wrote, then redrive or resolve it",
 }

@@ -90,6 +90,8 @@ class IndexedPlan:
         self.numbers = {id: step for step, id in enumerate(self.ids)}
         self.segment_of = {step: segment.index for segment in program.segments for step in segment.steps}
         self.root = [segment for segment in program.segments if not segment.scope]
+        self.undo_of = {program.first_steps[at]: body for at, body in program.undo_of.items()}
+        """The body of each step's compensation, by step ID."""
 
     def first_id(self, segment: int) -> str:
         """Return the ID of the segment's first step. A waiting step is always first in its segment."""

@@ -54,7 +54,8 @@ def forecast_of(
         for place, each in reuse.settled.items()
         if each.value is not None
     ]
-    runs = list(_RemainingSteps(flow, started, inherited_loops(timeline)).steps(reuse.root, is_certain=True))
+    remaining = _RemainingSteps(flow, started, inherited_loops(timeline))
+    runs = [*remaining.steps(reuse.root, is_certain=True), *remaining.finally_steps()]
     writes = [
         RepeatedWrite(each.step, each.path, started.get((each.step, each.path)))
         for each in runs
@@ -154,6 +155,14 @@ class _RemainingSteps:
                 if step == segment.steps[0] and segment.body is not None and not is_over:
                     yield from self._loop(scope, segment, segment.body)
                 yield UpcomingStep(id, scope.path, certain, certain or (id, scope.path) in self._started)
+
+    def finally_steps(self) -> Iterator[UpcomingStep]:
+        """Yield the `finally` steps, under the path that they had in the source."""
+        program = self._flow.program
+        for body in [body for body in program.handlers if program.bodies[body].is_finally]:
+            first = program.first_steps[program.roots[body][0]]
+            path = min([path for id, path in self._started if id == first], default=(0,))
+            yield from self.steps(self._fresh(body, path), is_certain=True)
 
     def _loop(self, scope: LoopBody, segment: SegmentPlan, body: int) -> Iterator[UpcomingStep]:
         id = self._flow.ids[segment.steps[0]]

@@ -68,9 +68,12 @@ class DefinitionGraph:
         return None if segment.body in self.program.reminders else segment.body
 
     def enclosing_loops(self, id: str) -> list[str]:
-        """Return the loops that enclose a step, outermost first: one for each index in its path."""
+        """Return the loops that enclose a step, outermost first: one for each index in its path.
+
+        A fork inherits nothing from a handler, so the steps of a handler have none.
+        """
         found, body = [], self.segment_of[id].scope
-        while body:
+        while body and body not in self.program.handler_of:
             loop = self.program.segments[self.program.loop_of[body]]
             found.append(self.ids[loop.steps[0]])
             body = loop.scope

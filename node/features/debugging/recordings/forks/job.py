@@ -12,7 +12,7 @@ from node.coordinator.interface.approvals import APPROVAL, signal_steps_in
 from node.coordinator.interface.executions import Program
 from node.coordinator.interface.leader_extensions import PossibleApproval, PreparedFork, parse_step_in_round
 from node.coordinator.interface.recordings import IN_RECORD, InheritedValues, SharedStateUpdate
-from node.coordinator.interface.rules import blank_fork
+from node.coordinator.interface.rules import blank_fork, compensated_refusal, compensated_steps
 from node.coordinator.interface.state import (
     PHASE_MASK,
     Execution,
@@ -84,6 +84,7 @@ class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
         options = ReuseOptions(compare_definitions(past.flow, flow), given, has_other_inputs or bool(given))
         reuse, states = _reuse_with_shared_state(flow, past, options, reader)
         _check_given(flow, past, reuse, given, at)
+        _check_not_compensated(timeline, flow, reuse, given)
         x = self._record(timeline.record, flow, reuse)
         x.shared = states[-1].value if states else None
         x.has_new_inputs = x.shared is not None and (bool(inputs) or timeline.record.has_new_inputs)
@@ -120,6 +121,13 @@ class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
                 f"execution {self.id} cannot be forked from {f'event {at}' if last else 'an event'}: {reach}"
             )
             raise NotRecorded(text, last_event=last, exact_until=timeline.exact_until)
+        turn = timeline.turn_of(at)
+        if turn and timeline.record.saga is not None and at < count:
+            before = timeline.after(turn - 1)
+            if before.saga is not None and before.saga.outcome and not before.status:
+                raise Conflict(
+                    f"event {at} is part of the cleanup, where a fork cannot start: choose an earlier event"
+                )
         return at
 
     def _record(self, origin: Execution, flow: DefinitionGraph, reuse: ResultReuse) -> Execution:
@@ -283,6 +291,19 @@ def _check_given(
                 f"{format_step_in_round(place)} cannot be given a result: at event {at}, the execution that "
                 "it starts had not ended, so approvals could be bypassed; fork from a later event"
             )
+
+
+def _check_not_compensated(
+    timeline: Timeline, flow: DefinitionGraph, reuse: ResultReuse, given: dict[StepInRound, bytes]
+) -> None:
+    """Refuse to reuse a write that the source has compensated at any time, unless it lost a race in the fork too."""
+    was_compensated = compensated_steps(timeline.record, timeline.definition.program)
+    for id, path in [*(place for place, each in reuse.settled.items() if each.value), *reuse.resumed]:
+        if was_compensated(id, path) and (id, path) not in given:
+            around = [(step, path[:depth]) for depth, step in enumerate([*flow.enclosing_loops(id), id])]
+            if reuse.losers.isdisjoint(around):
+                name = format_step_in_round((id, path))
+                raise Conflict(compensated_refusal(name, name, flow.program))
 
 
 def _approval_signals(past: SourceProgress, flow: DefinitionGraph, payload: bytes) -> list[str]:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from node.coordinator.interface.approvals import APPROVAL
 from node.coordinator.interface.executions import NIL, EntryKind, JournalEntry, encode_timings
 from node.coordinator.interface.recordings import SettledStep, SpawnedLoop
-from node.coordinator.interface.rules import has_progress
+from node.coordinator.interface.rules import decided_races, has_progress
 from node.coordinator.interface.state import (
     LIVE,
     PHASE_MASK,
@@ -63,6 +63,8 @@ class ResultReuse:
         self.spawned: list[SpawnedLoop] = []
         self.resumed: dict[StepInRound, bytes] = {}
         """The outcomes of finished waits that their steps have not consumed yet."""
+        self.losers: set[StepInRound] = set()
+        """The first step of each segment that has lost a race which stays decided."""
         self.journal: list[JournalEntry] = []
         # root steps that were overridden, or that ran but are now skipped
         self._altered: set[StepInRound] = set()
@@ -84,13 +86,38 @@ class ResultReuse:
     def _scope(self, body: int, path: Path) -> LoopBody:
         size = self._program.scope_size.get(body, 0)
         scope = LoopBody(body, path, bytearray(size), size, {}, {}, {}, None, chosen=[])
-        waiting: set[int] = set()
-        for segment in self._flow.scopes.get(body, ()):
-            if segment.index not in waiting and self._settle(scope, segment):
-                scope.unresolved -= 1
-            else:
-                waiting.update([edge.target for edge in self._program.edges_out[segment.index]])
+        runs: set[int] = set()
+        self._settle_all(scope, runs)
+        while self._skip_losers(scope):
+            self._settle_all(scope, runs)
         return scope
+
+    def _settle_all(self, scope: LoopBody, runs: set[int]) -> None:
+        """Settle as many segments as possible. `runs` collects those that are reached, but must run."""
+        waiting: set[int] = set()
+        for segment in self._flow.scopes.get(scope.body, ()):
+            at = segment.index
+            if scope.phases[self._program.local[at]] & PHASE_MASK:
+                continue
+            if at not in waiting and at not in runs:
+                if self._settle(scope, segment):
+                    scope.unresolved -= 1
+                    continue
+                runs.add(at)
+            waiting.update([edge.target for edge in self._program.edges_out[at]])
+
+    def _skip_losers(self, scope: LoopBody) -> bool:
+        """Skip the unsettled losers of the races whose winner is reused, and return whether there were any."""
+        program, before = self._program, scope.unresolved
+        for at in [at for race in decided_races(program, scope) for at in race.losers]:
+            self.losers.add((program.first_steps[at], scope.path))
+            if not scope.phases[program.local[at]] & PHASE_MASK:
+                scope.phases[program.local[at]] = SegmentPhase.SKIPPED
+                scope.unresolved -= 1
+                self.journal.append(JournalEntry(EntryKind.SKIPPED, self._past.time, at, scope.path))
+                (scope.kept or {}).pop(at, None)
+                (scope.brought or {}).pop(at, None)
+        return scope.unresolved < before
 
     # ---- segments ---------------------------------------------------------------------------------------------
 
@@ -146,7 +173,7 @@ class ResultReuse:
         id, _ = place = ids[segment.steps[count]], scope.path
         if place in self._given:
             return self._given[place]
-        if id in self._differences.steps:
+        if id in self._differences.steps or segment.index in self._program.restarts:
             return None
         known = self._past.settled.get(place)
         value = known.value if known is not None else None
@@ -180,7 +207,8 @@ class ResultReuse:
             found = replace(found, edited=None)
         if found.resume is not None:
             self.resumed[place] = found.resume
-        found = replace(found, given=segment.steps[:count])
+        has_taken_effect = segment.index in self._program.undo_of and (count > 0 or found.resume is not None)
+        found = replace(found, given=segment.steps[:count], has_taken_effect=has_taken_effect)
         if found != InheritedProgress():
             scope.brought = (scope.brought or {}) | {segment.index: found}
 

@@ -334,7 +334,7 @@ def _decisive_event(timeline: Timeline, number: int) -> int:
 
 
 def _is_ending(x: Execution) -> bool:
-    return bool(x.ending or x.status)
+    return bool(x.ending or x.status or (x.saga is not None and x.saga.outcome))
 
 
 def _signals_of(x: Execution) -> dict[str, list[bytes]]:
