@@ -200,9 +200,26 @@ def _accept_child(
     if on_cancel == DETACHED:
         begin(t, child, definition.program)
         return STARTED + codec.encode(child_id)
+    if definition.program.undo_of:
+        _give_cleanup_to_ancestors(t, x)
     if x.saga is not None:  # The child must wait for its own children, so that compensations run in order.
         child.saga = child.saga or Saga()
     return child_id
+
+
+def _give_cleanup_to_ancestors(t: Transition, x: Execution) -> None:
+    """Make `x` and its ancestors wait for a new child with compensations, which may complete after they have failed."""
+    if x.saga is None:
+        t.recorder.request_image(x, is_within_event=True)
+        x.saga = Saga()
+    while x.parent is not None and x.parent.on_cancel != DETACHED:
+        parent = t.state.executions.get(x.parent.id)
+        if parent is None or parent.ending:
+            return
+        if parent.saga is None:
+            t.touch(parent)
+            parent.saga = Saga()
+        x = parent
 
 
 def _begin_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bytes | None:

@@ -7,14 +7,14 @@ them. Once they have stopped, the writes of the part are compensated.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from node.coordinator.run.encoded_values import RECEIVED
 from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
 from node.coordinator.run.lifecycle.loops import end_loop
 from node.coordinator.run.lifecycle.resolution import propagate_resolution
-from node.coordinator.run.lifecycle.termination import stop_attempt
+from node.coordinator.run.lifecycle.termination import stop_attempt, subtree
 from node.coordinator.run.lifecycle.waits import deliver_signal
 from node.coordinator.run.retries.retry_tracking import REPLACED, belongs_to
 from node.coordinator.run.sagas.compensations import make_due
@@ -24,7 +24,6 @@ from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import place_key
 from node.coordinator.state.executions.saga import Saga
-from node.coordinator.state.executions.scopes import is_in_cancelled_part, scopes_of
 from node.language.messages import StepError
 
 STOPPED: Final = StepError("cancelled", "the step is no longer needed", None, retryable=False)
@@ -36,13 +35,9 @@ def cancel_part(t: Transition, x: Execution, program: Program, scope: Scope, par
     attempts = [
         scope.attempts[at] for at in part if at in scope.attempts and not scope.attempts[at].is_cancelled
     ]
-    for attempt in attempts:
+    inside = [*attempts, *_attempts_in_bodies(t, x, program, scope, attempts)]
+    for attempt in inside:
         attempt.is_cancelled = True
-    inside = attempts
-    if any(attempt.loop is not None for attempt in attempts):
-        inside = [
-            a for s in scopes_of(x) for a in s.attempts.values() if is_in_cancelled_part(x, program, s, a)
-        ]
     signals = take_unread_signals(inside)
     _compensate(x, x.saga, program, scope, part)
     skipped = [at for at in part if scope.phases[program.local[at]] & PHASE_MASK == SegmentPhase.UNRESOLVED]
@@ -62,6 +57,17 @@ def cancel_part(t: Transition, x: Execution, program: Program, scope: Scope, par
         propagate_resolution(t, x, program, scope, segment, (), by_default=False)
     return_signals(t, x, program, signals)
     t.advance_cleanup(x, program)
+
+
+def _attempts_in_bodies(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempts: list[Attempt]
+) -> Iterator[Attempt]:
+    """Yield the attempts in the loops of these attempts, at any depth. A running write can outlive its loop."""
+    bodies = {program.segments[attempt.segment].body for attempt in attempts} - {None}
+    for iteration in (x.scopes or {}).values() if bodies else ():
+        if iteration.body in bodies and iteration.path[:-1] == scope.path:
+            for inner in subtree(t, x, program, iteration):
+                yield from inner.attempts.values()
 
 
 def _compensate(x: Execution, saga: Saga, program: Program, scope: Scope, part: Sequence[int]) -> None:

@@ -79,7 +79,8 @@ def child_settled(t: Transition, x: Execution, program: Program, event: ChildSet
     """Continue a cleanup after the child that it waited for has ended."""
     saga = x.saga
     assert saga is not None and saga.running is not None  # noqa: PT018
-    entry, key = saga.running, saga.running_key
+    key = saga.running_key
+    entry = saga.stopping.get(key, saga.running)
     if x.retry_state is not None and (link := x.retry_state.children.get(key)) is not None:
         link.has_ended, link.may_be_in_doubt = True, event.is_in_doubt
     text = f"the writes of the child execution {entry.child} were not all compensated: {event.problem}"

@@ -92,7 +92,9 @@ def advance_cleanup(t: Transition, x: Execution, program: Program) -> None:
     if any(attempt.is_cancelled for scope in scopes_of(x) for attempt in scope.attempts.values()):
         return
     if saga.stopping:
-        saga.running_key, saga.running = next(iter(saga.stopping.items()))
+        saga.running_key, entry = next(iter(saga.stopping.items()))
+        # This is a copy, because a decoded state could not share one object between two fields.
+        saga.running = Compensation(entry.step, entry.path, 0, child=entry.child)
         _wait_for_child(t, x, saga, saga.running)
         return
     if saga.outcome in ("failed", "cancelled"):
@@ -223,9 +225,12 @@ def resolve_write(t: Transition, x: Execution, key: str, result: bytes | None) -
     """Apply a person's finding about an in-doubt write. `result` is None if the write did not take effect."""
     saga = x.saga
     assert saga is not None
+    is_of_child = x.retry_state is not None and key in x.retry_state.children
     resolved_by_key(x, key)
     entry = saga.due.get(key) or saga.pending.get(key)
-    if entry is None or entry.child:
+    if (
+        entry is None or is_of_child
+    ):  # A completed child is compensated, whatever became of one of its writes.
         return
     if result is None:
         take_compensation(t, x, key)

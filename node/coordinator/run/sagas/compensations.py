@@ -10,7 +10,7 @@ from node.coordinator.state.executions.execution import Attempt, Execution, Scop
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import ChildLink, InDoubtWrite, place_key
 from node.coordinator.state.executions.saga import Compensation, Saga
-from node.coordinator.state.executions.scopes import is_in_cancelled_part, results_visible_in, scope_at
+from node.coordinator.state.executions.scopes import results_visible_in, scope_at
 from node.values.references import is_object
 
 
@@ -55,7 +55,7 @@ def _capture(x: Execution, program: Program, scope: Scope, attempt: Attempt, chi
     """Return a compensation with the values that will be gone when it runs: those of iterations, and edits."""
     segment, ids = attempt.segment, program.plan.step_ids
     entry = Compensation(program.first_steps[segment], scope.path, 0, child=child)
-    entry.is_due = is_in_cancelled_part(x, program, scope, attempt)
+    entry.is_due = attempt.is_cancelled
     if segment not in program.undo_of:
         return entry
     if scope.body:
@@ -97,12 +97,12 @@ def take_compensation(t: Transition, x: Execution, key: str) -> Compensation | N
     saga = x.saga
     if saga is None:
         return None
+    if key == saga.running_key and key in saga.stopping:  # The cleanup was waiting for this child.
+        saga.running, saga.running_key = None, ""
+        set_wait(x, saga, "")
     entry = saga.pending.pop(key, None) or saga.due.pop(key, None) or saga.stopping.pop(key, None)
     if entry is not None:
         count_saga_bytes(t, x, -entry.size)
-        if entry is saga.running:  # The step continues the child that the cleanup was waiting for.
-            saga.running, saga.running_key = None, ""
-            set_wait(x, saga, "")
     return entry
 
 

@@ -237,7 +237,9 @@ class Attempt(Struct, array_like=True):
     waits: Waits | None = None  # like `node`, held until moved to the journal
     memory: int = 0  # raised after `out_of_memory`; 0: as in the policy. From feature level 14 on
     stop: BreakpointStop | None = None  # from feature level 17 on
-    is_cancelled: bool = False  # it is in a cancelled part; this and the next need feature level 20
+    is_cancelled: bool = (
+        False  # it or its loop is in a cancelled part; this and the next need feature level 20
+    )
     signal: str = ""  # the name of the signal in `resume`, which is returned if the step is cancelled
 
     def take_used(self) -> bytes | None:

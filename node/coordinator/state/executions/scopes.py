@@ -62,15 +62,6 @@ def is_stopping(execution: Execution, program: Program, scope: Scope, attempt: A
     return bool(execution.ending) or attempt.is_cancelled or is_doomed(execution, program, scope)
 
 
-def is_in_cancelled_part(execution: Execution, program: Program, scope: Scope, attempt: Attempt) -> bool:
-    """Return whether the attempt, or a loop around it, was cancelled while the rest of the execution continued."""
-    if attempt.is_cancelled or not scope.body or scope.body in program.handlers:
-        return attempt.is_cancelled
-    parent = parent_scope(execution, program, scope)
-    loop = parent.attempts.get(program.loop_of[scope.body]) if parent is not None else None
-    return parent is not None and loop is not None and is_in_cancelled_part(execution, program, parent, loop)
-
-
 def decided_status(execution: Execution) -> str:
     """Return the status that a live execution will end with, or "" if that is still open."""
     outcome = execution.saga.outcome if execution.saga is not None else ""

@@ -214,6 +214,30 @@ def test_a_parent_without_undo_compensates_its_completed_grandchild(driver):
     assert (driver.written[4:], driver.root.status) == (["undo_hotel", "undo_flight"], "failed")
 
 
+@pytest.mark.parametrize("workflow_id", ["trip", "middle"])
+def test_a_parent_without_undo_compensates_a_child_that_completes_after_its_failure(driver, workflow_id):
+    driver.register("trip", trip())
+    driver.register("middle", workflow([call()]))
+    driver.start(workflow([step("go", "sub_workflow", workflow_id=workflow_id), step("other")]))
+    driver.run(until=["close", "other"])
+    driver.fail("other")
+    driver.run()
+    assert (driver.written[3:], driver.root.status) == (["close", "undo_hotel", "undo_flight"], "failed")
+
+
+@pytest.mark.parametrize("result", [None, value("paid")])
+def test_resolving_a_write_of_a_completed_child_does_not_change_the_undo_of_its_step(driver, result):
+    driver.register("trip", workflow([step("pay"), step("note")], "pay:error note"))
+    nodes = [call({"undo": "refund"}), step("refund", send="{{ result.value }}"), step("stop", "fail")]
+    driver.start(workflow(nodes, "call stop"))
+    driver.run(until=["pay"])
+    driver.fail("pay", "outcome_unknown")
+    driver.run()
+    driver.apply(resolve("call", result))
+    driver.run()
+    assert driver.effects[1:] == [("refund", "note result")]
+
+
 def test_a_running_child_compensates_itself_before_its_parent_does(driver):
     driver.register("trip", trip())
     driver.start(workflow([*undoable("before"), call()], "before call"))

@@ -84,6 +84,19 @@ def test_a_losing_loop_and_child_are_stopped_and_compensated(driver):
     assert [x.status for x in driver.executions.values()] == ["completed", "cancelled", "cancelled"]
 
 
+def test_a_running_write_in_a_nested_losing_loop_is_compensated(driver):
+    loops = [step(id, "for_each", items=[1]) for id in ("outer", "inner")]
+    nodes = [*loops, *undoable("book"), signal("stop"), RACE]
+    driver.start(workflow(nodes, "outer:item inner:item book", "outer:done first", "stop first"))
+    driver.run(until=["book"])
+    book = driver.dispatch("book")
+    driver.signal("stop")
+    driver.run()
+    driver.report(book)
+    driver.run()
+    assert (driver.root.status, driver.written) == ("completed", ["book", "undo_book"])
+
+
 def test_a_step_that_also_leads_elsewhere_is_not_cancelled(driver):
     nodes = [step("shared"), step("loser"), step("audit"), step("fast"), RACE]
     driver.start(workflow(nodes, "shared loser first", "shared audit", "fast first"))
