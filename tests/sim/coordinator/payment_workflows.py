@@ -11,6 +11,17 @@ WRITES_MAX = 24
 """The number of writes that one run of the root workflow may have."""
 
 
+def edge_from(id: str) -> dict:
+    """Return the start of the edge that is taken when this step has completed."""
+    return {"source": id} | ({"sourceHandle": "done"} if id.startswith("loop") else {})
+
+
+def connect(payload: dict, edge: dict | None, target: str) -> None:
+    """Complete an edge with its target. Without an edge, the target is a first step."""
+    if edge is not None:
+        payload["edges"].append(edge | {"target": target})
+
+
 class Workflows:
     """`payloads` holds the root workflow and its children by ID."""
 
@@ -47,20 +58,22 @@ class Workflows:
         count = self._rng.randint(1, min(3, budget))
         edge = start
         for _ in range(count):
-            step = self._step(payload, depth=depth, budget=budget // count)
-            if edge is not None:
-                payload["edges"].append(edge | {"target": step["id"]})
-            following = {"source": step["id"]} | (
-                {"sourceHandle": "done"} if step["id"].startswith("loop") else {}
-            )
-            if self._rng.random() < 0.15:
-                handler = self._write() if self._rng.random() < 0.5 else self._pure()
-                payload["nodes"].append(handler)
-                payload["edges"].append(
-                    {"source": step["id"], "sourceHandle": "error", "target": handler["id"]}
-                )
+            id = self._append(payload, edge, depth=depth, budget=budget // count)
+            self._maybe_catch(payload, id)
             if self._rng.random() < 0.75:
-                edge = following
+                edge = edge_from(id)
+
+    def _append(self, payload: dict, edge: dict | None, *, depth: int, budget: int) -> str:
+        """Add a step at the end of `edge`, and return its ID."""
+        step = self._step(payload, depth=depth, budget=budget)
+        connect(payload, edge, step["id"])
+        return step["id"]
+
+    def _maybe_catch(self, payload: dict, id: str) -> None:
+        if self._rng.random() < 0.15:
+            handler = self._write() if self._rng.random() < 0.5 else self._pure()
+            payload["nodes"].append(handler)
+            connect(payload, {"source": id, "sourceHandle": "error"}, handler["id"])
 
     def _step(self, payload: dict, *, depth: int, budget: int) -> dict:
         kinds = ["write"] * 4 + ["pure"]

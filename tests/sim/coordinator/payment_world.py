@@ -64,8 +64,8 @@ HTTP_SETTINGS = Settings(allow_http=True, allow_localhost=True)
 class PaymentService:
     """Applies each idempotency key once."""
 
-    def __init__(self, rng, require):
-        self._rng, self._require = rng, require
+    def __init__(self, rng, require, on_effect):
+        self._rng, self._require, self._on_effect = rng, require, on_effect
         self.trouble = rng.choice([0.15, 0.3, 0.5])
         self.effects = {}  # logical write -> (key, execution ID, step, loop path)
 
@@ -74,6 +74,8 @@ class PaymentService:
         if is_troubled and self._rng.random() < 0.5:
             # A refusal says nothing about an earlier request with the same key.
             return HttpResponse(self._rng.choice([401, 402, 409, 429, 429, 502, 503]), {}, b"")
+        if write not in self.effects:
+            self._on_effect(*sender)
         first_key = self.effects.setdefault(write, (key, *sender))[0]
         self._require(first_key == key, f"{write} took effect under {first_key} and under {key}")
         await asyncio.sleep(self._rng.random() ** 3)
@@ -137,6 +139,7 @@ class PaymentWorker(SimWorker):
         plan = self.world.plan(self.engine, task.plan_hash)
         services = Services(HTTP_SETTINGS, http=functools.partial(self.world.send, self.engine, task))
         self.started.add(key)
+        self.world.task_started(plan, task)
         try:
             async with asyncio.timeout(task.deadline_s):
                 result = await run_segment(plan, task, services)
@@ -153,13 +156,16 @@ class PaymentWorker(SimWorker):
 class PaymentWorld(World):
     """Two orders, and an operator who acts at random until their executions and all children have ended."""
 
+    generator = Workflows
+
     def __init__(self, seed, directory, *, checks_recordings=False):
         super().__init__(seed, directory)
-        self.workflows = Workflows(self.rng)
-        self.service = PaymentService(self.rng, self.require)
+        self.workflows = self.generator(self.rng)
+        self.service = PaymentService(self.rng, self.require, self.effect_applied)
         self.recordings = Recordings() if checks_recordings else None
         self.places = {}  # execution ID -> the root execution, then the step and loop path of each ancestor
         self.retried = set()  # the executions that the operator has retried directly
+        self.supplied = {}  # (execution ID, step, loop path) -> when the operator first resolved it
         self.violations = []
         self.actions = Counter()
         self._compile = functools.cache(language_compiler(LEVEL1))
@@ -196,11 +202,7 @@ class PaymentWorld(World):
         on_applied, migrator = engine.replica.on_applied, Migrator(engine)
 
         def observe(batch, fx):
-            for x in fx.touched:
-                if x.id not in self.places:
-                    self.places[x.id] = self._place(engine, x)
-            if self.recordings is not None:
-                self.recordings.applied(fx)
+            self._applied(fx)
             on_applied(batch, fx)
 
         async def serve():
@@ -211,7 +213,24 @@ class PaymentWorld(World):
         engine.replica.on_applied = observe
         return serve
 
-    def _place(self, engine, x):
+    def _applied(self, fx):
+        for x in fx.touched:
+            if x.id not in self.places:
+                self.places[x.id] = self._place(x)
+        if self.recordings is not None:
+            self.recordings.applied(fx)
+
+    def task_started(self, plan, task):
+        """Observe a task that a worker is about to run."""
+
+    def effect_applied(self, id, step, path):
+        """Observe a write that takes effect."""
+
+    def write_at(self, id, step, path):
+        """Return the logical write of a step."""
+        return (*self.places[id], step, path)
+
+    def _place(self, x):
         if x.parent is None:
             return (x.id,)
         # Each child workflow is called by one step only, so its ID stands for that step.
@@ -225,7 +244,7 @@ class PaymentWorld(World):
     async def send(self, engine, task, request):
         id, definition = task.execution_id, engine.state.definitions[task.plan_hash]
         step = definition.program.last_steps[task.segment]
-        write = (*self.places[id], step, task.path)
+        write = self.write_at(id, step, task.path)
         x = engine.state.executions.get(id)
         for entry in x.journal if x is not None else ():
             if entry.kind == EntryKind.DONE and entry.path == task.path:
@@ -240,16 +259,25 @@ class PaymentWorld(World):
         for workflow_id, payload in self.workflows.payloads.items():
             await self._until_done(functools.partial(_register, workflow_id, payload))
         for number in range(2):
-            request = StartRequest(
-                execution_id=f"{number:026x}", workflow_id=ROOT, idempotency_key=str(number)
-            )
-            await self._until_done(functools.partial(_start, request))
+            await self._until_done(functools.partial(self._start, number))
         for _ in range(self.rng.randint(10, 40)):
             await asyncio.sleep(self.rng.random())
             await self.ask(self._act)
         self.service.trouble = 0.0
         while not self.violations and await self.ask(self._wind_up) is not True:
             await asyncio.sleep(2)
+
+    async def _start(self, number, engine, **fields):
+        request = StartRequest(
+            execution_id=f"{number:026x}", workflow_id=ROOT, idempotency_key=str(number), **fields
+        )
+        (answer,) = await engine.starts.start([request])
+        if isinstance(answer, Exception):
+            raise answer
+
+    def note_supplied(self, id, step, path):
+        """Record that the operator is about to say what happened to a write."""
+        self.supplied.setdefault((id, step, path), self.clock.monotonic())
 
     async def _until_done(self, call):
         async def done(engine):
@@ -267,16 +295,20 @@ class PaymentWorld(World):
         letters = list(engine.state.deadletters.letters.values())
         if letters and rng.random() < 0.6:
             letter = rng.choice(letters)
-            has_effect = (*self.places[letter.execution_id], letter.step, letter.path) in self.service.effects
+            has_effect = self.write_at(letter.execution_id, letter.step, letter.path) in self.service.effects
             action = rng.choice(["redrive"] * 4 + ["purge", "resolve" if has_effect else "redrive"])
             value = NULL if action == "resolve" else None
+            if action == "resolve":
+                self.note_supplied(letter.execution_id, letter.step, letter.path)
             await ChangeDeadLetter(action, letter_id(letter.number), letter.execution_id, value).execute(
                 engine, False
             )
         elif view.status == "failed":
-            has_effect = (*self.places[id], view.error.node, ()) in self.service.effects
+            has_effect = self.write_at(id, view.error.node, ()) in self.service.effects
             action = "skip" if has_effect and rng.random() < 0.2 else "retry"
             self.retried.add(id)
+            if action == "skip":
+                self.note_supplied(id, view.error.node, ())
             await engine.operations.execute(
                 id, SkipOperation(view.error.node) if action == "skip" else RetryOperation()
             )
@@ -321,30 +353,28 @@ class PaymentWorld(World):
         assert not self.violations, self.violations[0]
         assert self.rescued == 0, "an attempt was adrift"
         async with restarted(self) as engine:
-            done, in_doubt = set(), set()
-            for id, place in self.places.items():
-                for step in (await engine.executions.get(id, steps=True)).steps:
-                    if step.status in ("completed", "skipped") and not step.in_doubt:
-                        done.add((id, step.id, step.path))
-                if len(place) == 1 or id in self.retried:
-                    writes = (await explain_execution(engine, id)).writes
-                    in_doubt |= {(each.execution_id, each.step, each.path, each.key) for each in writes}
-            for write, (key, *sender) in self.service.effects.items():
-                is_known = tuple(sender) in done or (*sender, key) in in_doubt
-                assert is_known, f"{write} took effect, but is neither done nor shown as in doubt"
+            await self._check_writes(engine)
             if self.recordings is not None:
                 await engine.replica.flush()
                 await self.recordings.check("the node", engine.stores)
 
+    async def _check_writes(self, engine, *, settled=(), independent=()):
+        """`settled` are writes that need not be shown, and `independent` are children that have a `why` of their own."""
+        done, in_doubt = set(settled), set()
+        for id, place in self.places.items():
+            for step in (await engine.executions.get(id, steps=True)).steps:
+                if step.status in ("completed", "skipped") and not step.in_doubt:
+                    done.add((id, step.id, step.path))
+            if len(place) == 1 or id in self.retried or id in independent:
+                writes = (await explain_execution(engine, id)).writes
+                in_doubt |= {(each.execution_id, each.step, each.path, each.key) for each in writes}
+        for write, (key, *sender) in self.service.effects.items():
+            is_known = tuple(sender) in done or (*sender, key) in in_doubt
+            assert is_known, f"{write} took effect, but is neither done nor shown as in doubt"
+
 
 async def _register(workflow_id, payload, engine):
     await engine.workflows.register(workflow_id=workflow_id, payload=json.dumps(payload).encode())
-
-
-async def _start(request, engine):
-    (answer,) = await engine.starts.start([request])
-    if isinstance(answer, Exception):
-        raise answer
 
 
 class _Errors(logging.Handler):
@@ -363,7 +393,7 @@ async def _without_thread(function, *arguments):
     return function(*arguments)
 
 
-def simulate(seed, *, checks_recordings=False):
+def simulate(seed, *, checks_recordings=False, kind=PaymentWorld):
     """Run and check one seed, and return its world."""
 
     async def main(world):
@@ -375,13 +405,13 @@ def simulate(seed, *, checks_recordings=False):
         await world.check()
 
     with tempfile.TemporaryDirectory(dir="/dev/shm" if Path("/dev/shm").exists() else None) as directory:
-        world = PaymentWorld(seed, Path(directory), checks_recordings=checks_recordings)
+        world = kind(seed, Path(directory), checks_recordings=checks_recordings)
         errors = _Errors(world)
-        logging.getLogger("node.features").addHandler(errors)
+        logging.getLogger("node").addHandler(errors)
         watching = world.recordings.watching() if world.recordings is not None else contextlib.nullcontext()
         try:
             with watching, mock.patch.object(asyncio, "to_thread", _without_thread):
                 virtual_loop.run(main(world))
         finally:
-            logging.getLogger("node.features").removeHandler(errors)
+            logging.getLogger("node").removeHandler(errors)
     return world

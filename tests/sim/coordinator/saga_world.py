@@ -1,0 +1,162 @@
+"""The payment simulation with sagas, races, restarts and business keys. saga_checks.py has most of its checks.
+
+A compensation is a logical write too, so the payment service detects one that takes effect twice. The operator also
+sends signals, starts further orders, and resolves blocking writes from the service's ledger.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+
+from node.coordinator.operations import ResolveOperation
+from node.coordinator.state.executions.saga import PERSON
+from node.language import codec
+from node.language.steps.base import HttpResponse
+from tests.sim.coordinator.payment_world import NULL, PaymentWorld
+from tests.sim.coordinator.saga_checks import Ending, HandlerRun, Run, SagaLedger, Site
+from tests.sim.coordinator.saga_workflows import FINALLY, SIGNAL, SagaWorkflows
+
+
+class SagaWorld(PaymentWorld):
+    generator = SagaWorkflows
+
+    def __init__(self, seed, directory, **options):
+        super().__init__(seed, directory, **options)
+        self.service.trouble /= 2  # More executions should get far enough to have something to compensate.
+        self.sagas = SagaLedger(self.workflows)
+
+    def totals(self):
+        statuses = Counter(run.status for run in self.sagas.runs.values())
+        return super().totals() + self.sagas.seen + statuses
+
+    # ---- observations
+
+    def _place(self, x):
+        caller = x.parent and Site(x.parent.id, self.workflows.callers[x.workflow_id], x.parent.path)
+        self.sagas.runs[x.id] = Run(x.workflow_id, caller)
+        if caller is None:
+            return (x.id,)
+        is_successor = x.saga is not None and x.saga.restarted_from
+        return (*self.write_at(*caller), "restarted") if is_successor else self.write_at(*caller)
+
+    def write_at(self, id, step, path):
+        """Omit a compensation's position in the cleanup, because a repeated compensation would have another one."""
+        depth = self.sagas.handler_depth(step) if step in self.workflows.frames else None
+        if depth is not None and self.workflows.frames[step][depth].id != FINALLY:
+            path = path[:depth] + path[depth + 1 :]
+        return super().write_at(id, step, path)
+
+    def _applied(self, fx):
+        super()._applied(fx)
+        for x in (each.execution for each in fx.finished):
+            status = "restarted" if x.saga is not None and x.saga.restarted_as else x.status
+            self.sagas.runs[x.id].endings[x.generation] = Ending(status, any(x.phases), _unresolved(x))
+
+    def task_started(self, plan, task):
+        if task.resume is None:
+            return
+        step = plan.steps[plan.segments[task.segment].steps[0]].id
+        site = Site(task.execution_id, step, task.path)
+        if step.startswith("race"):
+            winner = codec.decode(task.resume)
+            self.require(self.sagas.winners.setdefault(site, winner) == winner, f"{site} has two winners")
+        elif step.startswith("call") and b"\xa6status\xa9completed" in task.resume:
+            self.sagas.awaited.add(site)
+
+    async def send(self, engine, task, request):
+        step = engine.state.definitions[task.plan_hash].program.last_steps[task.segment]
+        site = Site(task.execution_id, step, task.path)
+        if step in self.workflows.first_steps:
+            self._check_input(self.sagas.owner_of(site), json.loads(request.body))
+        response = await super().send(engine, task, request)
+        if response.status != 200:
+            return response
+        self.sagas.confirmed.setdefault(site, self.clock.monotonic())
+        return HttpResponse(200, {"content-type": "text/plain"}, _receipt(site).encode())
+
+    def effect_applied(self, id, step, path):
+        site, now = Site(id, step, path), self.clock.monotonic()
+        owner = self.sagas.owner_of(site)
+        if owner is None:
+            self.sagas.effects[site] = now
+            return
+        generation = len(self.sagas.runs[owner.id].endings)
+        self.sagas.handlers.setdefault(owner, HandlerRun(generation)).times.append(now)
+
+    def _check_input(self, owner, given):
+        if owner.step == FINALLY:
+            self.sagas.finally_statuses[owner] = given["status"]
+        elif owner.step.startswith("pay") and given["result"] is not None:
+            self.require(given["result"] == _receipt(owner), f"{owner} was compensated with {given}")
+        else:
+            is_unknown = owner in self.supplied or self.workflows.policy(owner.step)["undo_if_in_doubt"]
+            self.require(given["result"] or is_unknown, f"{owner} was compensated without its result")
+
+    # ---- the operator
+
+    async def _act(self, engine):
+        rng, live = self.rng, list(engine.state.executions)
+        if rng.random() < 0.5 and await self._resolve_a_write(engine):
+            return
+        if live and rng.random() < 0.15:
+            await engine.signals.send(rng.choice(live), SIGNAL, NULL)
+            self.actions["signal"] += 1
+        else:
+            await super()._act(engine)
+
+    async def _resolve_a_write(self, engine):
+        """Tell a blocked cleanup the truth about one write or child. Return False if no cleanup is blocked."""
+        blocked = [x for x in engine.state.executions.values() if x.saga and x.saga.waits_for == PERSON]
+        if not blocked:
+            return False
+        x = self.rng.choice(blocked)
+        writes = engine.executions.view(x).cleanup.in_doubt
+        assert writes, f"{x.id} waits for a person, but no write blocks it"
+        write = self.rng.choice(writes)
+        site = Site(x.id, write.step, write.path)
+        doubts = self.sagas.effects.keys() - self.sagas.confirmed.keys()
+        has_effect = site in self.sagas.effects or any(site in self.sagas.lineage(each) for each in doubts)
+        value = codec.encode(_receipt(site)) if has_effect else None
+        self.note_supplied(*site)
+        await engine.operations.execute(x.id, ResolveOperation(site.step, site.path, value))
+        self.actions["resolve write"] += 1
+        return True
+
+    async def _wind_up(self, engine):
+        while await self._resolve_a_write(engine):
+            pass
+        return await super()._wind_up(engine)
+
+    async def _check_writes(self, engine):
+        sagas = self.sagas
+        sagas.check(self.retried, self.supplied)
+        senders = [Site(*sender) for _, *sender in self.service.effects.values()]
+        settled = [
+            site
+            for site in senders
+            if any(each in self.supplied or each in sagas.handlers for each in sagas.lineage(site))
+        ]
+        # A parent shows a completed child whose compensation has failed, and the child shows its own writes.
+        independent = [
+            id
+            for id, run in sagas.runs.items()
+            if run.status == "restarted" or run.was_reopened or sagas.is_detached(id)
+        ]
+        await super()._check_writes(engine, settled=settled, independent=independent)
+
+
+def _receipt(site):
+    return f"receipt of {site.id} {site.step} {site.path}"
+
+
+def _unresolved(x):
+    """Return the (step, loop path) of each handler that an ended execution shows as failed or skipped."""
+    if x.saga is None:
+        return frozenset()
+    found = {(each.step, each.path) for each in x.saga.failures if each.step}
+    if x.status == "terminated":
+        found |= {(each.step, each.path) for each in x.saga.entries()}
+    if x.saga.finally_status in ("failed", "skipped"):
+        found.add((FINALLY, ()))
+    return frozenset(found)
