@@ -147,6 +147,8 @@ class Execution:
     cleanup: Cleanup | None = None  # None if it has no compensations or `finally` steps
     restarted_as: str | None = None  # its successor, if it ended at a `restart` step
     restarted_from: str | None = None
+    business_key: str | None = None  # a digest if it may be personal data
+    starts_at: str | None = None  # set while a delayed, debounced or batched execution waits
 
     eta = RenamedField[ExpectedTime | None]()
 
@@ -171,6 +173,8 @@ class ExecutionSummary:
     steps_total: int
     steps_done: int
     duration_s: float | None = None  # from `created_at` to `finished_at`; None until the end
+    business_key: str | None = None  # a digest if it may be personal data
+    starts_at: str | None = None  # set while a delayed, debounced or batched execution waits
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,6 +33,16 @@ def to_unix_time(context: click.Context, parameter: click.Parameter, value: str 
         raise click.BadParameter(text, context, parameter) from None
 
 
+def to_future_time(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
+    """Replace a duration from now (`10m`) by its time. The node parses any other value."""
+    try:
+        if value is not None and value[-1:].isalpha():
+            return (datetime.now(UTC) + timedelta(seconds=duration_s(value))).isoformat()
+    except (ValueError, OverflowError):
+        pass
+    return value
+
+
 def to_day(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
     """Return the UTC day of `--since`, or the last day before `--before`, for a report that covers whole days."""
     if value is None or isinstance(value, OldValue):

@@ -19,6 +19,7 @@ from msgspec import Struct
 
 from node.caller import Caller
 from node.coordinator.operations import Status as Status
+from node.coordinator.state.executions.start_options import StartOptions as StartOptions
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.errors import ThaiyyalError
 from node.json_fields import Count, Doc, Internal, JsonName, NullIfEmpty, schema_name
@@ -109,6 +110,7 @@ class StartRequest(Struct, frozen=True, kw_only=True, array_like=True):
     refused: str = ""  # See `commands.Start` for this field and the next.
     passes_budgets: bool = False
     owner: str = ""  # The user on whose behalf an alert starts (leader/admission/deferred_starts.py).
+    options: StartOptions | None = None  # From feature level 20. Its business key is plain text.
 
 
 def usage_object(usage: Usage) -> dict[str, Any]:
@@ -220,6 +222,12 @@ class ExecutionView(Struct, frozen=True, kw_only=True, array_like=True):
     restarted_as: str = ""  # Its successor, if it has ended at a `restart` step.
     restarted_from: str = ""
 
+    business_key: str = ""  # As it is stored, so a personal key is a digest.
+    starts_at: float | None = (
+        None  # The earliest time at which a delayed, debounced or batched execution starts.
+    )
+    combines_starts: bool = False  # It may hold the inputs of other callers.
+
 
 class ExecutionSummary(Struct, frozen=True, kw_only=True, array_like=True):
     """An execution as it appears in a list."""
@@ -235,6 +243,8 @@ class ExecutionSummary(Struct, frozen=True, kw_only=True, array_like=True):
     steps_total: int = 0
     steps_done: int = 0
     number: int = 0  # Its position for pagination, or 0 if the leader does not send it.
+    business_key: str = ""
+    starts_at: float | None = None
 
 
 class ExecutionEvent(Struct, frozen=True, kw_only=True, array_like=True):

@@ -32,4 +32,11 @@ def digest_by_name(request: StartRequest, inputs: bytes | None) -> bytes:
     retries.
     """
     name = msgspec.msgpack.encode((request.workflow_id, request.version))
-    return hashlib.sha256(name + (inputs or b"")).digest()[:16]
+    return hashlib.sha256(name + (inputs or b"") + encoded_options(request)).digest()[:16]
+
+
+def encoded_options(request: StartRequest) -> bytes:
+    """Return the part of a request's digest that covers its options. It is empty if the request has none."""
+    options = request.options
+    given = (options.business_key, options.on_conflict, options.start_at) if options is not None else ()
+    return msgspec.msgpack.encode(given) if any(given) else b""

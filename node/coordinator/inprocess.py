@@ -24,6 +24,7 @@ from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import BatchTransition, TransitionFactory, apply
 from node.coordinator.run.commands.children import needs_record
+from node.coordinator.run.lifecycle.business_keys import StartOptions
 from node.coordinator.settings import Settings
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import Effects, ReadyAttempt, StartAccepted
@@ -120,6 +121,7 @@ class InProcessEngine:
             {},
             "default",
             compiled.control.max_execution_time_s or 0.0,
+            options=StartOptions(is_test=True),
         )
         try:
             put = c.PutDefinition(compiled.plan, compiled.payload, compiled.control_bytes)

@@ -13,7 +13,7 @@ from node.values.classified_format import DataClasses, KeyScope, merge_classes
 from node.values.data_subjects import evaluate_subjects
 from node.values.encrypted_format import blank_opaque_values, is_opaque
 from node.values.encryption import Encryptor
-from node.values.policy_keys import compute_keys_or_shared
+from node.values.policy_keys import BUSINESS_KEY_PREFIX, compute_keys_or_shared
 from node.values.references import fields_of, object_of, text_of_element
 
 CLASSIFICATION_NEEDED: Final = "marks_needed"
@@ -127,16 +127,21 @@ def hash_classified_keys(
     *,
     tenant: str,
     execution_id: str,
+    is_classified: bool = True,
 ) -> dict[str, str]:
     """Return the policy keys by expression, hashing those that depend on classified inputs.
 
-    The other keys are unchanged, because workflows without a classification may share them.
+    The other keys are unchanged, because workflows without a classification may share them. If the workflow itself
+    `is_classified`, its business key is always hashed, because a key that a caller supplies must have the same form.
     """
     fields: Sequence[tuple[bytes, bytes]] = (fields_of(inputs) if inputs is not None else None) or ()
     plain = object_of([(name, value) for name, value in fields if not classes_of_input(classification, name)])
+
+    def is_hashed(text: str, key: str) -> bool:
+        if text.startswith(BUSINESS_KEY_PREFIX) and (is_classified or not key):
+            return bool(key)
+        return compute_keys_or_shared([text], plain, tenant, execution_id) != [key]
+
     return {
-        text: key
-        if compute_keys_or_shared([text], plain, tenant, execution_id) == [key]
-        else encryptor.hash_text("key", key)
-        for text, key in keys.items()
+        text: encryptor.hash_text("key", key) if is_hashed(text, key) else key for text, key in keys.items()
     }

@@ -38,6 +38,8 @@ It allows about 0.1 s, and is three times as much as inputs in the log can hold.
 KEY_CHARS_MAX = 200
 ROUTING_KEY_PREFIX: Final = "#"
 """The prefix that distinguishes the input path of a canary release's routing key from policy key expressions."""
+BUSINESS_KEY_PREFIX: Final = "="
+"""The prefix that marks the expression of `policy.key`, whose value has its own rules for validation and hashing."""
 
 
 class PolicyKeyInvalid(ValueError):
@@ -112,7 +114,18 @@ def _routing_key_at(path: str, value: Value) -> str:
     return key if len(key) <= KEY_CHARS_MAX else ""
 
 
+def why_invalid_business_key(key: str) -> str:
+    """Return why a text cannot be a business key, without quoting it, or "" if it can."""
+    is_valid = 0 < len(key) <= KEY_CHARS_MAX and key.isprintable()
+    return "" if is_valid else f"must be 1 to {KEY_CHARS_MAX} printable characters"
+
+
 def _evaluate_key(text: str, scope: ExpressionScope) -> str:
+    if text.startswith(BUSINESS_KEY_PREFIX):
+        key = _evaluate_key(text[1:], scope)
+        if problem := why_invalid_business_key(key):
+            raise PolicyKeyInvalid(f"the value of policy.key ({text[1:]}) {problem}")
+        return key
     try:
         compiled = compile_expression(text)
         if any(call.has_zone() or (emulate_release_0_1.get() and call.is_newer()) for call in compiled.calls):

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, Never, Unpack, cast, overload
 
@@ -16,6 +17,7 @@ from thaiyyal._transport.connection import DEFAULT_ADDRESS, RetrySettings
 from thaiyyal.api.approvals.change_requests import ApprovalOptions
 from thaiyyal.api.executions.forks import ForkFrom, ForkOptions, ForkPreview
 from thaiyyal.api.executions.starts import (
+    ConflictRule,
     Payload,
     Start,
 )
@@ -193,6 +195,9 @@ class SyncClient(BlockingClient):
         priority: int | None = None,
         tags: Mapping[str, str] | None = None,
         idempotency_key: str | None = None,
+        business_key: str | None = None,
+        on_conflict: ConflictRule | None = None,
+        start_at: datetime | str | None = None,
         wait_s: float = 0.0,
         **options: Never,
     ) -> Execution:
@@ -200,6 +205,9 @@ class SyncClient(BlockingClient):
 
         Pass a definition as `workflow` (an object or JSON text), or a registered workflow as `workflow_id` (`order`,
         `order@8` or `order@staging`). A file in `inputs` is `bytes`, or a `File` with a type and name.
+
+        `business_key` overrides the workflow's `policy.key`, and `on_conflict` says what happens if another execution
+        holds the key. With `start_at`, the execution waits until that time.
 
         With `wait_s`, return when the execution ends or the time is up, following restarts like `wait`. If a busy
         cluster only accepts starts that do not wait, the client starts the execution first and then waits for it.
@@ -213,6 +221,9 @@ class SyncClient(BlockingClient):
                 priority=priority,
                 tags=tags,
                 idempotency_key=idempotency_key,
+                business_key=business_key,
+                on_conflict=on_conflict,
+                start_at=start_at,
                 wait_s=wait_s,
                 **options,
             )

@@ -7,6 +7,7 @@ import time
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import replace
+from datetime import datetime
 from functools import cached_property
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, Unpack, overload
@@ -26,6 +27,7 @@ from thaiyyal.api.executions import forks
 from thaiyyal.api.executions.forks import ForkFrom, ForkOptions, ForkPreview
 from thaiyyal.api.executions.starts import (
     WAITING_CLIENTS_LIMIT,
+    ConflictRule,
     Payload,
     Start,
     StartBatch,
@@ -210,12 +212,18 @@ class Client:
         priority: int | None = None,
         tags: Mapping[str, str] | None = None,
         idempotency_key: str | None = None,
+        business_key: str | None = None,
+        on_conflict: ConflictRule | None = None,
+        start_at: datetime | str | None = None,
         wait_s: float = 0.0,
     ) -> Execution:
         """Start an execution. It is durable when this returns.
 
         Pass a definition as `workflow` (an object or JSON text), or a registered workflow as `workflow_id` (`order`,
         `order@8` or `order@staging`). A file in `inputs` is `bytes`, or a `File` with a type and name.
+
+        `business_key` overrides the workflow's `policy.key`, and `on_conflict` says what happens if another execution
+        holds the key. With `start_at`, the execution waits until that time.
 
         With `wait_s`, return when the execution ends or the time is up, following restarts like `wait`. If a busy
         cluster only accepts starts that do not wait, the client starts the execution first and then waits for it.
@@ -228,6 +236,9 @@ class Client:
             priority=priority,
             tags=tags,
             idempotency_key=idempotency_key or new_idempotency_key(),
+            business_key=business_key,
+            on_conflict=on_conflict,
+            start_at=start_at,
         )
         body, key = start_body(request), request.idempotency_key
         if not wait_s:

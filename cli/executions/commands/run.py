@@ -12,7 +12,7 @@ Examples:
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, get_args
 
 import click
 
@@ -35,8 +35,10 @@ from cli.common.options import (
     proxies_of,
 )
 from cli.common.read_options import why_option
+from cli.common.time_options import to_future_time
 from cli.executions.progress import fetch_access_denials, finish, follow
 from cli.ui.output import StepCount, print_json
+from thaiyyal.api.executions.starts import ConflictRule
 from thaiyyal.api.workflows.names import VersionPin
 from thaiyyal.client import ApiError, Client, Execution, new_idempotency_key
 from thaiyyal.files import File
@@ -89,6 +91,20 @@ ORDER = 40
 @click.option(
     "--key", metavar="TEXT", help="Idempotency key. Repeating it does not start a second execution."
 )
+@click.option(
+    "--business-key", metavar="TEXT", help="A key that one execution of the workflow holds at a time."
+)
+@click.option(
+    "--on-conflict",
+    type=click.Choice(get_args(ConflictRule)),
+    help="What to do if another execution holds the business key.  [default: reject]",
+)
+@click.option(
+    "--start-at",
+    metavar="TIME",
+    callback=to_future_time,
+    help="Start no earlier than this time (2027-01-04T08:00Z), or after this delay (10m).",
+)
 @click.option("--no-wait", is_flag=True, help="Print the execution's ID without waiting for the result.")
 @click.option(
     "--samples",
@@ -124,6 +140,9 @@ def command(
     tags: dict[str, str] | None,
     priority: int | None,
     key: str | None,
+    business_key: str | None,
+    on_conflict: ConflictRule | None,
+    start_at: str | None,
     no_wait: bool,
     sample_file: str | None,
     local: bool,
@@ -154,6 +173,10 @@ def command(
         source = read_workflow_file(file)
         print_source_warnings(file, source)
         text, inputs = json_named_after_file(file, source), apply_declared_types(pairs, source.value)
+    if (local or sample_file is not None) and (business_key or on_conflict or start_at):
+        raise click.UsageError(
+            "--business-key, --on-conflict and --start-at cannot be used with --local or --samples"
+        )
     if sample_file is not None:
         others = {"--tag": tags, "--priority": priority is not None, "--key": key, "--no-wait": no_wait}
         others |= {
@@ -225,6 +248,9 @@ def command(
                 tags=tags,
                 priority=priority,
                 idempotency_key=key or new_idempotency_key(),
+                business_key=business_key,
+                on_conflict=on_conflict,
+                start_at=start_at,
             )
         except ApiError as refusal:
             if refusal.code == "inputs_invalid" and refusal.problems:

@@ -162,6 +162,12 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
         408, "The request timed out", "Send the body faster, or send a smaller request."
     ),
     "conflict": ProblemKind(409, "Conflict with the current state", ""),  # the detail describes the conflict
+    "key_in_use": ProblemKind(
+        409,
+        "The business key is in use",
+        "Try again after the execution that holds the key has ended. A start can also choose a conflict rule with "
+        "`--on-conflict` (`on_conflict`).",
+    ),
     "callers_break": ProblemKind(
         409,
         "The change would break callers of this workflow",

@@ -154,6 +154,10 @@ def execution_json(view: ExecutionView) -> bytes:
         _encode(view.tags) if view.tags else b"{}",
         b',"steps_total":%d,"steps_done":%d' % (view.steps_total, view.steps_done),
     ]
+    if view.business_key:
+        parts += [b',"business_key":', _encode(view.business_key)]
+    if view.starts_at is not None:
+        parts += [b',"starts_at":', _time_json(view.starts_at)]
     if view.label:
         parts.append(b',"workflow_label":"%b"' % view.label.encode())
     if view.steps is not None:

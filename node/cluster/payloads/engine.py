@@ -49,6 +49,7 @@ from node.values.encryption import Encryptor, TenantEncryptor
 from node.values.fields import mapper_of, values_in
 from node.values.json_references import to_json_reference
 from node.values.policy_keys import (
+    BUSINESS_KEY_PREFIX,
     KEY_FAILED,
     ROUTING_KEY_PREFIX,
     PolicyKeyInvalid,
@@ -210,7 +211,7 @@ class PayloadEngine(ClusterEngine):
         try:
             with acting_as(by or Caller(NODE_SUBJECT, view.tenant, "", "none")):
                 resolved: ExecutionView = await self._resolve_response(
-                    view, ExecutionView, view.tenant, is_own=not view.deduplicated
+                    view, ExecutionView, view.tenant, is_own=not (view.deduplicated or view.combines_starts)
                 )
         except ThaiyyalError as error:
             resolved = _fallback_response(view, error)
@@ -716,14 +717,16 @@ def _blinded_keys(
         keys = compute_policy_keys(expressions, inputs, tenant, execution_id)
     except PolicyKeyInvalid as error:
         raise RequestInvalid(str(error)) from None
+    found = dict(zip(expressions, keys, strict=True))
+    # The leader hashes a business key (coordinator/leader/admission/start_options.py).
+    plain = {text: found.pop(text) for text in expressions if text.startswith(BUSINESS_KEY_PREFIX)}
     if classification is not None and not isinstance(encryptor, TenantEncryptor):
-        found = dict(zip(expressions, keys, strict=True))
-        return hash_classified_keys(
+        return plain | hash_classified_keys(
             found, inputs, classification, encryptor, tenant=tenant, execution_id=execution_id
         )
-    return {
+    return plain | {
         text: encryptor.hash_text("key", key) if key or not text.startswith(ROUTING_KEY_PREFIX) else ""
-        for text, key in zip(expressions, keys, strict=True)
+        for text, key in found.items()
     }
 
 

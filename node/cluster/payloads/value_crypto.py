@@ -6,6 +6,7 @@ Classified values are decrypted only if the leader permits it, and are masked ot
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from typing import Any, Final, TypeVar
 
@@ -24,6 +25,7 @@ from node.coordinator.state.feature_levels import LEVEL
 from node.errors import Conflict, Forbidden, RequestInvalid, Unavailable
 from node.feature_levels import CLASSIFICATION_LEVEL, EXTENDED_VALUES_LEVEL
 from node.language.codec import CodecError, to_legacy_encoding
+from node.values.class_keys import ClassKeys
 from node.values.classified_format import (
     CLASSIFIED_TOKEN_PREFIX,
     HEAD_BYTES,
@@ -45,6 +47,7 @@ from node.values.encryption import DecryptionFailed, TenantEncryptor
 
 T = TypeVar("T")
 
+_KEY_DIGEST: Final = re.compile(r"~[A-Za-z0-9_-]{24}")  # see `Encryptor.hash_text`
 _WITH_TEXTS: Final = (str, Struct, list, dict)  # building a union per field would cost more than the check
 
 
@@ -105,6 +108,21 @@ class ValueCrypto:
         if self._refuses_classified:
             raise Conflict(UNSUPPORTED)
         return self._vault.class_key(tenant) or await self._vault.ready_class_key(tenant)
+
+    def business_key_forms(self, tenant: str, key: str, is_classified: bool) -> tuple[str, ...]:
+        """Return the forms in which a business key may be stored, the current one first. Raises `KeyMissing`.
+
+        A digest stands for itself, so that callers can use a key as the API shows it.
+        """
+        if _KEY_DIGEST.fullmatch(key):
+            return (key,)
+        forms = [key]
+        if (class_key := self._vault.class_key(tenant)) is not None:
+            digest = ClassKeys(class_key).encryptor(KeyScope(b"", ())).hash_text("key", key)
+            forms.insert(0 if is_classified else 1, digest)
+        if (encryptor := self._vault.encryptor(tenant)) is not None:
+            forms.insert(0, encryptor.hash_text("key", key))
+        return tuple(forms)
 
     async def values(self, values: Sequence[bytes], tenant: str | None = None) -> list[bytes]:
         """Decrypt or mask encoded values for the caller. Raises `KeyMissing` or `Unavailable`."""

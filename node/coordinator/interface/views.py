@@ -16,6 +16,7 @@ from node.coordinator.engine import (
     ForwardingEngine,
     RegistrationOptions,
     ReplicaFreshness,
+    StartOptions,
     StartRequest,
     StepStatus,
     StepView,

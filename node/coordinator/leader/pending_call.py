@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from node.caller import Caller
+from node.coordinator.run.lifecycle.business_keys import KEY_IN_USE
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
 from node.errors import (
     Conflict,
@@ -101,6 +102,8 @@ def refusal_error(result: Any, by: Caller | None = None) -> ThaiyyalError:
         return Overloaded(result.message, limit=result.limit, retry_after_s=result.retry_after_s)
     if result.code == "payload_unknown":
         return RequestInvalid(result.message, code=result.code)
+    if result.code == KEY_IN_USE:
+        return RequestInvalid(result.message, code=result.code, status=409)
     if result.code == "too_large":
         return TooLarge(result.message)
     if result.code == "storage_full":

@@ -7,7 +7,8 @@ import secrets
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Final
+from datetime import UTC, datetime
+from typing import Any, Final, Literal
 
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.payloads import upload_large_fields
@@ -21,6 +22,7 @@ WAITING_CLIENTS_LIMIT: Final = "clients_waiting_min"
 batch_starts_max: Final = 1000
 
 Payload = Mapping[str, Any] | str | bytes
+ConflictRule = Literal["reject", "use_existing", "replace", "queue"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,6 +36,9 @@ class Start:
     priority: int | None = None
     tags: Mapping[str, str] | None = None
     idempotency_key: str | None = None
+    business_key: str | None = None
+    on_conflict: ConflictRule | None = None
+    start_at: datetime | str | None = None
 
 
 def new_idempotency_key() -> str:
@@ -50,10 +55,10 @@ def start_body(one: Start) -> dict[str, Any]:
         body["workflow"] = parse_payload(one.workflow)
     else:
         body["workflow_id"] = one.workflow_id
-    for name in ("version", "inputs", "priority", "tags"):
+    for name in ("version", "inputs", "priority", "tags", "business_key", "on_conflict", "start_at"):
         value = getattr(one, name)
         if value is not None:
-            body[name] = value
+            body[name] = value.astimezone(UTC).isoformat() if isinstance(value, datetime) else value
     return body
 
 

@@ -13,10 +13,11 @@ from msgspec.structs import replace
 from node.coordinator.clock import Clock, ClusterClock
 from node.coordinator.definition_cache import CompiledDefinition, DefinitionCache
 from node.coordinator.engine import ExecutionView, StartRequest
-from node.coordinator.idempotency import digest_by_name, plain_key
+from node.coordinator.idempotency import digest_by_name, encoded_options, plain_key
 from node.coordinator.leader.admission.controller import AdmissionController
 from node.coordinator.leader.admission.deferred_starts import DeferredStarts
 from node.coordinator.leader.admission.inline_workflow import InlineWorkflows
+from node.coordinator.leader.admission.start_options import StartOptionResolver, is_test_start
 from node.coordinator.leader.admission.waiting_clients import WaitingClients
 from node.coordinator.leader.command_log import CommandLog
 from node.coordinator.leader.leadership import Leadership
@@ -37,11 +38,13 @@ from node.coordinator.leader.versions.registry import WorkflowRegistry
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.run.extension_points import VersionRouter
+from node.coordinator.run.lifecycle.business_keys import KEY_IN_USE
 from node.coordinator.run.lifecycle.idempotency_keys import dedupe_key_of
 from node.coordinator.run.lifecycle.version_routing import routing_key_of
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import CommandRefused, StartAccepted
 from node.coordinator.state.executions.program import key_expressions
+from node.coordinator.state.flow_control.slots import workflow_name
 from node.coordinator.state.resources.workflows import NO_DRAW, ResolvedVersion, draw_of, resolve
 from node.coordinator.state.state import State
 from node.coordinator.state.store.stores import Stores
@@ -121,6 +124,9 @@ class StartHandler:
         self._workflows = workflows
         self._inline_workflows = inline_workflows
         self._signal_cipher = signal_cipher
+        self.options = StartOptionResolver(
+            lambda: replica.state, authorizer, signal_cipher, clock, cluster_clock
+        )
         self._loop = asyncio.get_running_loop()
         self.counts = {"accepted": 0, "deduplicated": 0, "refused": 0}
 
@@ -210,6 +216,11 @@ class StartHandler:
         except ThaiyyalError as error:
             result = error
         self.counts["refused"] += 1
+        return self._error(result, request)
+
+    def _error(self, result: Any, request: StartRequest) -> ThaiyyalError:
+        if type(result) is CommandRefused and result.code == KEY_IN_USE:
+            result = replace(result, message=self.options.conflict_text(request, result.message))
         return refusal_error(result, request.by)
 
     async def _start_again(self, request: StartRequest, wait_s: float) -> ExecutionView | ThaiyyalError:
@@ -218,9 +229,8 @@ class StartHandler:
         await self._waiters.wait(call, wait_s)
         result = call.results[0]
         if type(result) is StartAccepted and result.execution is not None:
-            self.counts["accepted"] += 1
-            return self._executions.view(result.execution)
-        return refusal_error(result, request.by)
+            return await self._start_result(request, result, wait_s)
+        return self._error(result, request)
 
     async def _submit_start(
         self, call: PendingCall, slot: int, request: StartRequest, *, put: bool = False
@@ -270,11 +280,18 @@ class StartHandler:
                 self._replica.state, self._signal_cipher.encryption, request, compiled, label
             )
         try:
-            inputs, keys = self._bind_inputs(request, compiled, drawn_by)
+            inputs, keys = self._bind_inputs(request, compiled, workflow_id, drawn_by)
         except RequestInvalid as refusal:
             if draw != NO_DRAW and refusal.detail_code != KEYS_NEEDED:
                 await self._count_refused(request, workflow_id, version, drawn_by)
             raise
+        options, plan = None, compiled.control
+        if (request.options is not None or plan.key or plan.window) and not request.refused:
+            policy_key = keys[-1] if keys and plan.key else ""
+            name = workflow_name(workflow_id, compiled.plan)
+            options = self.options.resolve(request, workflow_id, name, policy_key)
+            if keys and policy_key:
+                keys[-1] = options.business_key
         size = len(request.claim) + (len(inputs) if inputs is not None else 0)
         first = self._definitions.command_to_put(compiled, anyway=put)
         if first is not None:
@@ -311,13 +328,17 @@ class StartHandler:
             draw,
             request.refused,
             request.passes_budgets,
+            options,
         )
         self._proposer.submit(command, size=size, first=first, waiter=call, slot=slot, caller=request.by)
 
     def _bind_inputs(
-        self, request: StartRequest, compiled: CompiledDefinition, drawn_by: str
+        self, request: StartRequest, compiled: CompiledDefinition, workflow_id: str, drawn_by: str
     ) -> tuple[bytes | None, list[str] | None]:
-        """Return the inputs with their defaults, and the values of the policy keys. Raises RequestInvalid."""
+        """Return the inputs with their defaults, and the values of the policy keys. Raises RequestInvalid.
+
+        The value of `policy.key` is "" if the start does not use it.
+        """
         inputs = request.inputs
         if request.refused:  # A start with rejected inputs competes for nothing.
             return inputs, [""] * len(key_expressions(compiled.control)) or None
@@ -329,6 +350,11 @@ class StartHandler:
                 raise RequestInvalid(f"the inputs cannot be decoded: {error}", status=400) from None
         known = self._replica.state.definitions.get(compiled.plan)
         expressions = known.program.keys if known is not None else key_expressions(compiled.control)
+        is_key_unused = compiled.control.key is not None and (
+            is_test_start(request, workflow_id) or bool(request.options and request.options.business_key)
+        )
+        if is_key_unused:
+            expressions = expressions[:-1]
         if expressions and request.keys is not None:
             if request.failed_keys and has_failed_key(
                 expressions, request.failed_keys, request.inputs, inputs
@@ -345,7 +371,7 @@ class StartHandler:
                 )
             except PolicyKeyInvalid as error:
                 raise RequestInvalid(str(error)) from None
-        return inputs, keys
+        return inputs, [*(keys or ()), ""] if is_key_unused else keys
 
     async def _count_refused(
         self, request: StartRequest, workflow_id: str, version: int | None, drawn_by: str
@@ -365,7 +391,9 @@ class StartHandler:
             return
         other_version, command = other
         try:
-            self._bind_inputs(request, await self._workflows.compiled_version(other_version), drawn_by)
+            self._bind_inputs(
+                request, await self._workflows.compiled_version(other_version), workflow_id, drawn_by
+            )
         except RequestInvalid as refusal:
             if refusal.detail_code == KEYS_NEEDED:
                 raise
@@ -456,7 +484,7 @@ def _digest(request: StartRequest, plan: bytes, inputs: bytes | None) -> bytes:
     """Return the digest of the workflow and inputs that is stored with an idempotency key."""
     if request.workflow_id is not None:
         return digest_by_name(request, request.digest or request.inputs)
-    return hashlib.sha256(plan + (request.digest or inputs or b"")).digest()[:16]
+    return hashlib.sha256(plan + (request.digest or inputs or b"") + encoded_options(request)).digest()[:16]
 
 
 def _as_deduplicated(view: ExecutionView) -> ExecutionView:

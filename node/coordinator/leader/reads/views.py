@@ -25,6 +25,7 @@ from node.coordinator.state.executions.journal import (
 )
 from node.coordinator.state.executions.path_meter import PathMeter
 from node.coordinator.state.executions.scopes import decided_status, scopes_of, steps_given
+from node.coordinator.state.store.flush import BUSINESS_KEY_TAG
 from node.language.messages import ControlPlan, StepError, Usage
 from node.tenants import name_of
 
@@ -109,6 +110,9 @@ def view_of(
         origin=x.origin,
         starter=x.starter,
         label=x.label,
+        business_key=x.business_key,
+        starts_at=starts_at(x),
+        combines_starts=plan.window is not None,
     )
     if (saga := x.saga) is None:
         return view
@@ -118,6 +122,13 @@ def view_of(
         restarted_as=saga.restarted_as,
         restarted_from=saga.restarted_from,
     )
+
+
+def starts_at(x: Execution) -> float | None:
+    """Return the time that a delayed, debounced or batched execution waits for, or None."""
+    if x.pending_start is None or x.status:
+        return None
+    return max(x.gate_due, x.pending_start.start_at) or None
 
 
 def summary_of(x: Execution, plan: ControlPlan, is_running: IsRunning) -> ExecutionSummary:
@@ -134,12 +145,16 @@ def summary_of(x: Execution, plan: ControlPlan, is_running: IsRunning) -> Execut
         steps_total=len(plan.step_ids),
         steps_done=len(x.outputs),
         number=x.number,
+        business_key=x.business_key,
+        starts_at=starts_at(x),
     )
 
 
 def summary_from_history(row: tuple[Any, ...]) -> ExecutionSummary:
     """Return an execution's summary from its row in history.db."""
     number, id, workflow_id, status, created, started, finished, tags, error, total, done = row
+    tags = json.loads(tags) if tags else {}
+    business_key = tags.pop(BUSINESS_KEY_TAG, "")
     return ExecutionSummary(
         id=id,
         workflow_id=name_of(workflow_id)[1],
@@ -147,11 +162,12 @@ def summary_from_history(row: tuple[Any, ...]) -> ExecutionSummary:
         created_at=created,
         started_at=started or None,
         finished_at=finished or None,
-        tags=json.loads(tags) if tags else {},
+        tags=tags,
         error_message=error,
         steps_total=total,
         steps_done=done,
         number=number,
+        business_key=business_key,
     )
 
 

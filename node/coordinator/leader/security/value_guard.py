@@ -24,11 +24,13 @@ class SignalEncryptor(Protocol):
 
 
 class SignalEncryption(Protocol):
-    """The part of `ValueCrypto` that is needed to read the decisions of tenants with encrypted values."""
+    """The part of `ValueCrypto` that is needed to read decisions and to hash business keys."""
 
     async def encryptor_for_new(self, tenant: str | None = None) -> SignalEncryptor | None: ...
 
     async def class_key(self, tenant: str) -> bytes: ...
+
+    def business_key_forms(self, tenant: str, key: str, is_classified: bool) -> tuple[str, ...]: ...
 
     async def values(self, values: Sequence[bytes], tenant: str | None = None) -> list[bytes]: ...
 

@@ -13,13 +13,13 @@ from node.coordinator.run.lifecycle.admission import (
     why_full,
 )
 from node.coordinator.run.lifecycle.business_keys import (
-    KEY_IN_USE,
     NO_OPTIONS,
     StartOptions,
     begin_keyed,
     execution_to_join,
     join_window,
-    why_start_conflicts,
+    key_refusal,
+    uncombined_inputs,
 )
 from node.coordinator.run.lifecycle.idempotency_keys import (
     key_limit_refusal,
@@ -99,8 +99,10 @@ class Start(Command, frozen=True, tag=1, gc=False):
         refused = key_limit_refusal(state, self) if self.key is not None else None
         if refused is not None:
             return refused
-        key, conflict = None, ""
-        if (self.options is not None or definition.program.is_keyed) and not self.refused:
+        key, conflict, context = None, "", self.context
+        if self.options is not None and self.options.is_test:
+            context = uncombined_inputs(definition.program, context)
+        elif (self.options is not None or definition.program.is_keyed) and not self.refused:
             key, options = self._business_key(definition.program), self.options or NO_OPTIONS
             if (earlier := response_if_joined(state, self)) is not None:
                 return earlier
@@ -110,9 +112,10 @@ class Start(Command, frozen=True, tag=1, gc=False):
                 return CommandRefused("payload_unknown", missing)
             if (existing := execution_to_join(state, definition.program, key, options)) is not None:
                 return self._join(t, existing)
-            conflict = why_start_conflicts(state, definition.program, key, options)
-            if conflict and (self.starter is None or options.signal is not None):
-                return CommandRefused(KEY_IN_USE, conflict)
+            if (refused := key_refusal(state, definition.program, key, options)) is not None:
+                if self.starter is None or options.signal is not None:
+                    return refused
+                conflict = refused.message
         starter, is_unchecked = self.starter, True
         for admission in state.extensions[StartAdmission]:
             is_unchecked &= admission.is_idle(state)
@@ -138,7 +141,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
             definition,
             workflow_id=self.workflow_id,
             version=self.workflow_version,
-            context=self.context,
+            context=context,
             priority=self.priority,
             tags=self.tags,
             tenant=self.tenant,

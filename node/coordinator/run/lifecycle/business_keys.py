@@ -11,18 +11,19 @@ from __future__ import annotations
 
 from typing import Final
 
-from msgspec import Struct
-
 from node.coordinator.run.lifecycle.admission import begin
 from node.coordinator.run.lifecycle.termination import end_execution, leave_gate
 from node.coordinator.run.lifecycle.timeouts import start_timeout, suspend_timeout
 from node.coordinator.run.transition import Transition
+from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.executions.active_time import update_stopwatch
 from node.coordinator.state.executions.execution import Execution, Gate, PendingStart
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
 from node.coordinator.state.executions.key_index import BusinessKey, business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import decided_status
+from node.coordinator.state.executions.start_options import FirstSignal as FirstSignal
+from node.coordinator.state.executions.start_options import StartOptions as StartOptions
 from node.coordinator.state.state import State
 from node.coordinator.state.timers import GATE_TIMER, TimerKey, TimerSet
 from node.language import codec
@@ -30,43 +31,12 @@ from node.language.messages import StepError
 from node.values.references import array_of, fields_of, object_of
 
 KEY_IN_USE: Final = "key_in_use"
-CONFLICT_RULES: Final = ("reject", "use_existing", "replace", "queue")
 key_waiters_max: Final = 1000
 """The maximum number of executions that wait for one key. Changing it changes the rules of `apply`."""
 batch_bytes_max: Final = 1024 * 1024
 """A batch closes once its inputs take this many bytes. Changing it changes the rules of `apply`."""
 _BATCH: Final = codec.encode("batch")
 _NO_INPUTS: Final = codec.encode({})
-
-
-class FirstSignal(Struct, frozen=True, array_like=True):
-    """A signal that starts its execution.
-
-    `after` is the key's newest live execution when the leader found no receiver, or "". The start is refused if another
-    one has appeared since then, and the leader sends the signal to that one instead.
-    """
-
-    name: str
-    payload: bytes
-    key: str | None = None  # idempotency key
-    by: str = ""
-    after: str = ""
-
-
-class StartOptions(Struct, frozen=True, array_like=True):
-    """The options of a start that concern its business key and its start time."""
-
-    business_key: str = ""  # It overrides `policy.key`.
-    on_conflict: str = ""  # One of `CONFLICT_RULES`, or "" for the default.
-    start_at: float = 0.0  # in cluster time
-    signal: FirstSignal | None = None
-
-    def conflict_rule(self, program: Program) -> str:
-        """Return the conflict rule. Combined starts queue by default, because their callers cannot be refused later."""
-        is_acknowledged = program.plan.window is not None or self.signal is not None
-        return self.on_conflict or ("queue" if is_acknowledged else "reject")
-
-
 NO_OPTIONS: Final = StartOptions()
 
 
@@ -86,15 +56,19 @@ def execution_to_join(
     return claimants[0] if claimants else None
 
 
-def why_start_conflicts(state: State, program: Program, key: BusinessKey, options: StartOptions) -> str:
-    """Return why a start that joins no execution is refused, or "" if it is not."""
+def key_refusal(
+    state: State, program: Program, key: BusinessKey, options: StartOptions
+) -> CommandRefused | None:
+    """Return the refusal of a start that joins no execution, or None if its key allows it."""
     users = state.business_keys.get(key, ())
     if options.signal is not None and users and users[-1].id != options.signal.after:
-        return f"execution {users[-1].id} has just taken the business key"
+        return CommandRefused(KEY_IN_USE, f"execution {users[-1].id} has just taken the business key")
     rule = options.conflict_rule(program)
     if len(users) > key_waiters_max and rule != "replace":
-        return f"{len(users) - 1} executions already wait for the business key (limit key_waiters_max)"
-    return why_key_in_use(state, key) if rule == "reject" and program.plan.window is None else ""
+        text = f"{len(users) - 1} executions already wait for the business key"
+        return CommandRefused("overloaded", text, limit="key_waiters_max")
+    in_use = why_key_in_use(state, key) if rule == "reject" and program.plan.window is None else ""
+    return CommandRefused(KEY_IN_USE, in_use) if in_use else None
 
 
 def begin_keyed(t: Transition, x: Execution, program: Program, key: str, options: StartOptions) -> None:
@@ -157,6 +131,13 @@ def with_batch(context: bytes | None, batch: list[bytes] | None = None) -> bytes
     """Return the inputs with the field `batch`, which by default lists only these inputs."""
     fields = [field for field in fields_of(context or _NO_INPUTS) or () if field[0] != _BATCH]
     return object_of([*fields, (_BATCH, array_of(batch or [context or _NO_INPUTS]))])
+
+
+def uncombined_inputs(program: Program, context: bytes | None) -> bytes | None:
+    """Return the inputs of a test run or a fork. A `batch` policy gives it a batch of one, unless it brings its own."""
+    if program.plan.window is None or not program.plan.window.size:
+        return context
+    return context if _BATCH in dict(fields_of(context or _NO_INPUTS) or ()) else with_batch(context)
 
 
 def _set_context(t: Transition, x: Execution, context: bytes | None) -> None:

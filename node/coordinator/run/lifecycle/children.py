@@ -148,9 +148,10 @@ def _accept_child(
         return "conflict", text, True
     definition = state.definitions[version.plan]
     expressions = definition.program.keys
-    is_encrypted = context is not None and ENCRYPTED_MARKER in context
     protection = state.extensions.only(ValueProtection)
     required = protection.child_requirements(t, x, workflow_id, pin, definition.plan)
+    is_encrypted = context is not None and ENCRYPTED_MARKER in context
+    is_encrypted |= bool(required and definition.plan.key)  # The runner hashes the business key.
     lacks_keys = is_encrypted and not all(text in given for text in expressions + drawn_by)
     if lacks_keys or (required and (wait.key is None or encrypted_with != required[1])):
         needed = {
@@ -169,6 +170,12 @@ def _accept_child(
     if definition.plan.key is not None:
         keys = keys or compute_keys_or_shared(expressions, context, x.tenant, child_id)
     business_key = definition.program.business_key_in(keys)
+    if definition.plan.key is not None and not business_key:
+        return (
+            "inputs_invalid",
+            f"the inputs of workflow {workflow_id} give no valid value for its policy.key",
+            False,
+        )
     if in_use := why_key_in_use(state, (x.tenant, workflow_id, business_key)):
         return KEY_IN_USE, f"workflow {workflow_id} was not started, because {in_use}", True
     if definition.plan.window is not None and definition.plan.window.size:

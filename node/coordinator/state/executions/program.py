@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from node.language.messages import BodyPlan, Concurrency, ControlPlan, RetryPolicy, SegmentPlan
 from node.language.policies.policy import uses_item
+from node.values.policy_keys import BUSINESS_KEY_PREFIX
 
 _ONE_ATTEMPT: Final = RetryPolicy(max_attempts=1)
 
@@ -55,11 +56,14 @@ class ShareRule(NamedTuple):
 
 
 def key_expressions(plan: ControlPlan) -> tuple[str, ...]:
-    """Return the distinct key expressions that are evaluated when an execution starts (values/policy_keys.py)."""
+    """Return the distinct key expressions that are evaluated when an execution starts (values/policy_keys.py).
+
+    The expression of the business key, if there is one, comes last.
+    """
     policies = [segment.policy for segment in plan.segments if segment.policy is not None]
     found = [part for p in policies for part in (p.fairness, p.concurrency, p.rate)]
     parts = [part for part in (plan.concurrency, plan.rate, *found) if part is not None]
-    texts = [*(part.key for part in parts), plan.key]
+    texts = [*(part.key for part in parts), plan.key and BUSINESS_KEY_PREFIX + plan.key]
     return tuple(dict.fromkeys([text for text in texts if text is not None and not uses_item(text)]))
 
 
@@ -351,7 +355,7 @@ class Program:
 
     def business_key_in(self, keys: list[str] | None) -> str:
         """Return the value of `policy.key` among an execution's policy keys, or ""."""
-        return "" if self.plan.key is None or keys is None else keys[self.keys.index(self.plan.key)]
+        return "" if self.plan.key is None or keys is None else keys[-1]
 
     def segment_of(self, step: int) -> int:
         """Return the segment that contains a step."""

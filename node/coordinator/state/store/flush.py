@@ -7,6 +7,8 @@ rows reflect the same index. The completed job is plain data, which a thread wri
 
 from __future__ import annotations
 
+from typing import Final
+
 import msgspec
 
 from node.coordinator.state.audit.audit_chain import AuditRow
@@ -18,6 +20,9 @@ from node.coordinator.state.state import State
 from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS, RetentionExemptions
 from node.coordinator.state.tables import encode
 from node.tenants import key_of
+
+BUSINESS_KEY_TAG: Final = "\t"
+"""The name under which a row's tags hold its business key, so that a list need not decode records."""
 
 
 class FinishedRow(msgspec.Struct, gc=False):
@@ -48,7 +53,7 @@ def finished_row(x: Execution, steps_total: int) -> FinishedRow:
         x.created_at,
         x.started_at,
         x.finished_at,
-        x.tags,
+        {**x.tags, BUSINESS_KEY_TAG: x.business_key} if x.business_key else x.tags,
         format_step_error(x.error)[:500] if x.error is not None else None,
         steps_total,
         len(x.outputs),

@@ -46,7 +46,7 @@ from node.coordinator.interface.views import (
 from node.errors import AgreementNeeded, RequestInvalid, ThaiyyalError
 from node.execution_duration import duration_s
 from node.feature_levels import EXECUTION_INPUTS_LEVEL
-from node.features.executions.lifecycle.openapi import DURATION
+from node.features.executions.lifecycle.openapi import BUSINESS_KEY, DURATION, STARTS_AT
 from node.features.executions.lifecycle.openapi import SCHEMAS as SCHEMAS
 from node.features.executions.lifecycle.queries import GetExecutionWithInputs
 from node.features.executions.lifecycle.starts import (
@@ -59,6 +59,7 @@ from node.features.executions.lifecycle.starts import (
     split_workflow_version,
     start_request,
     wait_s_max,
+    without_hidden_data,
 )
 from node.json_fields import (
     Convert,
@@ -112,7 +113,7 @@ async def start_one(call: Call) -> AnyReply:
     key = key_as_sent(call, fields.idempotency_key)
     if call.caller.asks and not has_cached_start_permission(call, fields):
         await check_start(call, fields)
-    request = start_request(fields, key, call.caller, place="")
+    request = start_request(call, fields, key, place="")
     try:
         # The approver of a change request does not wait for the result.
         if fields.wait_s and not call.caller.carries:
@@ -125,6 +126,8 @@ async def start_one(call: Call) -> AnyReply:
             view = await call.server.singleton(StartBatcher).submit(call.server, request)
     except RequestInvalid as error:
         raise _with_upgrade_hint(call, error) from None
+    if view.combines_starts:
+        view = await without_hidden_data(call, view)
     return execution_reply(view, is_new=True)
 
 
@@ -167,14 +170,18 @@ async def start_batch(call: Call) -> AnyReply:
             item = split_workflow_version(call, sent, field_prefix)
             if call.caller.asks and not has_cached_start_permission(call, item):
                 await check_start(call, item)
-            requests.append(start_request(item, key, call.caller, place=field_prefix))
+            requests.append(start_request(call, item, key, place=field_prefix))
             results.append(None)
         except AgreementNeeded as error:
             advice = "Start it in a separate request, which can wait for approval."
             results.append(ApiError(error.code, error.message, what_to_do=advice))
         except ThaiyyalError as error:
             results.append(error)
-    started = iter(await call.node.engine.start(requests, wait_s=fields.wait_s) if requests else [])
+    views = await call.node.engine.start(requests, wait_s=fields.wait_s) if requests else []
+    for position, view in enumerate(views):
+        if isinstance(view, ExecutionView) and view.combines_starts:
+            views[position] = await without_hidden_data(call, view)
+    started = iter(views)
     parts = [_batch_entry(next(started) if result is None else result) for result in results]
     return Reply(b'{"executions":[' + b",".join(parts) + b"]}\n")
 
@@ -228,6 +235,8 @@ class ListedExecution(Struct, frozen=True, kw_only=True):
     error_message: str | None
     steps_total: Count
     steps_done: Count
+    business_key: Annotated[str | UnsetType, Doc(BUSINESS_KEY)] = UNSET
+    starts_at: Annotated[Timestamp | UnsetType, Doc(STARTS_AT)] = UNSET
     cursor: Annotated[str | UnsetType | None, Doc("With ?cursors=1.")] = UNSET
 
     @classmethod
@@ -235,7 +244,14 @@ class ListedExecution(Struct, frozen=True, kw_only=True):
         """Add the duration, and optionally the cursor that continues after this execution."""
         duration = None if item.finished_at is None else duration_s(item.created_at, item.finished_at)
         cursor = str(item.number) if item.number else None
-        return from_fields(cls, item, duration_s=duration, cursor=cursor if with_cursor else UNSET)
+        return from_fields(
+            cls,
+            item,
+            duration_s=duration,
+            business_key=item.business_key or UNSET,
+            starts_at=item.starts_at or UNSET,
+            cursor=cursor if with_cursor else UNSET,
+        )
 
 
 ExecutionPage = Annotated[Page[ListedExecution], Envelope("ExecutionPage", "executions")]

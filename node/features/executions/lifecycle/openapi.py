@@ -38,6 +38,13 @@ def _list_of(name: str, description: str) -> Json:
     return {"type": "array", "items": ref(name), "description": f"{description} At most 100 are listed."}
 
 
+BUSINESS_KEY: Final = (
+    "The business key. It is a digest if the workflow is classified or the tenant is encrypted."
+)
+STARTS_AT: Final = (
+    "The earliest time at which a delayed, debounced or batched execution starts. Absent afterwards."
+)
+
 SCHEMAS: Final[dict[str, Json]] = {
     "StartBody": _DEFINITION,
     "BatchItem": _DEFINITION,
@@ -50,6 +57,8 @@ SCHEMAS: Final[dict[str, Json]] = {
                 **TEXT,
                 "description": "The label that the execution was started with. Absent if started by version number.",
             },
+            "business_key": {**TEXT, "description": BUSINESS_KEY},
+            "starts_at": {**TIME, "description": STARTS_AT},
             "status": {"enum": list(get_args(Status))},
             "node_results": {
                 "type": "object",
@@ -97,7 +106,8 @@ SCHEMAS: Final[dict[str, Json]] = {
             "restarted_from": {**TEXT, "description": "The execution whose `restart` step started this one."},
             "deduplicated": {
                 "type": "boolean",
-                "description": "True if an earlier request with the same idempotency key started this execution.",
+                "description": "True if an earlier request with the same idempotency key started this execution, or "
+                "if `use_existing` returned it.",
             },
             "signal": {
                 **object_of({"taken": {"type": "boolean"}, "waits": {"type": "array", "items": TEXT}}),
@@ -107,6 +117,8 @@ SCHEMAS: Final[dict[str, Json]] = {
             },
         },
         optional=(
+            "business_key",
+            "starts_at",
             "inputs",
             "steps",
             "usage",

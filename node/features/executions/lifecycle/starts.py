@@ -9,7 +9,7 @@ iteration, and adds no delay.
 from __future__ import annotations
 
 import asyncio
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final, Literal, TypeVar
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
@@ -23,12 +23,15 @@ from node.api.responses.problems import ApiError, invalid_value
 from node.api.server import ApiServer, Call
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission, describe_missing_permission, permits
-from node.caller import Caller
 from node.cluster.payloads.queries import GetInputClassification
 from node.cluster.read_context import RegionalRequest, current_regional_request
-from node.coordinator.interface.views import ExecutionView, StartRequest
+from node.coordinator.interface.authorization import workflow_of
+from node.coordinator.interface.views import ExecutionView, StartOptions, StartRequest
 from node.errors import Forbidden, NotFound, Problem, ThaiyyalError
+from node.feature_levels import LEVEL_0_23
+from node.request_times import parse_absolute_time
 from node.telemetry.trace_ids import current_trace
+from node.values.policy_keys import KEY_CHARS_MAX
 from thaiyyal.api.workflows.names import split_name
 
 # Waiting occupies a connection. To wait longer, a client should follow /events or poll.
@@ -42,6 +45,17 @@ Tags = Annotated[
     Meta(max_length=tags_max),
 ]
 WaitS = Annotated[float, Meta(ge=0, le=wait_s_max)]
+BusinessKey = Annotated[
+    str,
+    Meta(min_length=1, max_length=KEY_CHARS_MAX, description="The business key. It overrides `policy.key`."),
+]
+ConflictRule = Annotated[
+    Literal["reject", "use_existing", "replace", "queue"],
+    Meta(description="What happens if another execution holds the business key."),
+]
+StartTime = Annotated[
+    str, Meta(max_length=64, description="An ISO 8601 time before which the execution does not start.")
+]
 
 
 class StartBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -60,6 +74,9 @@ class StartBody(Struct, frozen=True, forbid_unknown_fields=True):
     idempotency_key: ShortText | None = None
     wait_s: WaitS = 0.0
     draft_of: WorkflowId | None = None
+    business_key: BusinessKey | None = None
+    on_conflict: ConflictRule | None = None
+    start_at: StartTime | None = None
 
 
 class BatchItem(Struct, frozen=True, forbid_unknown_fields=True):
@@ -73,6 +90,9 @@ class BatchItem(Struct, frozen=True, forbid_unknown_fields=True):
     tags: Tags = {}
     idempotency_key: ShortText | None = None
     draft_of: WorkflowId | None = None
+    business_key: BusinessKey | None = None
+    on_conflict: ConflictRule | None = None
+    start_at: StartTime | None = None
 
 
 class BatchBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -102,10 +122,9 @@ def split_workflow_version(call: Call, fields: F, place: str = "") -> F:
     return replace(fields, workflow_id=id, version=pin)
 
 
-def start_request(
-    fields: StartBody | BatchItem, key: str | None, caller: Caller, *, place: str
-) -> StartRequest:
-    """Build the engine's request from a body. Raises `ApiError` for invalid fields, or `Forbidden`."""
+def start_request(call: Call, fields: StartBody | BatchItem, key: str | None, *, place: str) -> StartRequest:
+    """Build the engine's request from a body. Raises `ApiError` for invalid fields, `Conflict` or `Forbidden`."""
+    caller = call.caller
     workflow = b"" if fields.workflow is UNSET else bytes(fields.workflow)
     if workflow and not caller.asks and not permits(caller, Permission.WRITE):
         raise Forbidden(
@@ -133,7 +152,29 @@ def start_request(
         tenant=caller.tenant,
         trace=current_trace.get(),
         draft_of=fields.draft_of or "",
+        options=_start_options(call, fields, place),
     )
+
+
+def _start_options(call: Call, fields: StartBody | BatchItem, place: str) -> StartOptions | None:
+    if fields.business_key is None and fields.on_conflict is None and fields.start_at is None:
+        return None
+    call.check_level(LEVEL_0_23, "`business_key`, `on_conflict` and `start_at`")
+    try:
+        start_at = 0.0 if fields.start_at is None else parse_absolute_time(fields.start_at).timestamp()
+    except (ValueError, OverflowError):
+        raise invalid_value(f"{place}start_at", "must be a timestamp, such as 2026-11-01T08:00Z") from None
+    return StartOptions(fields.business_key or "", fields.on_conflict or "", start_at)
+
+
+async def without_hidden_data(call: Call, view: ExecutionView) -> ExecutionView:
+    """Remove what other callers contributed to a combined execution, unless this caller may read executions."""
+    policies = call.node.policies
+    if policies is None or not call.caller.asks:
+        return view
+    if (await policies.verdict(call.caller, Permission.READ, workflow_of(view.workflow_id))).answer == "yes":
+        return view
+    return replace(view, node_results={}, final_output=None, error=None, tags={}, starter=None, cleanup=None)
 
 
 async def classify_start_body(call: Call, body: bytes) -> BodyClassification:

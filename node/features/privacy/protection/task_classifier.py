@@ -419,7 +419,13 @@ class TaskClassifier(TaskTransform):
         else:
             marker = self._keys.encryptor(KeyScope(b"", ()))
             keys = hash_classified_keys(
-                keys, inputs, marks, marker, tenant=tenant, execution_id=wait.name or ""
+                keys,
+                inputs,
+                marks,
+                marker,
+                tenant=tenant,
+                execution_id=wait.name or "",
+                is_classified=bool(tags_json),
             )
         # Inputs that are not an object are refused, but still reach the log.
         rest = self._encryptor(_NONE if names else self._seen[wait.step])

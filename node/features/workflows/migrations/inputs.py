@@ -72,6 +72,8 @@ def _defaults(bind: InputBinder | None, context: bytes | None) -> list[tuple[byt
 
 def _policy_keys(x: Execution, versions: VersionPair, context: bytes | None) -> list[str] | None:
     known = dict(zip(versions.old.program.keys, x.keys or (), strict=False))
+    if versions.new.program.plan.key is not None:  # The execution keeps its business key.
+        known[versions.new.program.keys[-1]] = versions.old.program.business_key_in(x.keys)
     for text in [text for text in versions.new.program.keys if text not in known]:
         if context is not None and ENCRYPTED_MARKER in context:
             raise CannotMigrate("policy_key", "", text)

@@ -1,0 +1,119 @@
+"""Checks the options of a start, and converts business keys to the form in which they are stored.
+
+A key is stored as a keyed digest if its workflow is classified or its tenant is encrypted. It reaches the leader as
+plain text, so that the leader can find executions that hold it in an earlier form.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from msgspec.structs import replace
+
+from node.authorization.permissions import Permission
+from node.coordinator.clock import Clock, ClusterClock
+from node.coordinator.engine import StartRequest, is_test_run
+from node.coordinator.leader.operations.signal_cipher import SignalCipher
+from node.coordinator.leader.security.authorization_context import raise_denied
+from node.coordinator.leader.security.authorizer import Authorizer, workflow_of
+from node.coordinator.leader.versions.definition_checks import check_requirement
+from node.coordinator.run.lifecycle.business_keys import NO_OPTIONS, StartOptions
+from node.coordinator.state.state import State
+from node.errors import Problem, RequestInvalid
+from node.feature_levels import LEVEL_0_23
+from node.feature_requirements import FeatureRequirement
+from node.values.policy_keys import why_invalid_business_key
+
+start_delay_s_max: Final = 366 * 86400.0
+"""How far in the future a start time may be."""
+_PERMISSIONS: Final = {"replace": Permission.OPERATE, "use_existing": Permission.READ}
+_REQUIREMENT: Final = FeatureRequirement(
+    LEVEL_0_23, "", "the start has a business key, a conflict rule or a start time"
+)
+
+
+class StartOptionResolver:
+    """Turns the options of a request into the options of its command."""
+
+    def __init__(
+        self,
+        state: Callable[[], State],
+        authorizer: Authorizer,
+        cipher: SignalCipher,
+        clock: Clock,
+        cluster_clock: ClusterClock,
+    ) -> None:
+        self._state = state
+        self._authorizer = authorizer
+        self._cipher = cipher
+        self._clock = clock
+        self._cluster_clock = cluster_clock
+
+    def stored_forms(self, tenant: str, key: str, *, is_classified: bool = False) -> tuple[str, ...]:
+        """Return every form in which a plain key may be stored. The first is the one for a key that is not in use."""
+        encryption = self._cipher.encryption
+        return encryption.business_key_forms(tenant, key, is_classified) if encryption and key else (key,)
+
+    def stored_key(self, tenant: str, workflow: str, key: str, *, is_classified: bool = False) -> str:
+        """Return the form in which a live execution of the workflow has a plain key, or else the form to store."""
+        forms = self.stored_forms(tenant, key, is_classified=is_classified)
+        in_use = self._state().business_keys
+        return next((form for form in forms if (tenant, workflow, form) in in_use), forms[0])
+
+    def resolve(
+        self, request: StartRequest, workflow_id: str, workflow: str, policy_key: str
+    ) -> StartOptions:
+        """Return the options with the stored key, and with the start time in cluster time.
+
+        `workflow` is the result of `workflow_name`. Raises RequestInvalid, Conflict, Forbidden or AgreementNeeded.
+        """
+        options, by = request.options or NO_OPTIONS, request.by
+        check_requirement(self._state(), _REQUIREMENT)
+        if is_test_start(request, workflow_id):
+            return StartOptions(is_test=True)
+        if options.business_key and (problem := why_invalid_business_key(options.business_key)):
+            raise _invalid("business_key", problem)
+        key = options.business_key or policy_key
+        if options.on_conflict and not key:
+            raise _invalid(
+                "on_conflict", "needs a key: send `business_key`, or add `policy.key` to the workflow"
+            )
+        if by is not None and by.asks and (permission := _PERMISSIONS.get(options.on_conflict)):
+            thing = workflow_of(workflow_id)
+            if (verdict := self._authorizer.verdict(by, permission, thing)).answer != "yes":
+                raise_denied(by, permission, thing, verdict)
+        delay_s = options.start_at - self._clock.wall()
+        if delay_s > start_delay_s_max:
+            raise _invalid("start_at", f"may be at most {start_delay_s_max / 86400:g} days in the future")
+        return replace(
+            options,
+            business_key=self.stored_key(
+                request.tenant, workflow, key, is_classified=request.marks is not None
+            ),
+            start_at=self._cluster_clock.now() + delay_s if delay_s > 0 else 0.0,
+        )
+
+    def conflict_text(self, request: StartRequest, reason: str) -> str:
+        """Return the message for a start whose key is in use. It names the holder only to callers who may read it."""
+        by, thing = request.by, workflow_of(request.workflow_id or "")
+        if (
+            by is not None
+            and by.asks
+            and self._authorizer.verdict(by, Permission.READ, thing).answer != "yes"
+        ):
+            return "another execution holds the business key; set on_conflict to `queue` to start after it"
+        return (
+            f"{reason}; set on_conflict to `use_existing` to get that execution, to `queue` to start after it, "
+            "or to `replace` to cancel it"
+        )
+
+
+def is_test_start(request: StartRequest, workflow_id: str) -> bool:
+    """Return whether a request starts a test run. A tag alone cannot exempt a registered workflow from its key."""
+    return request.workflow is not None and is_test_run(workflow_id, request.tags)
+
+
+def _invalid(field: str, message: str) -> RequestInvalid:
+    problems = [Problem(field, message)]
+    return RequestInvalid(f"{field}: {message}", code="invalid_value", status=400, problems=problems)
