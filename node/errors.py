@@ -11,6 +11,7 @@
     ├── NotFound               404      no such execution, workflow or payload
     │   └── NoSuchEvent        404      the history has no such event; see `last_event`
     ├── Conflict               409      the current state forbids it (terminal execution, reused key)
+    │   ├── Compensated        409      the execution's writes were compensated, so it cannot continue
     │   └── NotRecorded        409      the state at an event cannot be computed; see `last_event`, `exact_until`
     ├── TooLarge               413      a body, graph or value exceeds its limit
     ├── Overloaded             429      a limit is reached; see `limit`, `retry_after_s`
@@ -146,6 +147,12 @@ class Conflict(ThaiyyalError):
     code = "conflict"
     definite = True
     http_status = 409
+
+
+class Compensated(Conflict):
+    """The execution cannot continue, because its writes were compensated."""
+
+    code = "compensated"
 
 
 class NotRecorded(Conflict):

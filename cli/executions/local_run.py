@@ -224,9 +224,10 @@ def _open_steps(state: State) -> str:
         f"{kinds.get(Stage(attempt.stage), '')}step {definition.program.last_steps[attempt.segment]}"
         for x in list(state.executions.values())
         if (definition := state.definitions.get(x.plan)) is not None
-        for attempt in list(x.attempts.values())
+        for scope in [x, *list((x.scopes or {}).values())]
+        for attempt in list(scope.attempts.values())
     ]
-    return abbreviate_list(found)
+    return abbreviate_list(dict.fromkeys(found))
 
 
 async def _run_v1(

@@ -75,7 +75,10 @@ def _write_name(write: Write, execution_id: str) -> str:
 
 
 def note_in_doubt(addresses: list[str], execution_ids: Sequence[str]) -> None:
-    """Print the in-doubt writes of each execution to standard error. A failed query does not fail the command."""
+    """Print the in-doubt writes of each execution to standard error, and why a retry would fail again.
+
+    A failed query does not fail the command.
+    """
 
     async def query(client: Client) -> None:
         for id in execution_ids:
@@ -83,6 +86,10 @@ def note_in_doubt(addresses: list[str], execution_ids: Sequence[str]) -> None:
                 why = await client.why(id)
                 for line in _in_doubt_notes(why["execution_id"], parse_writes(why)):
                     click.echo(one_line(line), err=True)
+                for reason in why["reasons"]:
+                    if reason["code"] == "fails_again":
+                        text = f"{id}: {reason['step']}: {reason['text']}: {with_node(reason['to_change'])}"
+                        click.echo(one_line(text), err=True)
 
     with suppress(ClientError):
         call_node(addresses, query, retry=FAIL_FAST, masked=True)

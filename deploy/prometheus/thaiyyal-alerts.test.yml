@@ -149,6 +149,28 @@ tests:
               summary: "thaiyyal: running nodes are repeatedly reported as down"
               runbook: docs/operations/runbooks.md#thaiyyalgossipflaps
 
+  - name: a cleanup that waits for a person, or was given up
+    interval: 1m
+    input_series:
+      - {series: 'thaiyyal_cleanups_waiting{job="thaiyyal",instance="a",reason="blocked"}', values: '2x30'}
+      - {series: 'thaiyyal_cleanups_waiting{job="thaiyyal",instance="a",reason="failed"}', values: '0x30'}
+      - {series: 'thaiyyal_cleanups_given_up_total{job="thaiyyal",instance="a"}', values: '0x10 1x20'}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: ThaiyyalCleanupWaits
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: thaiyyal, reason: blocked}
+            exp_annotations:
+              summary: "thaiyyal: executions whose cleanup is blocked and waits for a person: 2"
+              runbook: docs/operations/runbooks.md#thaiyyalcleanupwaits
+      - eval_time: 15m
+        alertname: ThaiyyalCleanupGivenUp
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: thaiyyal}
+            exp_annotations:
+              summary: "thaiyyal: executions have ended with a failed compensation or finally step"
+              runbook: docs/operations/runbooks.md#thaiyyalcleanupgivenup
+
   - name: work that does not go on, or fails
     interval: 1m
     input_series:

@@ -82,6 +82,19 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: failed steps were added to the dead-letter queue"
           runbook: docs/operations/runbooks.md#thaiyyaldeadlettersgrow
+      - alert: ThaiyyalCleanupWaits
+        expr: max by (job, reason) (thaiyyal_cleanups_waiting) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.job }}: executions whose cleanup is {{ $labels.reason }} and waits for a person: {{ $value }}"
+          runbook: docs/operations/runbooks.md#thaiyyalcleanupwaits
+      - alert: ThaiyyalCleanupGivenUp
+        expr: sum by (job) (increase(thaiyyal_cleanups_given_up_total[15m])) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.job }}: executions have ended with a failed compensation or finally step"
+          runbook: docs/operations/runbooks.md#thaiyyalcleanupgivenup
       - alert: ThaiyyalExecutionsFail
         expr: |
           sum by (job) (rate(thaiyyal_executions_ended_total{status="failed"}[10m]))

@@ -369,6 +369,8 @@ class Coordinator:
                 x = finished.execution
                 counts[x.status] = counts.get(x.status, 0) + 1
                 self.leader.dispatcher.metrics.executions.observe(duration_s(x.created_at, x.finished_at))
+                if x.saga is not None and x.saga.failures:
+                    self.leader.dispatcher.metrics.cleanups_given_up += 1
                 if x.trace and self.on_traced_end is not None:
                     self.on_traced_end(x)
         self.waiters.on_applied(fx)

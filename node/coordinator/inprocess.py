@@ -25,10 +25,13 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.apply import BatchTransition, TransitionFactory, apply
 from node.coordinator.run.commands.children import needs_record
 from node.coordinator.run.lifecycle.business_keys import StartOptions
+from node.coordinator.run.commands.operations import format_place
+from node.coordinator.run.sagas.compensations import blocking_writes
 from node.coordinator.settings import Settings
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import Effects, ReadyAttempt, StartAccepted
 from node.coordinator.state.executions.execution import AttemptKey, Execution, Stage, encode_execution
+from node.coordinator.state.executions.saga import PERSON
 from node.coordinator.state.executions.scopes import waits_for_writes
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.schema import Schema
@@ -109,7 +112,10 @@ class InProcessEngine:
                 return
 
     async def run(self, execution_id: str, inputs: bytes | None) -> Execution:
-        """Run the execution to its end, and return it. Cancelling this call stops all running steps."""
+        """Run the execution to its end, and return it. Cancelling this call stops all running steps.
+
+        If the execution restarts, its last successor is returned.
+        """
         compiled = self._compiled
         start = c.Start(
             execution_id,
@@ -184,9 +190,38 @@ class InProcessEngine:
                 loop.call_later(WRITES_END_S, self._stop_unless_cancelled, key[0], running)
             else:
                 loop.call_soon(self._withdraw, key)
-        if fx.finished and self._execution is not None and self._execution.status and not self._ended.done():
+        x = self._execution
+        if x is not None and x.saga is not None and x.saga.restarted_as:
+            x = self._execution = next(each for each in fx.touched if each.id == x.saga.restarted_as)
+        if fx.finished and x is not None and x.status and not self._ended.done():
             self._ended.set_result(None)
+        elif x is not None and x.parked:
+            loop.call_soon(self._stop_waiting_for_person)
         loop.call_soon(self._dispatch)
+
+    def _stop_waiting_for_person(self) -> None:
+        """Fail a step that has become a dead letter, and terminate a cleanup that needs a person's decision."""
+        x = self._execution
+        if x is None or x.status:
+            return
+        program = self._state.definitions[x.plan].program
+        dead = next(self._state.deadletters.of_execution(x.id), None)
+        if x.saga is not None and x.saga.waits_for == PERSON:
+            names = ", ".join(
+                format_place(write.step, write.path) for _, write in blocking_writes(x, program)
+            )
+            problem = f"the write of {names} is in doubt, and only a node lets a person resolve it"
+        elif dead is None:
+            return
+        elif program.scope_of[dead.segment] in program.handler_of:
+            problem = (
+                f"the cleanup step {dead.step} failed ({dead.error.message}), and only a node can redrive it"
+            )
+        else:
+            self.apply_commands(c.PurgeDeadLettersCommand([dead.number]))
+            return
+        cause = f"; the cleanup began after this error: {x.error.message}" if x.error is not None else ""
+        self.apply_commands(c.Terminate(x.id, "", f"the local run cannot continue: {problem}{cause}", ""))
 
     def _stop_unless_cancelled(self, execution_id: str, write: asyncio.Task[None]) -> None:
         """Interrupt a write after `WRITES_END_S`, unless its execution is cancelled and waits for it."""

@@ -264,6 +264,23 @@ GROUPS: Final = (
                 DEAD_LETTER_CHANGES,
             ),
             Metric(
+                "thaiyyal_cleanups_waiting",
+                "gauge",
+                "leader",
+                "Executions whose cleanup waits for a person: `blocked` by an in-doubt write, or with a `failed` "
+                "compensation or `finally` step in the dead-letter queue.",
+                "tasks.cleanups",
+                ("reason",),
+                ("blocked", "failed"),
+            ),
+            Metric(
+                "thaiyyal_cleanups_given_up",
+                "counter",
+                "leader",
+                "Executions that ended after a failed compensation or `finally` step was given up.",
+                "tasks.cleanups_given_up",
+            ),
+            Metric(
                 "thaiyyal_steps_paused",
                 "gauge",
                 "voter",

@@ -67,6 +67,9 @@ class DeadLetter:
         metadata=computed(lambda item: item.get("in_doubt", item["error"].get("code") == "outcome_unknown")),
     )
     writes: tuple[Write, ...] = ()  # only from `get`: in-doubt writes, and those that a redrive would send
+    if_purged: str | None = (
+        None  # the effect of a purge, if the step belongs to a compensation or to `finally`
+    )
 
 
 @dataclass(frozen=True, slots=True)

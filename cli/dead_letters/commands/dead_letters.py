@@ -228,6 +228,8 @@ def show_command(letter_id: str, addresses: list[str], as_json: bool) -> None:
         ("group", dead_letter.fingerprint),
         ("error", f"{dead_letter.error['code']}: {dead_letter.error['message']}"),
     ]
+    if dead_letter.if_purged:
+        rows.append(("if deleted", dead_letter.if_purged))
     if dead_letter.error.get("item"):
         rows.append(("item", dead_letter.error["item"]))
     rows += [
@@ -360,7 +362,8 @@ def delete_command(
 ) -> None:
     """Delete the given dead letters, or all that match the filters.
 
-    Their steps fail, and their executions end with those errors.
+    Their steps fail, and their executions end with those errors. If a step belongs to a compensation, that
+    compensation is given up, and the others continue.
 
     \b
     Example:

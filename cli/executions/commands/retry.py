@@ -3,6 +3,8 @@
 A write that has succeeded is not sent again, and a write that is in doubt keeps its idempotency key. Loops and child
 executions continue where they failed. `thaiyyal-node why ID` lists the writes that a retry would send.
 
+An execution whose writes were compensated cannot be retried. The error gives the command that starts it again.
+
 \b
 Example:
   thaiyyal-node executions retry ID

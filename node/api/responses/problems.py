@@ -59,6 +59,11 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
         "Invalid SQL query",
         "Correct the query. `thaiyyal-node analytics tables` lists the tables and columns.",
     ),
+    "compensated": ProblemKind(
+        409,
+        "The execution was compensated",
+        "Start it again from its first step, with the command in the error or with `POST /v1/executions/{id}/fork`.",
+    ),
     "not_recorded": ProblemKind(
         409,
         "The event is not recorded",

@@ -16,6 +16,7 @@ from node.caller import Caller
 from node.coordinator.engine import ExecutionEvent, ExecutionView, StartRequest
 from node.errors import (
     AgreementNeeded,
+    Compensated,
     Conflict,
     Forbidden,
     LoginTooOld,
@@ -166,6 +167,7 @@ _PLAIN: Final[dict[str, type[ThaiyyalError]]] = {
         Unsigned,
         NotFound,
         Conflict,
+        Compensated,
         NotRecorded,
         TooLarge,
         StorageFull,

@@ -1,11 +1,13 @@
 """The rules that a feature's commands and extensions may call inside `apply`."""
 
+from node.coordinator.run.commands.operations import format_place
 from node.coordinator.run.interventions.operation_rules import (
     blank_fork,
     build_fork,
     cannot_supply_result,
     is_repetition,
     remember_operation,
+    start_again_command,
 )
 from node.coordinator.run.interventions.operator_actions import (
     pause_execution,

@@ -32,8 +32,10 @@ from node.coordinator.state.executions.execution import (
     spawn_of,
 )
 from node.coordinator.state.executions.saga import Compensation, Saga
+from node.coordinator.state.executions.saga import PERSON, RESTARTED
 from node.coordinator.state.executions.scopes import (
     held_bytes,
+    is_compensated,
     partial_body_bytes,
     paused_attempts_of,
     scope_at,

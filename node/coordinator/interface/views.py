@@ -18,6 +18,7 @@ from node.coordinator.engine import (
     ReplicaFreshness,
     StartOptions,
     StartRequest,
+    StepPlace,
     StepStatus,
     StepView,
     VersionStatus,

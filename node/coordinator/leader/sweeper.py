@@ -8,6 +8,7 @@ from typing import Final
 from node.beat import until_beat
 from node.clocks import RECHECK_S
 from node.coordinator.leader.leadership import Leadership
+from node.coordinator.leader.reads.cleanup_views import cleanup_problem
 from node.coordinator.leader.reads.views import IsRunning, status_of
 from node.coordinator.leader.scheduling.ready_attempts import key_of
 from node.coordinator.leader.task_metrics import TaskMetrics
@@ -92,6 +93,10 @@ class Sweeper:
             if not self._leadership.is_leading:
                 continue
             self._metrics.record_status(status_of(x, self._is_running))
+            if x.saga is not None:
+                self._metrics.record_cleanup(
+                    cleanup_problem(x, self._replica.state.definitions[x.plan].program)
+                )
             for ready in self._recovery.orphaned_attempts(x, in_transit):
                 key = key_of(ready)
                 if key not in self._suspects_before:

@@ -49,6 +49,9 @@ class TaskMetrics:
         # Live executions by status, as of the last complete scan.
         self.statuses: Counter[str] = Counter()
         self._seen: Counter[str] = Counter()  # The counts of the current scan.
+        self.cleanups: Counter[str] = Counter()  # Cleanups that wait for a person, by `cleanup_problem`.
+        self._cleanups_seen: Counter[str] = Counter()
+        self.cleanups_given_up = 0
         self._series: dict[_Pair, TaskSeries] = {}
 
     def _find(self, program: Program, segment: int) -> TaskSeries:
@@ -86,9 +89,15 @@ class TaskMetrics:
         """Count a live execution's status in the current scan."""
         self._seen[status] += 1
 
+    def record_cleanup(self, problem: str) -> None:
+        """Count a live execution in the current scan, if its cleanup has a problem."""
+        if problem:
+            self._cleanups_seen[problem] += 1
+
     def end_round(self) -> None:
         """Publish the status counts after all live executions were scanned."""
         self.statuses, self._seen = self._seen, Counter()
+        self.cleanups, self._cleanups_seen = self._cleanups_seen, Counter()
 
     def snapshot(self) -> Mapping[str, Any]:
         """Return the values under the names that the metrics table uses."""
@@ -105,4 +114,6 @@ class TaskMetrics:
             "executions": self.executions,
             "attempts": attempts,
             "retries": retries,
+            "cleanups": self.cleanups,
+            "cleanups_given_up": self.cleanups_given_up,
         }

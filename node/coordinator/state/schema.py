@@ -16,6 +16,7 @@ from node.coordinator.state.cluster.members import CLIENTS, MEMBERS, REMOVED, TO
 from node.coordinator.state.commands import Batch, BatchPart, Command
 from node.coordinator.state.cost.node_time import COUNTED_AT, NODE_TIME
 from node.coordinator.state.cost.usage import USAGE
+from node.coordinator.state.executions.compensable_children import COMPENSABLE_CHILDREN
 from node.coordinator.state.executions.deadletters import DEAD_LETTERS, TOTALS
 from node.coordinator.state.extensions import Extension, Extensions
 from node.coordinator.state.feature_levels import LEVEL as LEVEL_OF_CORE
@@ -53,6 +54,7 @@ CORE: Final[Tables] = (
     API_TOKENS,
     QUOTAS,
     DEAD_LETTERS,
+    COMPENSABLE_CHILDREN,
     TOTALS,
     AUDIT_HEAD,
     RULE_TEXTS,

@@ -19,7 +19,7 @@ from node.coordinator.interface.rules import (
     would_repeat,
 )
 from node.coordinator.interface.state import Attempt, Execution, ReadyAttempt, State, scope_at
-from node.coordinator.interface.tasks import inputs_of
+from node.coordinator.interface.tasks import inputs_of, purge_effect
 from node.coordinator.interface.views import WriteView
 from node.json_fields import (
     After,
@@ -28,6 +28,7 @@ from node.json_fields import (
     Doc,
     JsonName,
     NullIfEmpty,
+    OmitIfEmpty,
     OmitIfNone,
     Schema,
     Timestamp,
@@ -136,6 +137,10 @@ class DeadLetterView(Struct, frozen=True, kw_only=True, array_like=True):
         OmitIfNone[list[WriteView]],
         Doc("The in-doubt writes, and those that a redrive would send. Lists omit this field."),
     ] = None
+    if_purged: Annotated[
+        OmitIfEmpty[str],
+        Doc("The effect of a purge. Only steps of compensations and of `finally` have this field."),
+    ] = ""
 
 
 class DeadLetterGroup(Struct, frozen=True, kw_only=True, array_like=True):
@@ -264,6 +269,7 @@ def dead_letter_view(state: State, dead_letter: DeadLetter, *, in_list: bool = F
         no_edit=edit_target if isinstance(edit_target, str) else "",
         no_value=program.cannot_resolve(dead_letter.segment, scope.outputs) or "",
         in_doubt=_is_in_doubt(state, x, program, attempt, dead_letter),
+        if_purged=purge_effect(x, program, dead_letter.segment),
     )
 
 

@@ -37,16 +37,18 @@ from node.coordinator.run.commands.interventions import as_intervention
 from node.coordinator.run.interventions.operation_rules import (
     cannot_skip,
     cannot_supply_result,
+    ended_text,
     is_repetition,
     segment_of,
+    start_again_command,
 )
 from node.coordinator.run.retries.retry_tracking import belongs_to
 from node.coordinator.run.retries.revival import why_writes_would_repeat
 from node.coordinator.settings import Settings
 from node.coordinator.state.executions.execution import Execution, Stage, encode_execution
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.scopes import is_compensated, scope_at, times_migrated
-from node.errors import Conflict, NotFound, TooLarge
+from node.coordinator.state.executions.scopes import decided_status, is_compensated, scope_at, times_migrated
+from node.errors import Compensated, Conflict, NotFound, TooLarge
 from node.language.messages import ControlPlan
 
 
@@ -88,7 +90,7 @@ class OperationHandler:
             x = await self._commands.propose(c.Cancel(execution_id, reason[:1000]), size=len(reason))
         except NotFound:
             ended, _ = await self._executions.ended(execution_id)
-            raise Conflict(f"execution {execution_id} is already {ended.status}") from None
+            raise Conflict(ended_text(ended)) from None
         return self._executions.view(x)
 
     async def execute(self, id: str, operation: InPlaceOperation, *, key: str = "") -> ExecutionView:
@@ -122,7 +124,7 @@ class OperationHandler:
             ended, plan = await self._executions.ended(id)
             if is_repetition(ended, key):
                 return view_of(ended, plan, nobody_runs, meters=self._executions.meters)
-            raise Conflict(f"execution {id} is already {ended.status}") from None
+            raise Conflict(ended_text(ended)) from None
         return self._executions.view(x)
 
     async def _prepare_resolution(self, id: str, operation: ResolveOperation) -> bytes | None:
@@ -166,20 +168,23 @@ class OperationHandler:
         if x is not None:
             if is_repetition(x, key):
                 return self._executions.view(x)
-            state = "ending" if x.ending else "live"
+            state = "ending" if decided_status(x) else "live"
             raise Conflict(f"execution {id} is {state}; only a failed execution can be retried")
         ended, plan = await self._executions.ended(id)
         if is_repetition(ended, key):
             return view_of(ended, plan, nobody_runs, meters=self._executions.meters)
+        if ended.saga is not None and ended.saga.restarted_as:
+            raise Conflict(ended_text(ended))
+        if is_compensated(ended):
+            raise Compensated(
+                f"execution {id} cannot continue, because its writes were compensated; to start it again with the same "
+                f"inputs, run `{start_again_command(ended, Program(plan))}`"
+            )
         if ended.status != "failed":
             raise Conflict(
                 f"execution {id} is {ended.status}; only a failed execution can be retried (fork it instead)"
             )
         check_not_refused(ended)
-        if is_compensated(ended):
-            raise Conflict(
-                f"execution {id} cannot be retried, because its writes were compensated; start it again instead"
-            )
         if len(ended.journal) > self._settings.limits.journal_max:
             raise Conflict(
                 f"the history of execution {id} is too long to continue (limit journal_max); fork it instead"

@@ -51,6 +51,7 @@ from node.coordinator.run.approvals.decisions import (
     waiting_for,
     with_decider,
 )
+from node.coordinator.run.interventions.operation_rules import ended_text
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope
 from node.coordinator.state.executions.journal import EntryKind, operation_of
 from node.coordinator.state.executions.program import Program
@@ -170,6 +171,8 @@ class SignalHandler:
             return replace(
                 view_of(x, plan, nobody_runs, meters=self._executions.meters), signal=SignalView(True, [])
             )
+        if x.saga is not None and x.saga.restarted_as:
+            raise Conflict(f"{ended_text(x)}; send the signal to that execution")
         raise Conflict(f"execution {id} is {x.status}, and accepts no more signals")
 
     async def _validate(

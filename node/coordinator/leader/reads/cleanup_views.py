@@ -7,6 +7,7 @@ from itertools import islice
 from typing import Final
 
 from node.coordinator.engine import CleanupFailure, CleanupView, RunningCompensation, StepPlace
+from node.coordinator.run.commands.operations import format_place
 from node.coordinator.run.sagas.compensations import blocking_writes
 from node.coordinator.state.executions.deadletters import letter_id
 from node.coordinator.state.executions.execution import Execution
@@ -33,6 +34,27 @@ def handler_steps(plan: ControlPlan) -> dict[int, str]:
             if segment.body is not None:
                 bodies[segment.body] = bodies[segment.scope]
     return steps
+
+
+def cleanup_problem(x: Execution, program: Program) -> str:
+    """Return why a live execution's cleanup waits for a person: `blocked`, `failed` (a dead letter), or ""."""
+    saga = x.saga
+    if saga is None or not (saga.waits_for or saga.running or saga.finally_status):
+        return ""
+    if saga.waits_for == PERSON:
+        return "blocked"
+    handlers = (scope for scope in (x.scopes or {}).values() if scope.body in program.handler_of)
+    return "failed" if any(attempt.dead for scope in handlers for attempt in scope.attempts.values()) else ""
+
+
+def purge_effect(x: Execution, program: Program, segment: int) -> str:
+    """Return what purging the dead letter of a handler's step does. Return "" for a step of the normal flow."""
+    if x.saga is None or program.scope_of[segment] not in program.handler_of:
+        return ""
+    if (entry := x.saga.running) is None:
+        return "the remaining finally steps are given up, and the execution ends"
+    name = format_place(entry.step, entry.path)
+    return f"the compensation of {name} is given up, so its write remains in effect; the other compensations continue"
 
 
 def cleanup_view(x: Execution, saga: Saga, plan: ControlPlan) -> CleanupView | None:

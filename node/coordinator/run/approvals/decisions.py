@@ -240,7 +240,7 @@ def has_ended_round(x: Execution, program: Program, segment: int, name: str | No
 def loop_contains(program: Program, outer: int, segment: int) -> bool:
     """Return whether `segment` is inside the loop segment `outer`, at any depth."""
     body = program.scope_of[segment]
-    while body:
+    while body and body not in program.handlers:
         loop = program.loop_of[body]
         if loop == outer:
             return True
@@ -264,11 +264,24 @@ def may_still_wait(x: Execution, program: Program, segment: int, *, is_repeated:
             return True
     if not body:
         return False
-    if body in program.handlers:  # Any handler may still start until the `finally` steps have started.
-        return x.saga is not None and not x.saga.finally_status
+    if body in program.handlers:
+        return _may_start_handler(x, program, body)
     loop = program.loop_of[body]
     step = program.segments[loop].steps[0]
     return may_still_wait(x, program, loop, is_repeated=program.plan.step_types[step] == "while_loop")
+
+
+def _may_start_handler(x: Execution, program: Program, body: int) -> bool:
+    saga = x.saga
+    if saga is None or saga.finally_status:
+        return False
+    if program.bodies[body].is_finally or not decided_status(x):
+        return True
+    if any(scope.attempts for scope in scopes_of(x) if scope.body not in program.handler_of):
+        return True  # A write that is still running may need its compensation.
+    step = program.first_steps[program.handlers[body]]
+    tables = (saga.due, saga.stopping, {} if saga.outcome == "completed" else saga.pending)
+    return any(entry.step == step for entries in tables for entry in entries.values())
 
 
 def may_still_wait_in(scope: Scope, program: Program, segment: int, *, is_repeated: bool = False) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
+import shlex
 from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
@@ -51,6 +52,18 @@ def attribution_of(command: Attributed) -> dict[str, Any]:
 def segment_of(program: Program, step: int) -> int:
     """Return the segment that contains a step."""
     return program.segment_of(step)
+
+
+def start_again_command(x: Execution, program: Program) -> str:
+    """Return the command that runs an execution's workflow again from the beginning, with the same inputs."""
+    return f"thaiyyal-node executions fork {x.id} {shlex.quote(program.first_steps[program.roots[0][0]])}"
+
+
+def ended_text(x: Execution) -> str:
+    """Return the start of a message that refuses an operation on an ended execution. It names any successor."""
+    if x.saga is not None and x.saga.restarted_as:
+        return f"execution {x.id} has restarted as execution {x.saga.restarted_as}"
+    return f"execution {x.id} is already {x.status}"
 
 
 def cannot_skip(state: State, x: Execution, program: Program, step: int, path: tuple[int, ...]) -> str | None:

@@ -24,6 +24,7 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.effects import FinishedExecution
 from node.coordinator.state.executions.approval_request import ENDED
+from node.coordinator.state.executions.compensable_children import COMPENSABLE_CHILDREN
 from node.coordinator.state.executions.execution import (
     Attempt,
     Execution,
@@ -216,6 +217,11 @@ def finish(t: Transition, x: Execution, status: str) -> None:
     state.deadletters.drop_execution(x.id)
     is_awaited = x.saga is None or not x.saga.restarted_as
     may_be_reopened = x.saga is not None and _close_saga(x, x.saga)
+    children = COMPENSABLE_CHILDREN.of(state)
+    if may_be_reopened and x.parent is not None and x.parent.id in state.executions:
+        children.add(x.id, x.parent.id, x.payloads or (), state.payloads)
+    elif children:
+        children.release(x.id, state.payloads)
     if not may_continue:
         x.shared = x.shared if may_be_reopened else None
         x.kept = x.brought = None

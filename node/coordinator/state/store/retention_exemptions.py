@@ -1,9 +1,9 @@
-"""The executions whose data a feature exempts from all age and count limits."""
+"""The executions whose data is exempt from all age and count limits."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, replace
 from typing import Final
 
 from node.coordinator.state.executions.execution import Execution
@@ -17,13 +17,16 @@ class RetentionExemptions:
     executions: frozenset[str] = frozenset()
     workflows: frozenset[str] = frozenset()
     is_unknown: bool = False  # the feature is still searching, so any execution may be exempt
+    # The live `CompensableChildren` table. A copy for each flush would be slow, so other threads only look up IDs.
+    children: Collection[str] = ()
 
     def __bool__(self) -> bool:
-        return bool(self.executions or self.workflows or self.is_unknown)
+        return bool(self.executions or self.workflows or self.is_unknown or self.children)
 
     def has(self, execution_id: str, workflow: str) -> bool:
         """Return whether this execution of this workflow is exempt."""
-        return execution_id in self.executions or workflow in self.workflows or self.is_unknown
+        is_named = execution_id in self.executions or execution_id in self.children
+        return is_named or workflow in self.workflows or self.is_unknown
 
     def with_execution_ids(self, executions: Iterable[Execution]) -> RetentionExemptions:
         """Add the ids of those `executions` that belong to exempt workflows, for code that cannot look them up."""
@@ -35,7 +38,7 @@ class RetentionExemptions:
             for x in executions
             if x.workflow_id in names and key_of(x.tenant, x.workflow_id) in self.workflows
         ]
-        return RetentionExemptions(self.executions.union(ids), self.workflows) if ids else self
+        return replace(self, executions=self.executions.union(ids)) if ids else self
 
 
 NO_EXEMPTIONS: Final = RetentionExemptions()

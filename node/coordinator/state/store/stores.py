@@ -8,10 +8,11 @@ until they are in the history.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import logging
 import sqlite3
 import threading
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar
@@ -19,6 +20,7 @@ from typing import Any, Final, Protocol, TypeVar
 from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_chain import AuditRow
 from node.coordinator.state.effects import FeatureRecord, FinishedExecution
+from node.coordinator.state.executions.compensable_children import COMPENSABLE_CHILDREN
 from node.coordinator.state.executions.recordings import NumberedEvent, RecordingPart, parts_of
 from node.coordinator.state.schema import Schema
 from node.coordinator.state.state import State
@@ -113,6 +115,7 @@ class Stores:
         """Returns the retention exemptions. It is called on the event loop at each flush, so set it before
         the first.
         """
+        self._children: Collection[str] = ()  # the `CompensableChildren` as of the last flush
         self.skipped: tuple[float, float] | None = None
         """The (since, until) cluster time that snapshots have skipped since startup."""
         self.flushes = 0
@@ -275,9 +278,13 @@ class Stores:
         """The log index up to which `history.db` has all ended executions, except for its gap."""
         return self._history.applied_index
 
+    def _all_exemptions(self) -> RetentionExemptions:
+        exemptions = self.exemptions()
+        return dataclasses.replace(exemptions, children=self._children) if self._children else exemptions
+
     async def copy_in(self, page: HistoryPage, gap: HistoryGap, *, now: float) -> int:
         """Write a page that was copied. Raises sqlite3.OperationalError when it cannot be written."""
-        exemptions = self.exemptions()
+        exemptions = self._all_exemptions()
         return await self._write(
             lambda: self._exclusively(
                 lambda: self._history.copy_in(page, gap, now=now, exemptions=exemptions)
@@ -351,6 +358,7 @@ class Stores:
         audited, self._audited = self._audited, []
         recorded, self._recorded = self._recorded, []
         events, self._recorded_events = self._recorded_events, []
+        self._children = COMPENSABLE_CHILDREN.of(state)
         self._job = FlushJob(
             state,
             index=index,
@@ -360,7 +368,7 @@ class Stores:
             audited=audited,
             recorded=recorded,
             recorded_events=events,
-            exemptions=self.exemptions(),
+            exemptions=self._all_exemptions(),
         )
         self._accepted_at_flush = state.accepted
         for finished in ended:

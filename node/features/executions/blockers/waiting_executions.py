@@ -15,7 +15,9 @@ from node.coordinator.interface.leader_extensions import WaitExplainer
 from node.coordinator.interface.rules import trigger_rows_of
 from node.coordinator.interface.runtime import scan_in_chunks
 from node.coordinator.interface.state import Execution, Gate, Stage, scopes_of
+from node.coordinator.interface.tasks import cleanup_problem
 from node.features.executions.blockers.report import Blocker, BlockerReport
+from node.features.executions.explanations.cleanup import explain_cleanup
 from node.features.executions.explanations.leader_view import LeaderView
 from node.features.executions.explanations.slot_holders import is_stalled, limit_text, stall_of
 from node.features.executions.explanations.step_waits import explain_attempt
@@ -76,6 +78,15 @@ class _Scan:
             self._add_gate(x, program)
         if x.gate != Gate.TURN:
             self._add_rejecting_limits(x, program)
+        if problem := cleanup_problem(x, program):
+            self._add_cleanup(x, program, "cleanup_blocked" if problem == "blocked" else "cleanup_failed")
+
+    def _add_cleanup(self, x: Execution, program: Program, code: str) -> None:
+        cause = (code, x.tenant, x.workflow_id)
+        if self._is_new(cause) and (explained := explain_cleanup(x, program)):
+            text, advice = f"execution {x.id}: {explained[0]}", explained[1]
+            self._report.add(cause, Blocker(code, text, advice, True, x.tenant, x.workflow_id))
+        self._report.count(cause, x)
 
     def _is_new(self, cause: Hashable) -> bool:
         is_new = cause not in self._explained

@@ -8,7 +8,7 @@ from node.coordinator.interface.approvals import APPROVAL
 from node.coordinator.interface.executions import TURN, Program, TriggerOrigin
 from node.coordinator.interface.leader_extensions import WaitExplainer
 from node.coordinator.interface.rules import trigger_rows_of
-from node.coordinator.interface.state import Attempt, Execution, Gate, Stage, State, scopes_of
+from node.coordinator.interface.state import PERSON, Attempt, Execution, Gate, Stage, State, scopes_of
 
 _HOLDERS_NAMED: Final = 3
 _HOLDERS_CHECKED: Final = 100
@@ -25,6 +25,12 @@ def stall_of(state: State, x: Execution, depth: int = 0) -> str:
         return "is paused"
     if stall := _stall_by_feature(state, x, None):
         return stall
+    if x.saga is not None and x.saga.waits_for:
+        child = state.executions.get(x.saga.waits_for)
+        if x.saga.waits_for == PERSON or (
+            child and depth < _CHILD_DEPTH_MAX and stall_of(state, child, depth + 1)
+        ):
+            return "has a blocked cleanup"
     program = state.definitions[x.plan].program
     for scope in scopes_of(x):
         for attempt in scope.attempts.values():

@@ -9,6 +9,7 @@ from node.coordinator.interface.approvals import APPROVAL, deciders_of, format_n
 from node.coordinator.interface.executions import CLOSED, HALF_OPEN, Program, letter_id
 from node.coordinator.interface.leader_extensions import WaitExplainer, format_span, format_utc
 from node.coordinator.interface.state import Attempt, Execution, Scope, Stage, State
+from node.coordinator.interface.tasks import purge_effect
 from node.coordinator.interface.views import StepWaitReason
 from node.features.executions.explanations.leader_view import LeaderView
 from node.features.executions.explanations.wording import format_command, format_count
@@ -106,6 +107,8 @@ def explain_attempt(
         dead_letter = letter_id(attempt.dead)
         failure = _failure_of(x, scope, attempt)
         because = f": {failure.message} ({failure.code})" if failure is not None else ""
+        if effect := purge_effect(x, program, attempt.segment):
+            because += f"; if you delete the dead letter, {effect}"
         return reason(
             "dead_letter",
             f"failed permanently, and has been waiting as dead letter {dead_letter} since {format_utc(since)}{because}",

@@ -26,6 +26,12 @@ from node.coordinator.interface.state import (
 from node.coordinator.interface.statistics import DurationQuantiles
 from node.coordinator.interface.tasks import status_of
 from node.coordinator.interface.views import ExecutionExplanation, Status, StepWaitReason
+from node.features.executions.explanations.cleanup import (
+    cleanup_reasons,
+    explain_cleanup,
+    explain_ended_cleanup,
+    explain_futile_retry,
+)
 from node.features.executions.explanations.leader_view import LeaderView
 from node.features.executions.explanations.slot_holders import explain_turn, held_up_text, holders_text
 from node.features.executions.explanations.step_waits import explain_attempt
@@ -50,6 +56,10 @@ async def explain_execution(coordinator: Coordinator, execution_id: str) -> Exec
         why, program = _explain_ended(x), Program(plan)
         if why.to_change and (problem := why_writes_would_repeat(coordinator.state, x, program)):
             why = replace(why, to_change=problem)
+        clauses, to_change = explain_ended_cleanup(x, program, why.to_change)
+        why = replace(why, text=why.text + clauses, to_change=to_change)
+        if futile := explain_futile_retry(x, program):
+            why = replace(why, reasons=[futile], to_change="")
     else:
         state, status = coordinator.state, status_of(x, coordinator.executions.is_running)
         why, program = (
@@ -116,6 +126,8 @@ def explain_whole(
     if x.is_migrating:
         text = "waiting to migrate: no new steps are started until the running ones have ended"
         return text, f"thaiyyal-node workflows migrations {x.workflow_id} --stop"
+    if cleanup := explain_cleanup(x, program):
+        return cleanup
     for explainer in state.extensions[WaitExplainer]:
         if (explained := explainer.explain_gate(state, x, view.now)) is not None:
             return explained
@@ -151,6 +163,7 @@ def explain_whole(
 
 
 def _reasons(state: State, x: Execution, program: Program, view: LeaderView) -> Iterator[StepWaitReason]:
+    yield from cleanup_reasons(x, program)
     count = 0
     for scope in scopes_of(x):
         for attempt in scope.attempts.values():

@@ -30,7 +30,7 @@ def explain_ready(
     since = attempt.since
     queue = program.queues[attempt.segment]
     worker = view.scheduler.assignments.who_runs(key)
-    ending = bool(x.ending) or scope.failed is not None
+    ending = bool(x.ending) or scope.failed is not None or attempt.is_cancelled
     if worker is not None:
         if ending:
             text = f"attempt {attempt.failures + 1} is being stopped on worker {worker}, and has not reported yet"

@@ -22,6 +22,7 @@ from node.coordinator.interface.rules import (
     REPLACED,
     AnyEntry,
     belongs_to,
+    blocking_writes,
     cannot_supply_result,
     in_doubt_write,
     is_loop,
@@ -29,16 +30,19 @@ from node.coordinator.interface.rules import (
     with_retry_state,
 )
 from node.coordinator.interface.state import (
+    PERSON,
     PHASE_MASK,
     Attempt,
     Execution,
     Scope,
     SegmentPhase,
     State,
+    is_compensated,
     scope_at,
 )
 from node.coordinator.interface.views import ExecutionExplanation, ForkPreview, WriteView
 from node.errors import Forbidden, NotFound
+from node.features.executions.explanations.cleanup import resolve_command
 
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
@@ -148,10 +152,15 @@ class _ExecutionWrites:
     ) -> None:
         self._x = x = with_retry_state(state, x, program)
         self._entries = x.retry_state or RetryState()
-        self._program, self._is_retried = program, is_retried and not self._entries.lost_loops
+        self._program, self._is_retried = (
+            program,
+            is_retried and not self._entries.lost_loops and not is_compensated(x),
+        )
         self._dead_letters = (
             [dead_letter] if dead_letter is not None else list(state.deadletters.of_execution(x.id))
         )
+        is_blocked = x.saga is not None and x.saga.waits_for == PERSON
+        self._blocking = {key for key, _ in blocking_writes(x, program)} if is_blocked else set()
         self._is_selected = (
             belongs_to(program, dead_letter.segment, dead_letter.path) if dead_letter is not None else None
         )
@@ -189,7 +198,7 @@ class _ExecutionWrites:
                     in_doubt=True,
                     key=sent_as,
                     retry_key=sent_as if self._runs_again(key, write) else "",
-                    resolve="" if key.startswith(REPLACED) else self._resolve_command(write.step, write.path),
+                    resolve=self._resolve_command(key, write.step, write.path),
                 )
 
     def _to_send(self) -> Iterator[WriteView]:
@@ -244,6 +253,11 @@ class _ExecutionWrites:
         if x.ending or (x.status and not self._is_retried):
             return False
         segment = program.segment_of(program.plan.step_ids.index(entry.step))
+        if program.scope_of[segment] in program.handler_of:  # A handler never runs twice under the same path.
+            handler = scope_at(x, program, segment, entry.path)
+            return handler is not None and segment in handler.attempts
+        if x.failed is not None:  # The normal flow has ended, and the cleanup runs.
+            return False
         loops: list[int] = []
         while body := program.scope_of[loops[0] if loops else segment]:
             loops.insert(0, program.loop_of[body])
@@ -257,8 +271,12 @@ class _ExecutionWrites:
             scope = stored
         return not _is_settled(program, scope, segment)
 
-    def _resolve_command(self, step: str, path: tuple[int, ...]) -> str:
+    def _resolve_command(self, key: str, step: str, path: tuple[int, ...]) -> str:
         x, program = self._x, self._program
+        if key in self._blocking:
+            return f"{resolve_command(x, step, path)} --took-effect --value JSON"
+        if key.startswith(REPLACED) or (x.status and is_compensated(x)):
+            return ""
         for dead_letter in self._dead_letters:
             if (program.last_steps[dead_letter.segment], dead_letter.path) == (step, path):
                 return f"thaiyyal-node dead-letters resolve {letter_id(dead_letter.number)} --value JSON"
