@@ -24,8 +24,8 @@ from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import BatchTransition, TransitionFactory, apply
 from node.coordinator.run.commands.children import needs_record
-from node.coordinator.run.lifecycle.business_keys import StartOptions
 from node.coordinator.run.commands.operations import format_place
+from node.coordinator.run.lifecycle.business_keys import StartOptions
 from node.coordinator.run.sagas.compensations import blocking_writes
 from node.coordinator.settings import Settings
 from node.coordinator.state.commands import Command

@@ -31,8 +31,7 @@ from node.coordinator.state.executions.execution import (
     encode_execution,
     spawn_of,
 )
-from node.coordinator.state.executions.saga import Compensation, Saga
-from node.coordinator.state.executions.saga import PERSON, RESTARTED
+from node.coordinator.state.executions.saga import PERSON, RESTARTED, Compensation, Saga
 from node.coordinator.state.executions.scopes import (
     held_bytes,
     is_compensated,

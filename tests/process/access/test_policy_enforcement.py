@@ -233,6 +233,7 @@ def body_of(route: Route, about: WorkflowResources) -> Any:
         "startMigration": {"from": 1, "to": 2},
         "addBreakpoint": {"workflow_id": about.name, "step": f"{about.name}-fails"},
         "resolveDeadLetter": {"value": 1},
+        "resolveWrite": {"took_effect": False},
         "redriveDeadLetters": {"workflow": about.name},
         "purgeDeadLetters": {"workflow": about.name},
         "handOnQuestion": {"to": "nobody"},

@@ -268,6 +268,10 @@ class TenantScenario:
             "marked": CLASSIFIED,
             "waits": waits(),
             "calls": flow(calls),
+            "doubts": flow(
+                step("pay", "always_fails", {"policy": {"undo": "refund"}}),
+                step("refund", "expression", expression="input"),
+            ),
             "greets": flow(step("greet", f"{self.tenant}.greet")),
             "rolling": double(),
             "gone": double(),
@@ -322,6 +326,8 @@ class TenantScenario:
             do("skipStep", id=self.start("asks", "waiting"), step="boss", value={"approved": True})["id"],
             "completed",
         )
+        doubts = self.start("doubts", "waiting")
+        self.settled(do("resolveWrite", id=doubts, step="pay", took_effect=True, result=1)["id"], "failed")
         self.ids["waits"] = self.start("waits", "waiting")
         do("registerWorkflow", id="waits", workflow=waits(2))
         moved = self.ids["migration"] = do("startMigration", id="waits", to=2, from_=1, wait_s=30)["id"]

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
 import shlex
+from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final, Protocol
 
 from msgspec.structs import replace

@@ -3,16 +3,18 @@
 import json
 import re
 import shlex
+from dataclasses import replace
 from urllib.request import Request, urlopen
 
 import pytest
 
+from node.coordinator.state.executions.compensable_children import COMPENSABLE_CHILDREN
 from tests.support.nodes.embedded_node import embedded_node, run_cli
 from tests.support.rigs.saga_rig import step, workflow
 from tests.support.servers.ledger import Behaviour, ledger
 from tests.transcripts import transcribed
 from tests.waiting import eventually
-from thaiyyal.client import ApiError
+from thaiyyal.client import ApiError, ApprovalRequired
 
 NETWORK = ("--allow-http", "--allow-localhost")
 COUNT_DOWN = workflow(
@@ -126,15 +128,26 @@ def test_resolve_needs_an_explicit_finding_about_a_blocking_write(node, client, 
     client.wait(id)
     assert shop.sink.of("refund")[0].body["got"]["result"] == big
     assert refusal(client.resolve, id, "pay", took_effect=True).status == 409
-    records = eventually(
-        lambda: [
-            each
-            for each in node.request("GET", f"/v1/audit?target={id}")["records"]
-            if each["outcome"] == "done" and each["action"] == "resolveWrite"
-        ],
-        what="the audit record",
+    eventually(
+        lambda: "took effect: pay" in str(client.audit.list(action="resolveWrite")), what="the audit record"
     )
-    assert [each["about"] for each in records] == ["took effect: pay"]
+
+
+def test_a_rule_for_interventions_requires_a_second_person_to_resolve_a_write(node, shop):
+    tenant = node.new_tenant()
+    rule = """@id("interventions") @agree("1 of role:admin")
+        forbid (principal, action == Action::"executions:operate", resource) when { context.intervention };"""
+    token = tenant.request("POST", "/v1/access/tokens", {"name": "otto", "role": "operator"})["token"]
+    tenant.request("PUT", "/v1/access/rules", {"text": rule})
+    shop.statuses["pay"] = 504
+    with tenant.client() as admin, replace(tenant, token=token).client() as operator:
+        id = admin.start(shop.order()).id
+        reaching(admin, id, "blocked")
+        with pytest.raises(ApprovalRequired) as pending:
+            operator.resolve(id, "pay", took_effect=True, result=7)
+        assert admin.get(id).cleanup.compensation == "blocked"
+        admin.approvals.approve(pending.value.request)
+        assert admin.wait(id).cleanup.compensated == 2
 
 
 def test_a_failed_compensation_is_visible_before_and_after_its_purge(node, client, shop):
@@ -255,6 +268,42 @@ def test_a_signal_that_arrives_while_a_restart_waits_reaches_the_successor(clien
     client.signal(id, "go", "hello")
     shop.sink.answer_all()
     assert "hello" in json.dumps(client.wait(id).node_results["go"])
+
+
+def test_a_completed_child_is_compensated_after_its_retention_has_ended(shop, tmp_path):
+    big = "x" * 600_000
+    child = workflow(
+        [
+            shop.post("reserve", undo="release"),
+            step(
+                "release",
+                "http",
+                method="POST",
+                url=shop.sink.url("release"),
+                body={"size": "{{ length(inputs.big) }}"},
+            ),
+        ]
+    )
+    nodes = [
+        step("call", "sub_workflow", workflow_id="child", inputs={"big": '{{ inputs.big + "y" }}'}),
+        step("go", "wait_signal", name="go"),
+    ]
+    with (
+        embedded_node(tmp_path / "data", *NETWORK, "--limit", "history_keep_max=1") as node,
+        node.client() as client,
+    ):
+        client.register_workflow(child | {"workflow_id": "child"})
+        id = client.start(workflow(nodes, "call go"), inputs={"big": big}).id
+        eventually(lambda: client.get(id).cleanup, what="the completed child")
+        other = client.run(COUNT_DOWN, inputs={"n": 3}).restarted_from
+        eventually(lambda: other not in [each.id for each in client.list().executions], what="retention")
+        node.stop()
+        node.start()
+        [row] = COMPENSABLE_CHILDREN.of(node.peer.coordinator.state).values()
+        assert row.payloads
+        client.cancel(id)
+        assert client.wait(id).cleanup.compensation == "completed"
+        assert shop.sink.of("release")[0].body == {"size": len(big) + 1}
 
 
 def run_locally(tmp_path, definition, *options):

@@ -20,6 +20,7 @@ from tests.process.privacy.classified_data.helpers import (
 )
 from tests.support.rigs.classified_data import flow, step
 from tests.transcripts import transcribed
+from tests.waiting import eventually
 
 ANN = "plugh-routes@example.org"
 EMAIL = "{{ inputs.email }}"
@@ -39,6 +40,13 @@ WORKFLOWS = {
         HELLO,
         step("dead", "always_fails", DEAD, message="{{ input }}" + "." * 2000),
         edges="hello>dead",
+        **CLASSIFICATION,
+    ),
+    "doubts": flow(
+        HELLO,
+        step("pay", "always_fails", {"policy": {"undo": "refund"}}),
+        step("refund", "wait_signal", name="refunded"),
+        edges="hello>pay",
         **CLASSIFICATION,
     ),
     "held": flow(
@@ -80,6 +88,13 @@ class Scene:
     def dies(self):
         id = self.person.start("dies", {"email": ANN})["id"]
         return {"id": self.person.soon(f"/v1/dead-letters?execution={id}", "dead_letters")[0]["id"]}
+
+    def doubts(self):
+        id = self.person.start("doubts", {"email": ANN})["id"]
+        eventually(
+            lambda: self.person.get(f"/v1/executions/{id}")["cleanup"]["in_doubt"], what="the in-doubt write"
+        )
+        return {"id": id, "step": "pay"}
 
     def held(self):
         point = self.person.post("/v1/breakpoints", workflow_id="held", step="then")["id"]
@@ -141,6 +156,7 @@ GIVE_VALUES = STARTS | {
     "terminateExecution": lambda s: s.asks(),
     "retryExecution": lambda s: s.fails(),
     "skipStep": lambda s: s.fails() | {"step": "no", "body": {"value": ANN}},
+    "resolveWrite": lambda s: s.doubts() | {"body": {"took_effect": True, "result": ANN}},
     "continueExecution": lambda s: s.held() | {"body": {"input": ANN}},
     "forkExecution": lambda s: s.asking | {"body": {"from_step": "ask"}},
     "signalExecution": lambda s: s.asks() | {"body": {"payload": {"approved": True, "comment": ANN}}},
