@@ -168,6 +168,7 @@ class ClassifiedDataUse(Struct, frozen=True, array_like=True):
     hosts: tuple[str, ...] = ()  # The hosts that it sent the data to.
     items: list[tuple[bytes, bytes]] = []  # (key row, subjects) of each loop item.
     seed: bytes = b""  # Set if an execution without a key row is about to start one that has a row.
+    successor: NewDataKey | None = None  # The key of a `restart` step's result. Since feature level 20.
 
 
 class Wait(Struct, frozen=True, array_like=True):

@@ -15,7 +15,7 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 from msgspec import Meta, Struct
 
-from node.language.messages import ResourceSize, SegmentResult, StepError, Task
+from node.language.messages import ResourceSize, SegmentResult, StepError, Task, WorkflowClassification
 from node.language.packages.descriptions import PackageDescription
 from node.language.steps.base import NamedClient
 from node.values.encryption import TenantKeys
@@ -49,6 +49,7 @@ class TaskKeys(Struct, frozen=True, array_like=True):
     classes: tuple[str, ...] = ()  # as recorded in its key row
     hosts: tuple[str, ...] = ()
     steps: dict[str, tuple[str, ...]] = {}
+    marks: WorkflowClassification | None = None  # for a `restart` step; requires feature level 20
 
     def __repr__(self) -> str:
         return f"TaskKeys({self.row.hex()})"

@@ -422,7 +422,7 @@ class RunnerRuntime:
             )
         text = format_step_message(attempt.kind.level, step_id, message)
         error = StepError("output_too_large", text, step_id, retryable=False)
-        classified = result.marked and msgspec.structs.replace(result.marked, items=[])
+        classified = result.marked and msgspec.structs.replace(result.marked, items=[], successor=None)
         return msgspec.structs.replace(error_result(error), usage=result.usage, marked=classified)
 
 

@@ -78,6 +78,11 @@ class ValueProtection(Extension):
         """Store the key of a child that a step in `scope` has started."""
         raise NotImplementedError(UNSUPPORTED)
 
+    def create_successor_keys(self, t: Transition, x: Execution, successor: Execution) -> None:
+        """Give its keys to the execution that replaces `x` in a restart. It already has its inputs and signals."""
+        if x.key_rows is not None:
+            raise NotImplementedError(UNSUPPORTED)
+
     def child_outcome(self, key_id: bytes, outcome: bytes) -> bytes:
         """Return the outcome of a child with this key, in a form that lets the parent's task decrypt it."""
         raise NotImplementedError(UNSUPPORTED)

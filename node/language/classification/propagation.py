@@ -3,7 +3,8 @@
 A step has seen the classes that it introduces, those of everything that it reads, and those of the value that ends its
 wait. Its result has these classes, or none if the step declassifies it. Its failure and its loop items always have
 them. The shared state has the classes of all inputs and of every step that has written it. Items with a subject are
-`personal` if no other class reaches them.
+`personal` if no other class reaches them. The outcome that `finally` steps receive has the classes of every failure. A
+`restart` adds the classes of its values to the workflow's inputs.
 
 Runners apply the same rule to actual values. They find fewer classes if a branch is not taken, and more if a parent, a
 sub-workflow or the cache supplies classified data.
@@ -24,13 +25,14 @@ from node.language.classification.declarations import (
     DataClassNames,
     with_personal,
 )
-from node.language.classification.reads import ReadAnalyzer, ReadSet
+from node.language.classification.reads import ReadAnalyzer, ReadSet, enclosing_loops_of, finally_steps_of
 from node.language.definition import LoadError
 from node.language.messages import WorkflowClassification
 from node.language.mocks.provided_results import TEST_RUN_TYPES
 from node.language.steps.registry import LEVEL1
 from node.language.v2.plan import ERROR_PORT
 from node.language.v2.step_types import SHAPES, shape_of
+from node.language.v2.steps.lifecycle import RESTART, is_built_in
 
 if TYPE_CHECKING:
     from node.language.plan import Plan, StepPlan
@@ -151,13 +153,19 @@ class ClassPropagator:
         self._failures: list[set[str]] = [set() for _ in plan.steps]
         self._items: list[set[str]] = [set() for _ in plan.steps]  # Includes the items of enclosing loops.
         self._states = [self._of_all_inputs] * (len(plan.steps) + 1)  # before each step, and at the end
-        loops = {segment.body: segment.steps[0] for segment in plan.segments if segment.body is not None}
-        self._loop_of = {at: loops[each.scope] for each in plan.segments if each.scope for at in each.steps}
+        self._loop_of, self._finally = enclosing_loops_of(plan), finally_steps_of(plan)
+        self._outcome: set[str] = set()
+        compensations = [
+            plan.segments[at] for body in plan.bodies if body.undoes is not None for at in body.segments
+        ]
+        self._compensations = {at for segment in compensations for at in segment.steps}
         self._ends = {index for body in plan.bodies for index in body.terminals}
         self._caught = {source for step in plan.steps for source in self._failure_sources(step)}
         self._order = sorted(plan.steps, key=lambda step: self._sort_key(step.index))
         size = -1
-        while size < (size := sum(map(len, [*self._seen, *self._failures, *self._items]))):
+        while size < (
+            size := sum(map(len, [*self._seen, *self._failures, *self._items, *self._inputs.values()]))
+        ):
             self._pass()
 
     def classes_of(self, step: StepPlan, reads: ReadSet) -> set[str]:
@@ -168,7 +176,7 @@ class ClassPropagator:
         elif reads.inputs:
             found.update(*[self._inputs.get(name, ()) for name in (*reads.inputs, EVERY_INPUT)])
         if reads.item:
-            found |= self._items[self._loop_of[step.index]]
+            found |= self._item_of(step.index)
         sources = {source for source, _ in step.sources}
         succeeded = sources - self._failure_sources(step) if len(sources) == 1 else ()
         for index in reads.steps:
@@ -194,9 +202,18 @@ class ClassPropagator:
             tuple(found for step in steps if (found := self._exit(step)) is not None and found.classes),
         )
 
+    def _item_of(self, at: int) -> set[str]:
+        if at in self._finally:
+            return self._outcome
+        return self._items[self._loop_of[at]] if at in self._loop_of else set()
+
     def _sort_key(self, index: int) -> tuple[int, ...]:
-        """Return a key that sorts a body directly after its loop, so that consecutive loops need only one pass."""
-        return (*self._sort_key(self._loop_of[index]), index) if index in self._loop_of else (index,)
+        """Return a key that sorts a body directly after its loop, so that consecutive loops need only one pass.
+
+        Compensations stay at the end, because they read the final shared state.
+        """
+        is_in_loop = index in self._loop_of and index not in self._compensations
+        return (*self._sort_key(self._loop_of[index]), index) if is_in_loop else (index,)
 
     def _pass(self) -> None:
         state = self._of_all_inputs
@@ -207,19 +224,36 @@ class ClassPropagator:
             if flow.subjects and not read and not self.introduced_classes[at]:
                 self.introduced_classes[at].update(PERSONAL)
             self._seen[at] |= read | self.introduced_classes[at]
-            enclosing_items = self._items[self._loop_of[at]] if at in self._loop_of else set()
+            enclosing_items = self._item_of(at)
             self._items[at] |= enclosing_items | (
                 self._seen[at] if step.type == "while_loop" else read | self.introduced_classes[at]
             )
             self._failures[at] |= self._seen[at] | enclosing_items  # a failure names its item
             if flow.writes_state:
                 state |= self._seen[at]
+            if is_built_in(step.step, RESTART, self._plan.level) and not flow.declassifies:
+                self._propagate_to_inputs(step)
+            if at not in self._finally:
+                self._outcome |= self._failures[at]
             self._propagate_to_loops(at)
         self._states[-1] = state
 
+    def _propagate_to_inputs(self, step: StepPlan) -> None:
+        """Propagate the classes of a `restart` step's values to the inputs of the next execution."""
+        given, parts = (step.step.data or {}).get("inputs"), self.flows[step.index].parts
+        found = {part.removeprefix("inputs."): self.classes_of(step, reads) for part, reads in parts.items()}
+        is_computed = given is not None and not isinstance(given, dict)
+        found[EVERY_INPUT] = self._seen[step.index] if is_computed else self.introduced_classes[step.index]
+        for name, classes in found.items():
+            if classes:
+                self._inputs.setdefault(name, set()).update(classes)
+                self._of_all_inputs |= classes
+
     def _propagate_to_loops(self, at: int) -> None:
-        """Propagate the classes of a body step to its enclosing loops. A reminder propagates nothing."""
+        """Propagate the classes of a body step to its enclosing loops, except from a reminder or a compensation."""
         while (loop := self._loop_of.get(at)) is not None and self._plan.steps[loop].type != "approval":
+            if at in self._compensations:
+                return
             if at in self._ends:
                 self._seen[loop] |= self.result_of(at)
             if (self._plan.steps[loop].step.data or {}).get("tolerated_failures"):

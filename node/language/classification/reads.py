@@ -23,6 +23,7 @@ from node.language.v2.expressions.templates import StepData, compile_template
 from node.language.v2.plan import ITEM
 from node.language.v2.shapes import has_template
 from node.language.v2.step_types import MESSAGE_TYPES
+from node.language.v2.steps.lifecycle import RESTART, is_built_in
 
 if TYPE_CHECKING:
     from node.language.plan import Plan, StepPlan
@@ -50,7 +51,7 @@ class StepFlow:
     are:
     - `name`: the name of a signal or sub-workflow, or the key of a cache or rate limit.
     - `title`, `text`, `approvers`, `escalate` and `show.NAME` of an approval.
-    - `inputs.NAME` of a sub-workflow.
+    - `inputs.NAME` of a sub-workflow or a restart.
     """
 
     reads: ReadSet
@@ -68,7 +69,14 @@ _CONTEXT_TYPES: Final = frozenset({"context_variable", "context_constant"})
 _DATA_ONLY_TYPES: Final = _CONTEXT_TYPES | {
     "number", "text_input", "boolean_input", "date_input", "datetime_input", "http", "range", "counter", GIVEN, REUSED,
 }  # fmt: skip
-_DATA_ONLY_TYPES_LEVEL2: Final = _DATA_ONLY_TYPES | {"expression", "set", "fail", "analytics", "respond"}
+_DATA_ONLY_TYPES_LEVEL2: Final = _DATA_ONLY_TYPES | {
+    "expression",
+    "set",
+    "fail",
+    "analytics",
+    "respond",
+    RESTART,
+}
 _INPUT_OVERRIDE_FIELDS: Final = {"for_each": "items", "sub_workflow": "inputs"}
 _WITH_OWN_ITEM: Final = frozenset(
     {"filter", "map", "reduce", "find", "partition", "sort", "unique", "group_by", "flat_map", "while_loop"}
@@ -114,6 +122,27 @@ def merge_reads(all_reads: Iterable[ReadSet]) -> ReadSet:
     )
 
 
+def enclosing_loops_of(plan: Plan) -> dict[int, int]:
+    """Return the innermost loop step around each step that has one, by plan index.
+
+    A compensation is in the loops of the step that it compensates. The `finally` steps are in no loop.
+    """
+    loops = {segment.body: segment.steps[0] for segment in plan.segments if segment.body is not None}
+    scopes = {at: segment.scope for segment in plan.segments for at in segment.steps}
+    loops |= {
+        body.index: loops[scopes[body.undoes]]
+        for body in plan.bodies
+        if body.undoes is not None and scopes[body.undoes]
+    }
+    return {at: loops[scope] for at, scope in scopes.items() if scope in loops}
+
+
+def finally_steps_of(plan: Plan) -> set[int]:
+    """Return the `finally` steps outside their own loops, whose item is the outcome of the execution."""
+    segments = [plan.segments[at] for body in plan.bodies if body.is_finally for at in body.segments]
+    return {at for segment in segments for at in segment.steps}
+
+
 class ReadAnalyzer:
     """Computes what the steps of one plan can read."""
 
@@ -121,7 +150,7 @@ class ReadAnalyzer:
         self._plan = plan
         self._indexes = {step.id: step.index for step in plan.steps}
         self._finder = ReferenceFinder(self._indexes)
-        self._in_body = {index for segment in plan.segments if segment.scope for index in segment.steps}
+        self._in_body = enclosing_loops_of(plan).keys() | finally_steps_of(plan)
         self._variables = self._names_set({"variable"})
         self._context = self._names_set(_CONTEXT_TYPES)
 
@@ -130,9 +159,12 @@ class ReadAnalyzer:
         reads_state, writes_state = self._use_of_state(step)
         given = frozenset([PREFIX + step.id] if step.type in TEST_RUN_TYPES else [])
         edges = self._edges(step) if self._takes_edges(step) else NO_READS
+        is_restart = is_built_in(step.step, RESTART, self._plan.level)
+        reuses_inputs = is_restart and (step.step.data or {}).get("inputs") is None
+        own = ReadSet(None if reuses_inputs else given, state=reads_state)
         return StepFlow(
-            merge_reads([ReadSet(given, state=reads_state), edges, self.data_reads(step)]),
-            self._parts(step) if self._plan.level > 1 and step.type in _NAME_FIELD else {},
+            merge_reads([own, edges, self.data_reads(step)]),
+            self._parts(step) if is_restart or (self._plan.level > 1 and step.type in _NAME_FIELD) else {},
             introduced,
             classification.steps.get(step.id) == (),
             writes_state,
@@ -260,7 +292,7 @@ class ReadAnalyzer:
 
     def _parts(self, step: StepPlan) -> dict[str, ReadSet]:
         data = step.step.data or {}
-        parts = {"name": data.get(_NAME_FIELD[step.type])}
+        parts = {"name": data.get(_NAME_FIELD[step.type])} if step.type in _NAME_FIELD else {}
         if step.type == "approval":
             parts |= {field: data.get(field) for field in ("title", "text", "approvers", "escalate")}
         for field in ("show", "inputs"):

@@ -19,9 +19,13 @@ KEYS: Final = codec.encode("keys")
 
 
 def encrypt_result(
-    result: SegmentResult, encryptor: TenantEncryptor, policy: StepPolicy | None, keys_needed: Sequence[str]
+    result: SegmentResult,
+    encryptor: TenantEncryptor,
+    policy: StepPolicy | None,
+    keys_needed: Sequence[str],
+    restart: int | None = None,
 ) -> SegmentResult:
-    """Encrypt all values of a result with the tenant's key."""
+    """Encrypt all values of a result with the tenant's key. The result of the step `restart` becomes inputs."""
     wait = result.wait
     if wait is not None and wait.kind == "child" and wait.data is not None:
         wait = replace(wait, data=_encrypt_child_request(wait.data, wait.name or "", encryptor, keys_needed))
@@ -29,7 +33,10 @@ def encrypt_result(
         wait = encrypt_wait(wait, lambda _: encryptor)
     return replace(
         result,
-        outputs={step: encryptor.encrypt(value) for step, value in result.outputs.items()},
+        outputs={
+            step: encrypt_fields(value, encryptor) if step == restart else encryptor.encrypt(value)
+            for step, value in result.outputs.items()
+        },
         state=None if result.state is None else encryptor.encrypt(result.state),
         error=None if result.error is None else encrypt_error(result.error, encryptor, policy),
         error_response=result.error_response and encrypt_fields(result.error_response, encryptor),

@@ -120,8 +120,10 @@ class TaskAccess:
             resume=decrypt(task.resume),
         )
 
-    def protect_result(self, result: SegmentResult, policy: StepPolicy | None) -> SegmentResult:
-        """Redact and encrypt a result before it leaves the runner."""
+    def protect_result(
+        self, result: SegmentResult, policy: StepPolicy | None, restart: int | None = None
+    ) -> SegmentResult:
+        """Redact and encrypt a result before it leaves the runner. `restart` is the task's `restart` step."""
         if self._redactor is not None:
             result = _redacted(result, self._redactor)
         if self.transform is not None:
@@ -129,7 +131,7 @@ class TaskAccess:
         return (
             result
             if self._encryptor is None
-            else encrypt_result(result, self._encryptor, policy, self._keys_needed)
+            else encrypt_result(result, self._encryptor, policy, self._keys_needed, restart)
         )
 
     def _task_encryptor(self) -> Encryptor | None:

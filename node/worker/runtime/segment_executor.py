@@ -27,6 +27,7 @@ from node.language.v2.expressions.templates import StepData
 from node.language.v2.link_targets import LinkedApprovals
 from node.language.v2.steps.analytics import is_analytics_step
 from node.language.v2.steps.http import client_secrets
+from node.language.v2.steps.lifecycle import RESTART, is_built_in
 from node.values.policy_keys import PolicyKeyInvalid, compute_item_keys
 from node.values.runner_payloads import PayloadExchange
 from node.values.signed_links import LinkClaims, LinkSigner
@@ -188,7 +189,10 @@ class SegmentExecutor:
             result = _with_item_keys(result, result.spawn, loaded.plan, task, access.tenant)
         try:
             if access is not NO_ACCESS:
-                result = access.protect_result(result, loaded.plan.segments[task.segment].policy)
+                segment = loaded.plan.segments[task.segment]
+                last = loaded.plan.steps[segment.steps[-1]]
+                restart = last.index if is_built_in(last.step, RESTART, loaded.plan.level) else None
+                result = access.protect_result(result, segment.policy, restart)
             return result if self._payloads is None else self._payloads.offload(result, access.tenant)
         except Exception as error:
             raise ResultLost(error) from error

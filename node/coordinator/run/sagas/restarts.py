@@ -69,9 +69,7 @@ def _accept_successor(t: Transition, x: Execution, program: Program) -> Executio
         for payload in queue:
             t.count_bytes(successor, len(payload))
             t.retain_payloads(successor, payload)
-    if x.key_rows is not None:
-        successor.key_rows = list(x.key_rows)
-        t.state.extensions.only(ValueProtection).count_users(t, successor, 1)
+    t.state.extensions.only(ValueProtection).create_successor_keys(t, x, successor)
     _redirect_parent(t, x, successor)
     return successor
 

@@ -13,7 +13,7 @@ from node.coordinator.interface.executions import key_expressions
 from node.features.privacy.classification.data_flow import DataFlowAnalysis, DataFlowAnalyzer, InputClasses
 from node.language import codec
 from node.language.classification.declarations import EVERY_INPUT
-from node.language.classification.reads import flows_of
+from node.language.classification.reads import enclosing_loops_of, flows_of
 from node.language.definition import NO_CLASSIFICATION, DeclaredClassification
 from node.language.messages import WorkflowClassification
 from node.language.mocks.provided_results import PREFIX
@@ -34,6 +34,7 @@ class StepRecipe(Struct, frozen=True, array_like=True):
     handed: dict[str, DataClasses]  # passed to the inputs of its sub-workflow
     loop: int  # index of the enclosing loop step, or -1
     segment: int
+    is_compensation: bool  # its path has one more index than its loops
 
 
 class LoopRecipe(Struct, frozen=True, array_like=True):
@@ -150,8 +151,9 @@ def _is_same(one: StepPlan, other: StepPlan) -> bool:
 def _recipe(own: Plan, analysis: DataFlowAnalysis) -> ReencryptionRecipe:
     plan, spread, data_flow = analysis.plan, analysis.spread, analysis.data_flow
     bodies = {segment.body: segment.steps[0] for segment in plan.segments if segment.body is not None}
-    enclosing_loops = {at: bodies[each.scope] for each in plan.segments if each.scope for at in each.steps}
+    enclosing_loops = enclosing_loops_of(plan)
     segments = {at: each.index for each in plan.segments for at in each.steps}
+    compensations = {body.index for body in plan.bodies if body.undoes is not None}
     inner = {
         id: merge_classes(*[side.analysis.data_flow.classes for side in child.versions])
         for id, child in analysis.children.items()
@@ -167,6 +169,7 @@ def _recipe(own: Plan, analysis: DataFlowAnalysis) -> ReencryptionRecipe:
             dict(analysis.child_inputs.get(step.id, {})),
             enclosing_loops.get(step.index, -1),
             segments[step.index],
+            plan.segments[segments[step.index]].scope in compensations,
         )
         for step, flow in zip(plan.steps, spread.flows, strict=True)
     ]

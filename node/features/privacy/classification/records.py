@@ -18,6 +18,7 @@ from node.coordinator.interface.executions import (
 from node.coordinator.interface.state import (
     Execution,
     InheritedProgress,
+    Saga,
     SavedLoopProgress,
     Scope,
     held_bytes,
@@ -29,7 +30,7 @@ from node.features.privacy.classification.values import ValueReencryptor
 from node.language import codec
 from node.language.messages import StepError
 from node.language.v2.expressions.grammar import fields_read_in
-from node.values.classified_format import DataClasses, KeyScope
+from node.values.classified_format import DataClasses, KeyScope, merge_classes
 from node.values.classified_inputs import classes_of_input, hash_classified_keys
 from node.values.policy_keys import masked_item_keys
 from node.values.references import array_of, fields_of, items_of, object_of, text_of_element
@@ -67,6 +68,9 @@ class RecordReencryptor:
         If they do, the runners have also encrypted everything that derives from them.
         """
         wanted = [(value, classes_of_input(self._recipe.marks, name)) for name, value in inputs_of(self._x)]
+        wanted += [
+            (whole, merge_classes(*self._recipe.marks.inputs.values())) for whole in self._offloaded_inputs()
+        ]
         wanted += [(value, self._recipe.steps[step].brings) for step, value in self._x.outputs.items()]
         for value, classes in wanted:
             if not await self._reencryptor.has_classes(value, classes):
@@ -114,17 +118,26 @@ class RecordReencryptor:
                     for name, each in inputs
                 ]
             )
+        for whole in self._offloaded_inputs():
+            x.context = await reencryptor.reencrypt_value(whole, merge_classes(*recipe.marks.inputs.values()))
         await self._encrypt_scope(x)
         x.shared = x.shared and await reencryptor.reencrypt_value(x.shared, recipe.state)
         for queue in (x.signals or {}).values():
             queue[:] = [await self._encrypt_signal(each, recipe.classes) for each in queue]
         for approval in x.closed or ():
             await self._encrypt_approval(approval)
+        if x.saga is not None:
+            await self._encrypt_saga(x.saga)
         x.error = self._encrypt_error(x.error)
         x.journal = [self._encrypt_entry(_without_input_hash(entry)) for entry in x.journal]
         if x.paused is not None and x.paused.by == BY_POLICY:
             x.paused = replace(x.paused, reason=reencryptor.reencrypt_text(x.paused.reason, recipe.classes))
         x.held = held_bytes(x)
+
+    def _offloaded_inputs(self) -> list[bytes]:
+        """Return the inputs as a list of one value if they are not stored by field, as after a large restart."""
+        context = self._x.context
+        return [context] if context is not None and fields_of(context) is None else []
 
     def _step_of(self, segment: int) -> StepRecipe:
         return self._recipe.steps[self._recipe.first_steps[segment]]
@@ -146,14 +159,32 @@ class RecordReencryptor:
             )
             x.keys = list(keys.values())
 
+    async def _encrypt_result(self, step: StepRecipe, value: bytes) -> bytes:
+        output = await self._reencryptor.read_plaintext(value) if step.failure != step.result else None
+        is_failure = isinstance(output, dict) and output.get("failed_step") == step.id
+        return await self._reencryptor.reencrypt_value(value, step.failure if is_failure else step.result)
+
+    async def _encrypt_saga(self, saga: Saga) -> None:
+        """Encrypt the errors of handlers, and the values that a completed child retains for its compensations."""
+        for entry in saga.entries():
+            for id, value in entry.values.items():
+                if id in self._by_id:
+                    entry.values[id] = await self._encrypt_result(self._by_id[id], value)
+                else:  # A migration has removed the step.
+                    entry.values[id] = await self._reencryptor.reencrypt_value(value, self._recipe.classes)
+            if entry.item is not None:
+                step = self._by_id.get(entry.step)
+                entry.item = await self._encrypt_item(
+                    entry.item, step.failure if step else self._recipe.classes
+                )
+        saga.failures = [
+            replace(each, error=self._encrypt_error(each.error) or each.error) for each in saga.failures
+        ]
+        saga.size = sum(map(len, saga.values()))
+
     async def _encrypt_scope(self, scope: Scope) -> None:
         for at, value in scope.outputs.items():
-            step = self._recipe.steps[at]
-            output = await self._reencryptor.read_plaintext(value) if step.failure != step.result else None
-            is_failure = isinstance(output, dict) and output.get("failed_step") == step.id
-            scope.outputs[at] = await self._reencryptor.reencrypt_value(
-                value, step.failure if is_failure else step.result
-            )
+            scope.outputs[at] = await self._encrypt_result(self._recipe.steps[at], value)
         if scope.brought:  # a retry of this fork waits again, and recomputes its loop items
             scope.brought = {
                 segment: InheritedProgress(each.given) for segment, each in scope.brought.items()
@@ -177,13 +208,9 @@ class RecordReencryptor:
             progress.outcome = RECEIVED + await self._encrypt_signal(
                 progress.outcome.removeprefix(RECEIVED), self._recipe.classes
             )
-        elif progress.outcome is not None:
-            progress.outcome = array_of(
-                [
-                    await reencryptor.reencrypt_value(each, classes)
-                    for each in items_of(progress.outcome) or ()
-                ]
-            )
+        elif progress.outcome is not None and (parts := items_of(progress.outcome)) is not None:
+            # Any other outcome is the ID of a race's winner or of a started child.
+            progress.outcome = array_of([await reencryptor.reencrypt_value(each, classes) for each in parts])
         for body in (progress.begun or {}).values():
             await self._encrypt_scope(body)
         progress.begun_bytes = sum(map(partial_body_bytes, (progress.begun or {}).values()))

@@ -83,7 +83,9 @@ class RecomputedSubjects:
 
     def enclosing_item(self, step: int, path: tuple[int, ...]) -> LoopItemKeyRow | None:
         """Return the innermost loop item that encloses a step and has a key row."""
-        while (step := self._recipe.steps[step].loop) >= 0:
+        steps = self._recipe.steps
+        while steps[step].loop >= 0:
+            step, path = steps[step].loop, path[:-1] if steps[step].is_compensation else path
             if (step, path) in self.items:
                 return self.items[step, path]
             path = path[:-1]

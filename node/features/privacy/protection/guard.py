@@ -138,8 +138,23 @@ class ClassificationGuard(ValueGuard):
     def task_keys(self, state: State, x: Execution, attempt: Attempt) -> TaskKeys:
         """Return the keys that are sent with the attempt's task."""
         ids = x.key_rows or []
-        lent = attached_key_row(attempt.resume) if attempt.resume is not None else None
-        rows = {id: key_rows_of(state).get(id) for id in (ids if lent is None else [*ids, lent])}
+        program, marks = state.definitions[x.plan].program, None
+        outcomes = [attempt.resume] if attempt.resume is not None else []
+        if (
+            x.saga is not None and x.saga.running is not None
+        ):  # A child's outcome may stand for a step's result.
+            handlers = [scope for scope in (x.scopes or {}).values() if scope.body in program.handlers]
+            outcomes += [
+                value
+                for scope in handlers
+                for step, value in scope.outputs.items()
+                if program.plan.step_types[step] == "sub_workflow"
+            ]
+        if attempt.segment in program.restarts:
+            marks = classification_of(state, x.tenant, x.workflow_id, program.plan)
+        rows = {
+            id: key_rows_of(state).get(id) for id in (*ids, *filter(None, map(attached_key_row, outcomes)))
+        }
         seeds = {
             id: row.seed
             for id, row in rows.items()
@@ -147,8 +162,8 @@ class ClassificationGuard(ValueGuard):
         }
         own = rows[ids[0]] if ids else None
         if own is None:
-            return TaskKeys(ids[0] if ids else b"", seeds)
-        return TaskKeys(ids[0], seeds, own.classes, own.hosts, own.steps)
+            return TaskKeys(ids[0] if ids else b"", seeds, marks=marks)
+        return TaskKeys(ids[0], seeds, own.classes, own.hosts, own.steps, marks)
 
 
 async def _check_inputs_encrypted(

@@ -39,16 +39,23 @@ from node.values.classified_format import (
     enclosing_item_rows,
     encode_classes,
     key_scope_of,
+    key_scopes_in,
     merge_classes,
 )
 from node.values.classified_inputs import CLASSIFICATION_NEEDED
 from node.values.data_subjects import DIGEST_BYTES, merge_digests, subjects_max
 from node.values.key_row_format import KeyRow
+from node.values.references import REFERENCE_MARKER
 from thaiyyal.api.workflows.names import VersionPin
 
 sent_hosts_max: Final = 64
 """The maximum number of hosts in an execution's key row. `OTHER_HOSTS` stands for any further ones."""
 OTHER_HOSTS: Final = "(others)"
+restarts_with_batch_data_max: Final = 100
+"""The maximum number of consecutive restarts that pass on classified values about the subjects of loop items.
+
+An erasure finds such values through the key rows of all earlier executions, so none of those rows can expire.
+"""
 _CLASSES_MAX: Final = 64  # a tenant has fewer
 _CLASS: Final = re.compile(r"[a-z][a-z0-9_-]{0,31}")
 _HOST_CHARS_MAX: Final = 253
@@ -88,6 +95,8 @@ class KeyRowLifecycle(ValueProtection):
         if not _are_classes(classes):
             return "the runner reported classes that there cannot be"
         rows.put(own, replace(row, names=encode_classes(classes), hosts=_with_hosts(row.hosts, report.hosts)))
+        if report.successor is not None and (problem := self._add_successor_row(t, x, report.successor)):
+            return problem
         if len(report.items) > t.state.limits.loop_items_max:
             return ""  # the loop is refused
         enclosing_row = key_row_of(x, scope)
@@ -103,6 +112,55 @@ class KeyRowLifecycle(ValueProtection):
                     ),
                 )
         return ""
+
+    def _add_successor_row(self, t: Transition, x: Execution, key: NewDataKey) -> str:
+        """Store the key row of a `restart` step's result. It belongs to `x` until the successor starts.
+
+        The successor concerns the data subjects that its inputs name, or else those of `x`.
+        """
+        rows, plan = key_rows_of(t.state), t.state.definitions[x.plan].plan
+        if not plan.restarts or self.why_child_refused(t.state, x, plan, key):
+            return "the runner reported keys that no execution can have"
+        assert x.key_rows
+        row = followed = rows.get(x.key_rows[0])
+        assert row is not None
+        is_batch = merge_digests(row.subjects, row.inner) != row.subjects
+        key = replace(key, subjects=key.subjects or row.subjects, follows=key.follows if is_batch else b"")
+        for _ in range(restarts_with_batch_data_max):
+            followed = rows.get(followed.follows) if key.follows and followed is not None else None
+        if followed is not None:
+            return (
+                f"{restarts_with_batch_data_max} restarts in a row have passed on personal data of loop items "
+                '(limit restarts_with_batch_data_max); if the inputs have none, set "class": "none" on the step'
+            )
+        t.recorder.request_image(x, is_within_event=True)
+        earlier = x.key_rows
+        create_key_row(t, x, key, enclosing_row=row.feeds[0] if row.feeds else b"", feeds=bool(row.feeds))
+        x.key_rows = [*earlier, key.id]
+        return ""
+
+    def create_successor_keys(self, t: Transition, x: Execution, successor: Execution) -> None:
+        """Hand over the row of the successor's inputs, and share the rows that the unread signals need."""
+        rows = key_rows_of(t.state)
+        if not x.key_rows:  # The workflow may have been classified since `x` started.
+            plan = t.state.definitions[x.plan].plan
+            if (
+                x.key_rows is not None
+                or classification_of(t.state, x.tenant, x.workflow_id, plan) is not None
+            ):
+                successor.key_rows = []
+            return
+        *earlier, id = x.key_rows
+        row, signals = rows.get(id), [each for queue in (successor.signals or {}).values() for each in queue]
+        if not earlier or row is None or row.execution != x.id:  # A person has supplied the step's result.
+            successor.key_rows = list(x.key_rows)
+        else:
+            rows.put(id, replace(row, execution=successor.id))
+            if not any(REFERENCE_MARKER in each for each in signals):  # A payload does not show its row.
+                needed = {scope.row for each in signals for scope in key_scopes_in(each)}
+                earlier = [each for each in earlier if each in needed]
+            successor.key_rows = [id, *earlier]
+        self.count_users(t, successor, 1)
 
     def attempt_lost(self, t: Transition, x: Execution, program: Program, segment: int) -> None:
         """Record the host in the step's definition as a recipient, because a lost attempt cannot report its hosts."""

@@ -22,6 +22,7 @@ from node.language import codec
 from node.language.classification.reads import ReadSet, StepFlow
 from node.language.messages import (
     ClassifiedDataUse,
+    NewDataKey,
     SegmentResult,
     Spawn,
     StepError,
@@ -36,6 +37,7 @@ from node.language.plan import Plan, StepPlan
 from node.language.runtime.redaction import HiddenValues
 from node.language.v2.expressions.grammar import fields_read_in
 from node.language.v2.step_types import MESSAGE_TYPES
+from node.language.v2.steps.lifecycle import RESTART, is_built_in
 from node.values.class_keys import ClassKeys, DataErased, hash_subjects, item_row_id, new_seed
 from node.values.classified_format import (
     INDEX,
@@ -121,6 +123,7 @@ class TaskClassifier(TaskTransform):
         # The classification tags and key expressions of the child workflow that the task starts.
         self._child_requirements: tuple[str, list[str]] = ("", [])
         self._implied_classes: DataClasses = ()
+        self._successor: NewDataKey | None = None
         self._own: dict[int, _Label] = {}  # by step, the classes that it declares itself
         self._encrypted: Task | None = None  # the task as it arrived, if texts may be masked in parts
 
@@ -138,7 +141,11 @@ class TaskClassifier(TaskTransform):
             for index, (name, value) in enumerate(fields):
                 decrypted, self._inputs[text_of_element(name) or ""] = self._decrypt(value)
                 fields[index] = name, decrypted
-            context = object_of(fields) if fields else self._decrypt(context)[0]
+            if fields:
+                context = object_of(fields)
+            else:  # The result of a `restart` step is encrypted as a whole if a person has supplied it.
+                context, label = self._decrypt(context)
+                self._inputs = {text_of_element(name) or "": label for name, _ in fields_of(context) or ()}
         for step, value in task.inputs.items():
             inputs[step], self._results[step] = self._decrypt(value)
         state, before = (None, _NONE) if task.state is None else self._decrypt(task.state)
@@ -267,6 +274,7 @@ class TaskClassifier(TaskTransform):
         try:
             wait = None if wait is None else self._encrypt_wait(wait, tenant)
             spawn = None if spawn is None else self._encrypt_spawn(spawn)
+            outputs = {step: self._encrypt_output(step, value) for step, value in result.outputs.items()}
         except SubjectInvalid as problem:
             step = self._plan.steps[next(iter(self._seen))].id
             return SegmentResult(
@@ -274,7 +282,7 @@ class TaskClassifier(TaskTransform):
             )
         return replace(
             result,
-            outputs={step: self._encrypt_output(step, value) for step, value in result.outputs.items()},
+            outputs=outputs,
             state=None if result.state is None else self._encryptor(self._state).encrypt(result.state),
             error=None if result.error is None else self._encrypt_error(result.error, policy),
             error_response=result.error_response
@@ -288,7 +296,7 @@ class TaskClassifier(TaskTransform):
         """Return the seed, classes, hosts and items that the execution's key rows do not record yet."""
         given = self._task_keys
         if not given.row:
-            return ClassifiedDataUse(seed=new_seed())
+            return ClassifiedDataUse(seed=new_seed(), successor=self._successor)
         classes = tuple(
             [
                 name
@@ -298,8 +306,8 @@ class TaskClassifier(TaskTransform):
         )
         hosts = tuple(sorted(self._hosts.difference(given.hosts)))
         return (
-            ClassifiedDataUse(classes, hosts, list(self._items.items()))
-            if classes or hosts or self._items
+            ClassifiedDataUse(classes, hosts, list(self._items.items()), successor=self._successor)
+            if classes or hosts or self._items or self._successor
             else None
         )
 
@@ -318,6 +326,8 @@ class TaskClassifier(TaskTransform):
         return _merge_labels([self._read(reads), self._results.get(override_key(step), _NONE)])
 
     def _encrypt_output(self, step: int, value: bytes) -> bytes:
+        if is_built_in(self._plan.steps[step].step, RESTART, self._plan.level):
+            return self._encrypt_next_inputs(step, value)
         label = self._results[step]
         encryptor = self._encryptor(label)
         if self._round is None or self._round[0] != step or not label.classes:
@@ -332,6 +342,27 @@ class TaskClassifier(TaskTransform):
         """Return an error's label. An error that belongs to no step may reveal any input, so it gets all classes."""
         step = self._step_named(error.node if error else None)
         return self._seen[step.index] if step else _merge_labels([self._task_label, self._state])
+
+    def _encrypt_next_inputs(self, step: int, inputs: bytes) -> bytes:
+        """Encrypt the result of a `restart` step under a new key row, like the inputs of a child execution."""
+        marks, flow = self._task_keys.marks or WorkflowClassification(), self._flows[step]
+        are_reused = (self._plan.steps[step].step.data or {}).get("inputs") is None
+
+        def label_of(name: str) -> _Label:
+            if flow.declassifies:
+                return self._results[step]
+            read = self._inputs.get(name, _NONE) if are_reused else self._part(step, f"inputs.{name}")
+            return _merge_labels([read, self._own.get(step, _NONE)])
+
+        labels = {(name := text_of_element(key) or ""): label_of(name) for key, _ in fields_of(inputs) or ()}
+        given = {
+            name: merge_classes(each.classes, marks.inputs.get(name, ())) for name, each in labels.items()
+        }
+        marks = replace(marks, inputs=marks.inputs | given)
+        encrypted, key = encrypt_classified_inputs(self._keys.tenant_key, marks, _new_row(), inputs)
+        inherits = not key.subjects and any(each.classes for each in labels.values())
+        self._successor = replace(key, follows=self._rows[0]) if inherits else key
+        return encrypt_fields(encrypted or inputs, self._encryptor(_NONE))
 
     def _encrypt_error(self, error: StepError, policy: StepPolicy | None) -> StepError:
         label = self._error_label(error)

@@ -134,6 +134,10 @@ def located_values_of(
         yield from (LocatedValue("signal", name, value) for value in queue)
     for approval in x.closed or ():
         yield from _approval_values(approval, _step_of(plan, approval.segment))
+    for entry in x.saga.entries() if x.saga is not None else ():
+        yield from (LocatedValue("result", step, value, entry.path) for step, value in entry.values.items())
+        if entry.item:
+            yield LocatedValue("item", "", entry.item, entry.path)
     yield from _journal_values(x)
     for dead_letter in dead_letters:
         yield LocatedValue(
