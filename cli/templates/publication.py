@@ -124,6 +124,9 @@ class TemplatePublisher:
             raise exits.Stop(one_line(f"{text}: {how}"), exits.NOT_OK)
         calls = find_sub_workflow_calls(draft.workflow)
         for call in calls:
+            if not call.step:
+                draft.workflow["policy"]["on_failure"] = self._include_called(call.workflow_id, call.pin)
+                continue
             data = steps[call.step]["data"]
             data["workflow_id"] = self._include_called(call.workflow_id, call.pin)
             data.pop("version", None)  # version numbers and labels are specific to this cluster

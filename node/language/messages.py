@@ -413,3 +413,4 @@ class ControlPlan(Struct, frozen=True, array_like=True):
     key: str | None = None  # The expression that gives an execution its business key.
     window: StartWindow | None = None
     on_failure: str = ""  # The workflow that is started when an execution fails.
+    is_test_run: bool = False  # A test run never restarts, and its handlers create no dead letters.

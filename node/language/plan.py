@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property, partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -33,6 +33,7 @@ from node.language.messages import (
     StepPolicy,
     WorkflowClassification,
 )
+from node.language.mocks.provided_results import GIVEN
 from node.language.policies.node_labels import segmentation_effect, with_labels
 from node.language.steps.base import Settings, Step, StepType
 from node.language.v2 import plan as level2
@@ -47,6 +48,18 @@ _UNKNOWN_EFFECT: Final = "write"  # An unknown step type may do anything.
 
 
 InputsOf = Callable[[Sequence[tuple[str, str | None]], Mapping[str, Value]], list[Value] | None]
+
+
+class StepPlace(NamedTuple):
+    """The loops that enclose a step, outermost first, and its handler. An approval is the loop of its reminders."""
+
+    loops: tuple[str, ...] = ()
+    handler: BodyPlan | None = None
+    handler_depth: int = 0  # The number of loops that enclose the handler itself.
+
+    def iterations(self, path: tuple[int, ...]) -> tuple[int, ...]:
+        """Return one index for each loop. The path of a handler's step also has the handler's position."""
+        return path if self.handler is None else path[: self.handler_depth] + path[self.handler_depth + 1 :]
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +111,30 @@ class Plan:
         return any(body.is_finally or body.undoes is not None for body in self.bodies)
 
     @cached_property
+    def places(self) -> Mapping[str, StepPlace]:
+        """Return the loops and the handler that enclose each step, by step ID."""
+        bodies, found = {0: StepPlace()}, dict[str, StepPlace]()
+        for segment in self.segments:  # A body comes after its loop, or after the step that it compensates.
+            if segment.scope not in bodies:
+                handler = self.bodies[segment.scope - 1]
+                loops = () if handler.undoes is None else found[self.steps[handler.undoes].id].loops
+                bodies[segment.scope] = StepPlace(loops, handler, len(loops))
+            place = bodies[segment.scope]
+            found |= {self.steps[index].id: place for index in segment.steps}
+            if segment.body is not None:
+                bodies[segment.body] = place._replace(loops=(*place.loops, self.steps[segment.steps[0]].id))
+        return found
+
+    def is_compensation_entry(self, step: StepPlan) -> bool:
+        """Return whether the step is the first of a compensation. Its `sources` form one input, and are not edges."""
+        handler = self.places[step.id].handler
+        return (
+            handler is not None
+            and handler.undoes is not None
+            and self.segments[handler.segments[0]].steps[0] == step.index
+        )
+
+    @cached_property
     def needs_loop(self) -> bool:
         """Return whether running the whole plan needs an event loop."""
         return bool(self.async_segments) or any(segment.effect == "wait" for segment in self.segments)
@@ -135,6 +172,7 @@ class Plan:
             key=self.definition.limits.key,
             window=self.definition.limits.window,
             on_failure=self.definition.limits.on_failure,
+            is_test_run=GIVEN in self.definition.step_types,
         )
 
     def _approver_requirements(self) -> dict[int, ApproverRequirements]:

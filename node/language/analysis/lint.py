@@ -23,6 +23,7 @@ from node.language.packages.lint import mistyped_fields, unknown_results
 from node.language.plan import Plan
 from node.language.policies.node_labels import read_declared_labels
 from node.language.policies.placement import FIELDS as PLACE_FIELDS
+from node.language.policies.policy import LIFECYCLE_FIELDS
 from node.language.steps.base import Step
 from node.language.steps.registry import LEVEL1
 from node.language.v2.child_workflows import check_child_names
@@ -41,6 +42,7 @@ from node.language.v2.lint.checks import (
     check_url_templates,
 )
 from node.language.v2.lint.fact_checks import check_facts
+from node.language.v2.lint.lifecycle_checks import check_races, check_restarts
 from node.language.v2.lint.type_checks import strings_used_as_numbers
 from node.language.v2.step_types import SHAPES
 
@@ -88,7 +90,7 @@ def lint_workflow(plan: Plan) -> list[ValidationIssue]:
     ]
     if plan.level == 1:
         found += [*_late_references(plan), *_ignored_fields(definition), *_ignored_labels(definition)]
-        found += _ignored_placement(definition)
+        found += _ignored_policy_fields(definition)
         found[:0] = version_warnings(definition)
     else:
         found += [
@@ -106,6 +108,8 @@ def lint_workflow(plan: Plan) -> list[ValidationIssue]:
             *check_branch_merges(plan),
             *check_format_steps(plan),
             *check_child_names(definition),
+            *check_races(plan),
+            *check_restarts(plan),
         ]
         found += _cache_races(plan)
     return found[:findings_max]
@@ -214,7 +218,8 @@ def needs_input(step: Step, level: int) -> bool:
 
 def _check_missing_inputs(plan: Plan) -> Iterable[ValidationIssue]:
     for step in sorted(plan.steps, key=lambda step: step.step.index):
-        edges, path = len(step.sources), f"nodes[{step.step.index}]"
+        edges = 1 if plan.is_compensation_entry(step) else len(step.sources)
+        path = f"nodes[{step.step.index}]"
         if step.type == "operation" and edges > 2:
             taken = " and ".join(repr(source) for source, _ in step.sources[:2])
             if all(handle is None for _, handle in step.sources):  # Conditional edges may be dead.
@@ -314,10 +319,13 @@ def _ignored_labels(definition: Definition) -> Iterable[ValidationIssue]:
         )
 
 
-def _ignored_placement(definition: Definition) -> Iterable[ValidationIssue]:
-    if b'"region"' not in definition.canonical and b'"prefer"' not in definition.canonical:
+def _ignored_policy_fields(definition: Definition) -> Iterable[ValidationIssue]:
+    if b'"policy"' not in definition.canonical:
         return
     policy = json.loads(definition.canonical, parse_int=float).get("policy")
+    for name in LIFECYCLE_FIELDS if isinstance(policy, dict) else ():
+        if policy.get(name) is not None:
+            yield ValidationIssue(f"policy.{name}", 'is ignored in language version 1; set "language": 2')
     for name in PLACE_FIELDS if isinstance(policy, dict) else ():
         if policy.get(name) is not None:
             advice = 'move it into the policy of each step, or set "language": 2'
@@ -355,7 +363,8 @@ def _cache_races(plan: Plan) -> Iterable[ValidationIssue]:
     for step in plan.steps:
         data: Mapping[str, Any] = step.step.data or {}
         key = data.get("cache_key")
-        if step.type == "cache" and type(key) is str and "{{" not in key:
+        is_handler = plan.places[step.id].handler is not None
+        if step.type == "cache" and type(key) is str and "{{" not in key and not is_handler:
             touching.setdefault(key, []).append((step.index, data.get("cache_op") != "get"))
     if not touching:
         return

@@ -1,4 +1,4 @@
-"""Renames steps and inputs throughout a workflow: in its steps, edges and expressions.
+"""Renames steps and inputs throughout a workflow: in its steps, edges, policies and expressions.
 
 Expressions are read with their own parsers, so strings, keys and longer names that only look like a match are left
 unchanged. The workflow is not validated, and may be an unfinished draft.
@@ -40,7 +40,7 @@ class _CannotName(Exception):
 def with_steps_renamed(workflow: Mapping[str, Any], names: Mapping[str, str]) -> RenameResult:
     """Rename steps simultaneously, including in pinned results. `names` maps old IDs to new ones."""
     renamer = _StepRenamer(names, 2 if workflow.get("language") == 2 else 1)
-    changed = dict(workflow)
+    changed = renamer.with_handler(dict(workflow), "finally")
     if isinstance(workflow.get("nodes"), list):
         changed["nodes"] = [renamer.node(f"nodes[{at}]", node) for at, node in enumerate(workflow["nodes"])]
     if isinstance(workflow.get("edges"), list):
@@ -91,7 +91,13 @@ class _StepRenamer:
         }
 
     def node(self, path: str, node: Any) -> Any:
-        return self.with_data(path, self.rename_fields(node, "id"))
+        return self.with_data(path, self.with_handler(self.rename_fields(node, "id"), "undo"))
+
+    def with_handler(self, holder: Any, field: str) -> Any:
+        """Rename the step that a field in the `policy` of a step or workflow names."""
+        if self.level == 1 or not isinstance(holder, dict) or "policy" not in holder:
+            return holder
+        return holder | {"policy": self.rename_fields(holder["policy"], field)}
 
     def facts(self, given: Any) -> Any:
         """Rename references in a workflow's `facts`, unless that key holds editor data."""
@@ -216,6 +222,12 @@ class _InputRenamer(_StepRenamer):
             "inputs": {self.names.get(key, key): each for key, each in holder["inputs"].items()},
         }
 
+    def with_data(self, path: str, node: Any) -> Any:
+        node = super().with_data(path, node)
+        if self.level > 1 and isinstance(node, dict) and node.get("type") == "restart" and "data" in node:
+            return node | {"data": self.rename_declared_inputs(node["data"])}
+        return node
+
     def subject(self, path: str, given: Any) -> Any:
         """Rewrite a workflow's `subject`, which is an expression or an array of expressions."""
         if isinstance(given, list):
@@ -227,6 +239,8 @@ class _InputRenamer(_StepRenamer):
         if self.level == 1 or not isinstance(holder, dict) or not isinstance(holder.get("policy"), dict):
             return holder
         policy = dict(holder["policy"])
+        if type(policy.get("key")) is str:
+            policy["key"] = self._text(f"{path}.key", policy["key"], self._expression2)
         for name, part in holder["policy"].items():
             if isinstance(part, dict) and type(part.get("key")) is str:
                 policy[name] = part | {

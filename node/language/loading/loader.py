@@ -285,7 +285,7 @@ class _Loader:
         chosen = select_packages(tree, packages, self._step_types) if packages else ()
         if for_others and code_labels(labels):
             self._check_sizes(tree)
-            self._step_types = placeholder_step_types(tree)
+            self._step_types = placeholder_step_types(tree, self._step_types)
         for package in chosen:
             self._step_types = {**self._step_types, **step_types_of(package)}
         if TEST_RUN_KEY in tree:
@@ -481,7 +481,10 @@ class _Loader:
                 plain_policy = self._plain(policy, "policy")
                 step_policy = parse_policy(plain_policy)
                 for name in LEVEL2_FIELDS:
-                    if isinstance(plain_policy, dict) and plain_policy.get(name) not in (None, False):
+                    is_undo = (
+                        name.startswith("undo") and name in plain_policy
+                    )  # Older releases reject even null.
+                    if is_undo or plain_policy.get(name) not in (None, False):
                         raise PolicyInvalid(name, 'requires language version 2 ("language": 2)')
                 if step_policy.resources is not None and step_type is not None:
                     if step_type.effect == "wait":

@@ -1,7 +1,8 @@
 """Mock steps for test runs on a sample. They evaluate their fields and return the sample's result.
 
 A mock's data is the `{"type", "fields"}` of the step that it replaces. If that step would wait, its real function
-builds the result from the event that the sample describes. Mocks never wait, and use no service except the clock.
+builds the result from the event that the sample describes. Mocks use no service except the clock, and wait
+only in order to lose a race.
 """
 
 from __future__ import annotations
@@ -26,6 +27,11 @@ from node.language.values import Value
 SAMPLED: Final = "$sampled"
 SAMPLED_APPROVAL: Final = "$asked"
 """The mock step type for an approval. It loops over the reminders that the sample specifies."""
+LOSES: Final = "loses"
+"""The field of a `SAMPLED_APPROVAL` mock that stands for any step in a losing branch, and waits to be cancelled."""
+_LOSER_WAIT_S: Final = 10.0  # If no other branch arrives, the run then reports the missing result.
+HANDLER_DEPTH: Final = "handler_depth"
+"""The field of a handler's mock that says which index of its path is not a loop iteration."""
 SAMPLE: Final = "$sample"
 """The name of the provided value that holds the sample, without its inputs."""
 TASK_POSITION: Final = "$place"
@@ -102,6 +108,8 @@ def _is_built_in(step: Step) -> bool:
 def _current_entry(step: Step, state: RunState) -> tuple[Value, bool]:
     """Return the entry for this iteration and attempt, and whether there is one for a later attempt."""
     path, attempt = state.given.get(TASK_POSITION, ((), 1))
+    if (depth := (step.raw or {}).get(HANDLER_DEPTH)) is not None:
+        path = path[: int(depth)] + path[int(depth) + 1 :]
     entry = state.given.get(SAMPLE, {}).get("results", {}).get(step.id, _NO_ENTRY)
     place = f"results.{step.id}"
     for number in path if entry is not _NO_ENTRY else ():
@@ -173,6 +181,8 @@ def _resume_value(real: Step, value: Value) -> Value:
             several = {DECISIONS: [answer]} if approver_requirements_of(data).needed > 1 else {}
             return {"payload": several | answer}
         case "sub_workflow":
+            if data.get("wait") is False:
+                return {"execution_id": SAMPLE_ID, "status": "started"}
             return {"execution_id": SAMPLE_ID, "status": "completed", "final_output": value}
         case "cache":
             is_found = value is True if data["cache_op"] == "delete" else value is not None
@@ -182,6 +192,8 @@ def _resume_value(real: Step, value: Value) -> Value:
 
 def _remind(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Suspend | None:
     """Run the reminder body once for each reminder. A failed reminder does not fail the approval."""
+    if (step.raw or {}).get(LOSES):
+        return Suspend("timer", duration_s=_LOSER_WAIT_S)
     entry, _ = _current_entry(step, state)
     count = int(entry[REMINDERS]) if has_key(entry, REMINDERS) else 0
     if not count:

@@ -6,7 +6,7 @@ segments of such a workflow therefore must not depend on the modules, so every P
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any, NoReturn
 
@@ -22,6 +22,7 @@ from node.language.steps.base import Step, StepType
 from node.language.steps.registry import LEVEL1
 from node.language.v2.shapes import validate_step_data
 from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES
+from node.language.v2.steps.lifecycle import RACE, RESTART
 
 
 def read_declared_labels(tree: Mapping[str, Any]) -> dict[str, str]:
@@ -96,10 +97,10 @@ def segmentation_effect(definition: Definition, step: Step, effect: str) -> str:
     return "write" if definition.required_labels and python_name(step, definition.level) else effect
 
 
-def placeholder_step_types(tree: Mapping[str, Any]) -> dict[str, StepType]:
+def placeholder_step_types(tree: Mapping[str, Any], own: Container[str] = ()) -> dict[str, StepType]:
     """Return the built-in step types, plus a placeholder for every other type name in the payload.
 
-    A placeholder accepts any data and any policy.
+    A placeholder accepts any data and any policy. The custom types in `own` override built-in ones.
     """
     nodes, names = tree.get("nodes"), set()
     for node in nodes if isinstance(nodes, list) else ():
@@ -109,16 +110,25 @@ def placeholder_step_types(tree: Mapping[str, Any]) -> dict[str, StepType]:
         if type(name) is not str or not name:
             continue
         if (name not in SHAPES and name not in LEVEL2) or (
-            name in OVERRIDABLE_TYPES and not _is_built_in(tree, node)
+            name in OVERRIDABLE_TYPES and (name in own or not _is_built_in(tree, node))
         ):
             names.add(name)
     return {**{name: placeholder_step_type(name, "read") for name in names - TEST_RUN_TYPES.keys()}, **LEVEL1}
 
 
 def _is_built_in(tree: Mapping[str, Any], node: Mapping[str, Any]) -> bool:
-    """Infer from its data whether a step of an overridable type is the built-in one, without the modules."""
-    name, data = node["type"], node.get("data")
+    """Infer from its data and edges whether a step of an overridable type is the built-in one, without the modules."""
+    name, data = node["type"], node.get("data") or {}
     if str(tree.get("language")) != "2" or name == "task" or not isinstance(data, dict):
+        return False
+    given = tree.get("edges") if name in (RACE, RESTART) else None
+    edges = [each for each in given if isinstance(each, dict)] if isinstance(given, list) else []
+    outgoing = [each for each in edges if each.get("source") == node.get("id")]
+    if name == RESTART and any(
+        (each.get("sourceHandle") or each.get("condition")) != "error" for each in outgoing
+    ):
+        return False
+    if name == RACE and sum(each.get("target") == node.get("id") for each in edges) < 2:
         return False
     return not validate_step_data(name, SHAPES[name], data)
 

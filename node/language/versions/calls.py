@@ -13,7 +13,10 @@ from thaiyyal.api.workflows.names import VersionPin, split_name
 
 
 class SubWorkflowCall(NamedTuple):
-    """A step that starts a registered workflow. `inputs` has the names passed, or is None if they are computed."""
+    """A step that starts a registered workflow. `inputs` has the names passed, or is None if they are computed.
+
+    `step` is empty for the `on_failure` policy.
+    """
 
     step: str
     workflow_id: str
@@ -29,9 +32,13 @@ class InputChanges(NamedTuple):
 
 
 def find_sub_workflow_calls(tree: Any) -> list[SubWorkflowCall]:
-    """Return the calls of the `sub_workflow` steps whose workflow name and version are literals."""
+    """Return the calls of `on_failure`, and of `sub_workflow` steps whose workflow name and version are literals."""
     calls = []
     edge_targets = {str(edge.get("target")) for edge in _objects(tree, "edges")}
+    edge_targets |= {first for _, first in find_handlers(tree)}
+    if type(handler := _policy(tree).get("on_failure")) is str and str(tree.get("language")) == "2":
+        with suppress(ValueError):
+            calls.append(SubWorkflowCall("", *split_name(handler), None))
     for step in _objects(tree, "nodes"):
         data, id = step.get("data"), str(step.get("id"))
         if step.get("type") != "sub_workflow" or not isinstance(data, dict):
@@ -45,6 +52,16 @@ def find_sub_workflow_calls(tree: Any) -> list[SubWorkflowCall]:
             called = split_name(name, version if type(version) is str else _version_text(version))
             calls.append(SubWorkflowCall(id, *called, frozenset(given) if isinstance(given, dict) else None))
     return calls
+
+
+def find_handlers(tree: Any) -> list[tuple[str, str]]:
+    """Return (compensated step, first step) for each compensation, and ("", first step) for `finally`."""
+    if not isinstance(tree, dict) or str(tree.get("language")) != "2":
+        return []
+    named = [(str(step.get("id")), _policy(step).get("undo")) for step in _objects(tree, "nodes")]
+    return [
+        (owner, first) for owner, first in [*named, ("", _policy(tree).get("finally"))] if type(first) is str
+    ]
 
 
 def input_changes(before: Any, after: Any) -> InputChanges:
@@ -91,6 +108,11 @@ def declared_inputs(tree: Any) -> dict[str, bool]:
 
 def _version_text(number: Any) -> str | None:
     return None if number is None else str(number).removesuffix(".0")
+
+
+def _policy(holder: Any) -> dict[str, Any]:
+    policy = holder.get("policy") if isinstance(holder, dict) else None
+    return policy if isinstance(policy, dict) else {}
 
 
 def _objects(tree: Any, key: str) -> list[dict[str, Any]]:

@@ -374,7 +374,8 @@ def _dangling_references(tree: Tree, base: Tree, ours: Tree, theirs: Tree) -> It
     known = {*_references_to_removed(ours, base), *_references_to_removed(theirs, base)} if found else ()
     for step, field, what in found:
         if (step, field, what) not in known:
-            yield MergeConflict(step, field, f"it reads {what}, which the other side removed")
+            verb = "names" if field.startswith("policy") and what.startswith("the step") else "reads"
+            yield MergeConflict(step, field, f"it {verb} {what}, which the other side removed")
 
 
 def _references_to_removed(tree: Tree, base: Tree) -> Iterator[tuple[str, str, str]]:

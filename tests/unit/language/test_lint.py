@@ -199,7 +199,9 @@ GUARDS_AND_LOOPS = {"retry", "timeout", "try_catch", "for_each", "while_loop"}  
     [(1, kind) for kind in sorted(set(LEVEL1) - ELSEWHERE)]
     + [
         (2, kind)
-        for kind in sorted(set(SHAPES) - ELSEWHERE - GUARDS_AND_LOOPS - {"fail", "rate_limiter", "throttle"})
+        for kind in sorted(
+            set(SHAPES) - ELSEWHERE - GUARDS_AND_LOOPS - {"fail", "race", "rate_limiter", "throttle"}
+        )
     ],
 )
 def test_a_step_without_an_edge_is_flagged_as_failing_exactly_if_it_fails(level: int, kind: str) -> None:

@@ -161,7 +161,8 @@ class CallerFinder:
     async def _calls(self, definition: StoredDefinition, workflow_id: str) -> list[SubWorkflowCall]:
         """Return the definition's calls to the workflow, or all of its calls if `workflow_id` is ""."""
         payload = definition.payload
-        if "sub_workflow" not in definition.plan.step_types or workflow_id.encode() not in payload:
+        has_calls = "sub_workflow" in definition.plan.step_types or definition.plan.on_failure
+        if not has_calls or workflow_id.encode() not in payload:
             return []
         await asyncio.sleep(0)
         calls = await self._definition_cache.offload(

@@ -202,7 +202,7 @@ class Program:
             if segment.body is not None and segment.scope in self.handler_of:
                 self.handler_of[segment.body] = self.handler_of[segment.scope]
         self.races: Final = frozenset(map(self.segment_of, plan.races))
-        self.restarts: Final = frozenset(map(self.segment_of, plan.restarts))
+        self.restarts: Final = frozenset(() if plan.is_test_run else map(self.segment_of, plan.restarts))
         self.has_cleanup: Final = bool(self.handlers or self.races or self.restarts)
         self.exhausted: Final = tuple(map(self._on_exhausted, plan.segments))
         self.last_steps: Final = tuple(plan.step_ids[segment.steps[-1]] for segment in plan.segments)
@@ -310,7 +310,9 @@ class Program:
     def _on_exhausted(self, segment: SegmentPlan) -> str:
         """A handler's step waits in the dead-letter queue by default, because nothing could handle its failure."""
         action = segment.policy.on_exhausted if segment.policy else "fail"
-        return "dead_letter" if action == "fail" and segment.scope in self.handlers else action
+        if segment.scope not in self.handlers:
+            return action
+        return "fail" if self.plan.is_test_run else "dead_letter" if action == "fail" else action
 
     def _has_effects(self, segment: SegmentPlan) -> bool:
         if segment.effect == "write" or self.plan.step_types[segment.steps[0]] in _NOT_REPEATABLE:

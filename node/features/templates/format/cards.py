@@ -9,6 +9,7 @@ from msgspec import Struct
 from node.features.templates.format.parameters import parameters_of
 from node.features.templates.format.requirements import WorkflowRequirements, steps_in, workflow_requirements
 from node.features.templates.format.template import Template, TemplateInvalid
+from node.language.versions.calls import find_handlers
 
 tags_max: Final = 20
 needs_max: Final = 100
@@ -138,6 +139,11 @@ def _preview_graph(template: Template) -> PreviewGraph:
         (_truncate_name(edge.get("source")), _truncate_name(edge.get("target")))
         for edge in (given if isinstance(given, list) else ())
         if isinstance(edge, dict)
+    ]
+    ends += [
+        (_truncate_name(owner), _truncate_name(first))
+        for owner, first in find_handlers(template.workflow)
+        if owner
     ]
     edges = [PreviewEdge(*each) for each in dict.fromkeys(ends) if ids.issuperset(each)]
     return PreviewGraph(nodes, edges[:_PREVIEW_EDGES_MAX], len(steps))

@@ -291,7 +291,7 @@ def _resolve_target(at: str, document: Tree, steps: Mapping[str, int]) -> _Targe
 
 def _has_key(path: Path) -> bool:
     """Return whether a policy or schedule path leads to a computed `key`, or an object that takes one."""
-    return bool(path) and path[0] in FLOW_FIELDS and path[1:] in ((), ("key",))
+    return path == ("key",) or (bool(path) and path[0] in FLOW_FIELDS and path[1:] in ((), ("key",)))
 
 
 def _schedule_target(schedule: Tree, path: Path) -> _Target:

@@ -31,7 +31,7 @@ from node.language.definition import Definition
 from node.language.inputs import describe_mismatch
 from node.language.plan import Plan
 from node.language.policies.node_labels import placeholder_step_type
-from node.language.steps.base import Step, StepType
+from node.language.steps.base import StepType
 from node.language.v2.child_workflows import static_child_target, static_workflow_id
 from node.language.v2.shapes import has_template
 from thaiyyal.api.workflows.names import LIVE, VersionPin
@@ -104,11 +104,16 @@ class _Preflight:
 
     async def check(self, payload: bytes, *, is_inline: bool = False) -> tuple[PreflightResult, Plan | None]:
         result, plan = await asyncio.to_thread(self._check_steps, payload)
-        for step in plan.definition.steps if plan is not None and plan.level == 2 else ():
+        if plan is None or plan.level == 1:
+            return result, plan
+        needs_permission = is_inline and bool(self._call.caller.asks)
+        for step in plan.definition.steps:
             if step.type == "sub_workflow":
-                await self._check_child(
-                    step, result, needs_permission=is_inline and bool(self._call.caller.asks)
-                )
+                location = f"nodes[{step.index}].data.workflow_id"
+                await self._check_child(step.raw or {}, location, result, needs_permission=needs_permission)
+        if handler := plan.definition.limits.on_failure:
+            data = {"workflow_id": handler}
+            await self._check_child(data, "policy.on_failure", result, needs_permission=needs_permission)
         return result, plan
 
     def _check_steps(self, payload: bytes) -> tuple[PreflightResult, Plan | None]:
@@ -135,13 +140,14 @@ class _Preflight:
                     )
         return result, plan
 
-    async def _check_child(self, step: Step, result: PreflightResult, *, needs_permission: bool) -> None:
-        """Check the workflow that a `sub_workflow` step starts.
+    async def _check_child(
+        self, data: Mapping[str, Any], location: str, result: PreflightResult, *, needs_permission: bool
+    ) -> None:
+        """Check the workflow that a `sub_workflow` step or `on_failure` starts. `location` is the path of its name.
 
         With `needs_permission`, policies are evaluated too, as they are for an inline workflow or a registration.
         """
-        data, path = step.raw or {}, f"nodes[{step.index}].data"
-        name, location = static_workflow_id(str(data["workflow_id"])), f"{path}.workflow_id"
+        name, path = static_workflow_id(str(data["workflow_id"])), location.rpartition(".")[0]
         if name is None:
             if needs_permission:
                 text = (
@@ -196,7 +202,7 @@ class _Preflight:
                 ValidationFinding(location, f"in {name}, {first.message}", first.code)
                 for first in inner.warnings[:1]
             ]
-            if plan is not None and called is not None:
+            if plan is not None and called is not None and path != "policy":
                 result.obstacles += _input_findings(
                     f"{path}.inputs", data.get("inputs"), name, plan.definition
                 )

@@ -26,6 +26,7 @@ from node.language.v2.shapes import StepShape, duration_s, has_template
 from node.language.v2.step_types import shape_of
 from node.language.v2.steps.approval_decisions import approver_requirements_of, has_too_few_approvers
 from node.language.v2.steps.approval_forms import REMIND, approval_spec_of
+from node.language.v2.steps.lifecycle import RACE, is_built_in
 from node.language.v2.steps.url_templates import url_template_warnings
 
 edges_followed_max: Final = 300_000
@@ -107,7 +108,9 @@ def _sees_input(step: StepPlan, parameters: StepParameters | None, *, in_body: b
         step.type in _SEES_INPUT_BY_NAME or data.get(_INPUT_OVERRIDE_FIELDS.get(step.type, "")) is not None
     )
     by_name = by_name or (step.type == "cache" and data.get("cache_op") != "set")
-    by_name = by_name or (step.type in ("analytics", "respond") and not step.step.overrides_builtin)
+    by_name = by_name or (
+        step.type in ("analytics", "respond", "restart") and not step.step.overrides_builtin
+    )
     by_name = by_name or (parameters is not None and parameters.inputs == "none")
     return not by_name or bool(input_names(step, in_body=in_body))
 
@@ -223,7 +226,12 @@ def check_ineffective_fields(plan: Plan) -> Iterable[ValidationIssue]:
                 "another name"
             )
             yield ValidationIssue(path, text)
-        if step.type == "zip" and data.get("arrays") and step.sources:
+        if (
+            step.type == "zip"
+            and data.get("arrays")
+            and step.sources
+            and not plan.is_compensation_entry(step)
+        ):
             yield from _left_out_of_zip(path, step, types)
 
 
@@ -253,9 +261,8 @@ def _check_approval(path: str, step: StepPlan, has_reminders: bool) -> Iterable[
 
 def check_approvals_in_loops(plan: Plan) -> Iterable[ValidationIssue]:
     """Warn about approvals whose rounds share a signal name, because a repeated request can decide the next one."""
-    in_loops = {index for segment in plan.segments if segment.scope for index in segment.steps}
     for step in sorted(plan.steps, key=lambda step: step.step.index):
-        if step.type == "approval" and step.index in in_loops and not has_template(signal_of(step)):
+        if step.type == "approval" and plan.places[step.id].loops and not has_template(signal_of(step)):
             text = (
                 f"the approval {step.id!r} is in a loop, so API callers must send `step` and `path`, or an idempotency "
                 "key, with each decision; otherwise a repeated request can decide the next item"
@@ -426,7 +433,7 @@ def check_branch_merges(plan: Plan) -> Iterable[ValidationIssue]:
     bodies = {index for segment in plan.segments if segment.scope for index in segment.steps}
     paths = _Reachability(plan)
     for step in sorted(plan.steps, key=lambda step: step.step.index):
-        if len(step.sources) < 2:
+        if len(step.sources) < 2 or plan.places[step.id].handler or is_built_in(step.step, RACE):
             continue
         _, parameters = plan.definition.parameters_of(step.step) or ("", None)
         if not _sees_input(step, parameters, in_body=step.index in bodies):

@@ -27,8 +27,14 @@ def check_facts(plan: Plan) -> Iterable[ValidationIssue]:
             '"inputs.amount"}'
         )
         yield ValidationIssue(KEY, text)
-    elif plan.classification is not None and plan.steps:
-        yield from _check_classified_facts(plan, ClassPropagator(plan, [plan.classification]), given)
+    else:
+        for fact in facts_in(given):
+            for name in sorted(fact.expression.nodes & plan.places.keys()):
+                if plan.places[name].handler is not None:
+                    text = f"node.{name} has no value here: facts cannot read compensations or finally steps"
+                    yield ValidationIssue(f"{KEY}.{fact.name}", text)
+        if plan.classification is not None and plan.steps:
+            yield from _check_classified_facts(plan, ClassPropagator(plan, [plan.classification]), given)
 
 
 def classified_facts(plan: Plan, spread: ClassPropagator, given: object) -> dict[str, set[str]]:

@@ -6,10 +6,10 @@ whose types are unknown is checked when it runs, by `numeric_strings.py`.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from node.language.definition import Definition, InputSpec, ValidationIssue
+from node.language.definition import InputSpec, ValidationIssue
 from node.language.plan import Plan, StepPlan
 from node.language.v2.expressions.grammar import CompiledExpression, ExpressionParser
 from node.language.v2.expressions.numeric_strings import (
@@ -50,7 +50,7 @@ _NUMERIC_STRING: Final = _Type("numeric string")
 def strings_used_as_numbers(plan: Plan) -> list[ValidationIssue]:
     """Warn where a string that is or may be numeric is added to a number, or compared as if it were a number."""
     inputs = _Type(fields={name: _input_type(spec) for name, spec in plan.definition.inputs.items()})
-    checker = _Checker(plan.definition, inputs)
+    checker = _Checker(plan, inputs)
     found = [(step.step.index, text) for step in plan.steps for text in checker.check(step)]
     return [ValidationIssue(f"nodes[{index}].data", text) for index, text in sorted(found)]
 
@@ -58,8 +58,8 @@ def strings_used_as_numbers(plan: Plan) -> list[ValidationIssue]:
 class _Checker:
     """Checks the steps in execution order, and records the type of each result."""
 
-    def __init__(self, definition: Definition, inputs: _Type) -> None:
-        self._definition = definition
+    def __init__(self, plan: Plan, inputs: _Type) -> None:
+        self._plan = plan
         self._inputs = inputs
         self._results: dict[str, _Type] = {}
         self._chars_left = parsed_chars_max
@@ -68,8 +68,11 @@ class _Checker:
         """Return the warnings for one step."""
         data = step.step.data
         names = {"inputs": self._inputs}
-        if len(step.sources) == 1 and step.sources[0][1] is None and step.type not in _ELEMENT_STEPS:
-            names["input"] = self._results.get(step.sources[0][0], _UNKNOWN)
+        if step.type not in _ELEMENT_STEPS:
+            names["input"] = self._input_type(step.sources)
+            if self._plan.is_compensation_entry(step):
+                given, result = self._input_type(step.sources[:-1]), self._input_type(step.sources[-1:])
+                names["input"] = _Type(fields={"input": given, "result": result})
         warnings: set[str] = set()
         types: dict[str, _Type] = {}
         for expression in data.expressions if isinstance(data, StepData) else ():
@@ -81,9 +84,13 @@ class _Checker:
         self._results[step.id] = self._result_type(step, types)
         return warnings
 
+    def _input_type(self, sources: Sequence[tuple[str, str | None]]) -> _Type:
+        is_known = len(sources) == 1 and sources[0][1] is None
+        return self._results.get(sources[0][0], _UNKNOWN) if is_known else _UNKNOWN
+
     def _result_type(self, step: StepPlan, types: Mapping[str, _Type]) -> _Type:
         data = step.step.data or {}
-        if (own := self._definition.parameters_of(step.step)) is not None:
+        if (own := self._plan.definition.parameters_of(step.step)) is not None:
             return _schema_type(own[1].result)
         match step.type:
             case "number":

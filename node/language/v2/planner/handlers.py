@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from difflib import get_close_matches
+from graphlib import CycleError, TopologicalSorter
+
 from node.language.v2.planner.step_graph import HANDLER, StepGraph
 from node.language.v2.step_types import shape_of
 
@@ -21,19 +24,37 @@ def find_handlers(graph: StepGraph) -> None:
             graph.problem(path, problem)
         else:
             graph.handlers[first] = owner
+    if graph.handlers:
+        _check_cycles(graph)
+
+
+def _check_cycles(graph: StepGraph) -> None:
+    """Report a compensation that leads to its own step. `find_scopes` reports cycles of edges alone."""
+    sources: dict[str, list[str]] = {}
+    for source, target in graph.dependencies():
+        sources.setdefault(target, []).append(source)
+    try:
+        TopologicalSorter(sources).prepare()
+    except CycleError as error:
+        for first in [step for step in error.args[1] if step in graph.handlers][:1]:
+            owner = graph.handlers[first]
+            text = f"{first!r} leads to {owner!r}, so it cannot compensate it; name a step outside the normal flow"
+            graph.problem(f"{graph.path_of(owner)}.policy.undo", text)
+            graph.fail_if_problems()
 
 
 def _problem(graph: StepGraph, first: str, owner: str, source: str | None) -> str:
     if first not in graph.steps:
-        return f"no step has the id {first!r}"
+        similar = get_close_matches(first, graph.steps, n=1) if not graph.problems else []
+        return f"no step has the id {first!r}" + "".join(f"; did you mean {each!r}?" for each in similar)
     if first == owner:
         return "a step cannot compensate itself; name another step"
     if first in graph.handlers:
         return f"{first!r} already compensates {graph.handlers[first]!r}; give each use a step of its own"
     if source is not None:
         return (
-            f"{first!r} never runs in the normal flow, so it cannot have an incoming edge; remove the edge from "
-            f"{source!r}"
+            f"{first!r} runs only as {'a compensation' if owner else 'a finally step'}, so it cannot have an incoming "
+            f"edge; remove the edge from {source!r}"
         )
     shape = shape_of(graph.steps[owner]) if owner else None
     if shape is not None and shape.loop:

@@ -71,7 +71,7 @@ class References:
             if self._graph.is_reminder(scope):
                 where = f"downstream of the remind port of {scope!r}, and may run many times or not at all"
             if scope.startswith(HANDLER):
-                where = f"part of {describe_scope(self._graph, scope)}, where alone its result can be read"
+                where = f"part of {describe_scope(self._graph, scope)}, and its result can be read only there"
             self._graph.problem(path, f"node.{name}: that step is {where}")
             return
         if name in enclosing:
@@ -107,9 +107,14 @@ class References:
         for reader in sorted(stuck & self.reads.keys(), key=lambda step_id: self._graph.steps[step_id].index)[
             :SHOWN_MAX
         ]:
-            after = reachable_from([reader], targets)
+            owner = self._graph.handlers.get(self._graph.handler_of(reader))
+            after = reachable_from([reader, owner or reader], targets) - {owner}
             for name in sorted(self.reads[reader] & after):
                 text = f"node.{name}: it runs after this step, and has no result yet"
+                if owner and not self._graph.handler_of(name):
+                    if not self._graph.scope_of[name]:
+                        continue
+                    text = f"node.{name}: in a loop, a compensation can read only {owner!r} and the steps before it"
                 self._graph.problem(f"{self._graph.path_of(reader)}.data", text)
         if not self._graph.problems:
             shown = ", ".join(map(repr, sorted(stuck)[:SHOWN_MAX]))

@@ -46,6 +46,8 @@ RunExtent = Literal["step", "up_to", "to_end"]
 reported_steps_max: Final = 100
 """The maximum number of steps that one error lists."""
 _HUMAN_INPUT_TYPES: Final = frozenset({"approval", "wait_signal"})
+_NOT_IN_TEST_RUNS: Final = ("key", "debounce", "batch", "on_failure")
+"""The fields of a workflow's policy through which a test run would affect other executions."""
 
 
 class DerivedTestRun(NamedTuple):
@@ -96,7 +98,8 @@ class _DefinitionBuilder:
             rerun_of = self._add_whole_workflow()
         else:
             self.enclosing_loops = self.workflow.enclosing_loops(self.step)
-            (self._add_up_to_step if extent == "up_to" else self._add_single_step)()
+            is_alone = extent == "step" or self.step in self.workflow.handler_of
+            (self._add_single_step if is_alone else self._add_up_to_step)()
             self._close_loops()
         self._check_declarations()
         self._check_writes()
@@ -154,7 +157,12 @@ class _DefinitionBuilder:
             self._add_provided_step("$input:0", GIVEN, None)
             self._attach_to_loop("$input:0", resolver.loop)
             self.edges.append(EditorEdge("$input:0", self.step, None, -1))
-        for place, feed in enumerate(fed.feeds):
+        is_race = self.workflow.is_race(self.step) and self.step in self.running
+        if is_race:  # The first input wins, and the planner requires a second one.
+            self._add_provided_step("$input:1", GIVEN, None)
+            self._attach_to_loop("$input:1", resolver.loop)
+            self.edges.append(EditorEdge("$input:1", self.step, "never", -1))
+        for place, feed in enumerate(fed.feeds[:1] if is_race else fed.feeds):
             name = feed.source
             is_own = name in self.workflow.steps and self.workflow.scope[name] == resolver.loop
             if feed.is_result and is_own and not is_failure(name, feed.value) and name not in self.running:
@@ -301,6 +309,9 @@ class _DefinitionBuilder:
         members = {each for each in part if provided.isdisjoint(workflow.enclosing_loops(each))}
         skipped: set[str] = set()
         for step_id in workflow.in_order(members):
+            owner = workflow.handlers.get(workflow.handler_of.get(step_id, ""))
+            if self.is_whole and owner and "policy" not in self.nodes.get(owner, ()):
+                continue  # A step that does not really run has nothing to compensate.
             edges = [] if step_id == without_edges_into else workflow.incoming[step_id]
             edges = [edge for edge in edges if edge.source in members]
             self.edges += [self._redirect_loop_entry(edge) for edge in edges]
@@ -434,6 +445,8 @@ class _DefinitionBuilder:
         if self.is_whole:
             names = ("workflow_id", "policy") if workflow.level == 2 else ("workflow_id",)
             own = {name: workflow.field(tree, name) for name in names}
+            if isinstance(policy := own.get("policy"), dict):
+                own["policy"] = {name: each for name, each in policy.items() if name not in _NOT_IN_TEST_RUNS}
             definition |= {name: value for name, value in own.items() if value is not None}
         definition["nodes"] = list(self.nodes.values())
         definition["edges"] = [
@@ -453,8 +466,9 @@ class _DefinitionBuilder:
 
 
 def _policy_for_test_run(policy: Mapping[str, Any]) -> dict[str, Any]:
-    """Adapt a policy so that a test run neither becomes a dead letter nor cancels an execution for a slot."""
-    changed = {name: value for name, value in policy.items() if name != "on_exhausted"}
+    """Adapt a policy so that a test of a step has no dead letter or compensation, and cancels no execution."""
+    dropped = ("on_exhausted", "undo", "undo_if_in_doubt")
+    changed = {name: value for name, value in policy.items() if name not in dropped}
     concurrency = policy.get("concurrency")
     if isinstance(concurrency, dict) and concurrency.get("on_full") == "cancel_oldest":
         changed["concurrency"] = {**concurrency, "on_full": "queue"}

@@ -27,7 +27,9 @@ from node.language.steps.base import Step, StepType
 from node.language.steps.registry import LEVEL1
 from node.language.v2.plan import LOOP_DEPTH_MAX, compile_layout, gather, gather_guarded
 from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES
+from node.language.v2.steps.lifecycle import RACE
 from node.language.values import Value, from_json, with_floats
+from node.language.versions.calls import find_handlers
 
 SAMPLES: Final = "_samples"
 REMIND: Final = "remind"
@@ -141,11 +143,19 @@ class EditorWorkflow:
             self._add_step(index, node)
         for index, edge in enumerate(self._array("edges", loader.edges_max)):
             self._add_edge(index, edge)
+        self.handlers = {
+            first: owner
+            for owner, first in find_handlers(tree)
+            if self.incoming.get(first) == [] and first != owner and (not owner or owner in self.steps)
+        }
+        """The first step of each compensation, with the step that it compensates. That is "" for `finally`."""
         self.order = self._sorted()
         """Step IDs in the execution order of language version 1. Steps on or after a cycle come last."""
         self.position = {step_id: place for place, step_id in enumerate(self.order)}
         self.scope: dict[str, str] = {}
         """The innermost loop that encloses each step, or "" if there is none."""
+        self.handler_of: dict[str, str] = {}
+        """For each step of a compensation or of the `finally` steps, the first of those steps."""
         self._find_scopes()
 
     def field(self, found: Mapping[str, Any], name: str) -> Any:
@@ -204,12 +214,14 @@ class EditorWorkflow:
 
     def _sorted(self) -> list[str]:
         waiting = {step_id: len(edges) for step_id, edges in self.incoming.items()}
+        undo = {owner: [first] for first, owner in self.handlers.items() if owner}
+        waiting |= {first: 1 for [first] in undo.values()}
         order = sorted(step_id for step_id, count in waiting.items() if not count)
         for step_id in order:
-            for edge_ref in self.outgoing[step_id]:
-                waiting[edge_ref.target] -= 1
-                if not waiting[edge_ref.target]:
-                    order.append(edge_ref.target)
+            for target in [edge_ref.target for edge_ref in self.outgoing[step_id]] + undo.get(step_id, []):
+                waiting[target] -= 1
+                if not waiting[target]:
+                    order.append(target)
         return order + [step_id for step_id, count in waiting.items() if count]
 
     def _find_scopes(self) -> None:
@@ -220,7 +232,12 @@ class EditorWorkflow:
                 for edge_ref in self.incoming[step_id]
                 if edge_ref.source in self.scope
             ]
-            scope = max(scopes, key=depths.__getitem__, default="")
+            scope = max(
+                scopes, key=depths.__getitem__, default=self.scope.get(self.handlers.get(step_id, ""), "")
+            )
+            firsts = [self.handler_of.get(edge_ref.source) for edge_ref in self.incoming[step_id]]
+            if first := step_id if step_id in self.handlers else next(filter(None, firsts), None):
+                self.handler_of[step_id] = first
             if depths[scope] > LOOP_DEPTH_MAX:
                 scope = self.scope[scope]
             self.scope[step_id], depths[step_id] = scope, depths[scope] + 1
@@ -278,6 +295,10 @@ class EditorWorkflow:
     def is_loop(self, step_id: str) -> bool:
         """Return whether the step runs a body for each item or iteration."""
         return self.level == 2 and self.steps[step_id].type in ("for_each", "while_loop")
+
+    def is_race(self, step_id: str) -> bool:
+        """Return whether the step is the built-in `race`."""
+        return self.steps[step_id].type == RACE and self.built_in(step_id) is not None
 
     def is_guard(self, step_id: str) -> bool:
         """Return whether the step is a guard, which supervises the step that feeds it."""
@@ -348,6 +369,10 @@ class EditorWorkflow:
             return "a step cannot read its own result"
         if self.level == 1:
             return "it runs after this step" if self.position[name] > self.position[step_id] else ""
+        if self.handler_of.get(name) not in (None, self.handler_of.get(step_id)):
+            return (
+                "it belongs to a compensation or to the finally steps, and its result can be read only there"
+            )
         loops = self.enclosing_loops(step_id)
         if name in loops:
             return "the enclosing loop has no result yet"

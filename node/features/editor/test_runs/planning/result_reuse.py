@@ -44,6 +44,7 @@ def reusable_steps(workflow: EditorWorkflow, run: RecordedRun, rerun_from: str |
         if each not in invalidated
         and run.has_real_result(each)
         and not workflow.scope[each]
+        and each not in workflow.handler_of
         and not workflow.is_guard(each)
         and not workflow.touches_state(each)
     }

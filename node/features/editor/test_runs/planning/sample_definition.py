@@ -2,13 +2,13 @@
 
 The definition is rebuilt from the loaded steps. A step really runs only if its type is known to be pure or is a loop;
 every other step becomes a mock (node/language/mocks/sample_steps.py). Nothing else is carried over from the file: no
-connections, secrets, data classes or test-run keys, and no policy except retries and the placement and timeout of
-Python steps.
+connections, secrets, data classes or test-run keys, and no policy except retries, `undo`, `finally`, and the placement
+and timeout of Python steps.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
@@ -19,11 +19,19 @@ from node.features.editor.test_runs.planning.samples import (
     raise_sample_problems,
     suggestion_suffix,
 )
+from node.language.analysis.races import race_branches
 from node.language.definition import Definition, ValidationIssue
 from node.language.inputs import bind_inputs
 from node.language.loading import loader
 from node.language.mocks.provided_results import ON_SAMPLE, PREFIX, TEST_RUN_KEY
-from node.language.mocks.sample_steps import DELAY_TYPES, SAMPLE, SAMPLED, SAMPLED_APPROVAL
+from node.language.mocks.sample_steps import (
+    DELAY_TYPES,
+    HANDLER_DEPTH,
+    LOSES,
+    SAMPLE,
+    SAMPLED,
+    SAMPLED_APPROVAL,
+)
 from node.language.packages.pins import (
     KEY,
     NO_PACKAGES,
@@ -46,7 +54,7 @@ from node.language.values import Value
 NO_TYPES: Final[Mapping[str, StepType]] = MappingProxyType({})
 
 LOOPS: Final = frozenset({"for_each", "while_loop"})
-_CONTROL_FLOW_TYPES: Final = LOOPS | {"retry", "timeout", "try_catch"}
+_CONTROL_FLOW_TYPES: Final = LOOPS | {"retry", "timeout", "try_catch", "race"}
 _SHARED_STATE_TYPES: Final = frozenset(
     {"variable", "counter", "accumulator", "context_variable", "context_constant"}
 )
@@ -102,11 +110,15 @@ def build_sample_run(
         step.id for step in workflow.steps if step.id not in sample.results and _runs_unmocked(workflow, step)
     }
     pins = {workflow.package_of(step) for step in workflow.steps if step.id in unmocked} - {""}
+    losers = set(_race_losers(plan, sample, unmocked))
     definition: dict[str, Any] = {
         "language": workflow.level,
         **({KEY: versions_of(sorted(pins))} if pins else {}),
+        **({"policy": {"finally": workflow.limits.finally_step}} if workflow.limits.finally_step else {}),
         "nodes": [
-            _real_step(workflow, step) if step.id in unmocked else _mock_step(workflow, step, absent)
+            _real_step(workflow, step)
+            if step.id in unmocked
+            else _mock_step(plan, step, absent, step.id in losers)
             for step in workflow.steps
         ],
         "edges": [
@@ -125,20 +137,6 @@ def build_sample_run(
     return SampleRunDefinition(definition, inputs | {PREFIX + SAMPLE: given})
 
 
-def enclosing_loops_by_step(plan: Plan) -> dict[str, tuple[str, ...]]:
-    """Map each step to its enclosing loops, outermost first.
-
-    An approval counts as a loop for the steps after its `remind` port.
-    """
-    bodies: dict[int, tuple[str, ...]] = {0: ()}
-    found: dict[str, tuple[str, ...]] = {}
-    for segment in plan.segments:  # a body comes after its loop
-        found |= {plan.steps[index].id: bodies[segment.scope] for index in segment.steps}
-        if segment.body is not None:
-            bodies[segment.body] = (*bodies[segment.scope], plan.steps[segment.steps[0]].id)
-    return found
-
-
 def steps_needing_mocks(plan: Plan) -> dict[str, str]:
     """Map each step that needs a result in the sample to its type.
 
@@ -153,8 +151,21 @@ def steps_needing_mocks(plan: Plan) -> dict[str, str]:
     }
 
 
+def _race_losers(plan: Plan, sample: Sample, unmocked: Container[str]) -> Iterator[str]:
+    """Yield the mocks in the branches of races that have no result in the sample.
+
+    A branch that only delays needs no result, so it wins if no other branch has one.
+    """
+    for _, branches in race_branches(plan):
+        silent = [each for each in branches if not any(step.id in sample.results for step in each.steps)]
+        for branch in silent:
+            mocks = [step for step in branch.steps if step.id not in unmocked]
+            if len(silent) < len(branches) or any(step.type not in DELAY_TYPES for step in mocks):
+                yield from (step.id for step in mocks)
+
+
 def _mismatches(plan: Plan, sample: Sample) -> Iterator[ValidationIssue]:
-    workflow, loops = plan.definition, enclosing_loops_by_step(plan)
+    workflow = plan.definition
     steps = {step.id: step for step in workflow.steps}
     ports: dict[str, set[str | None]] = {}
     for edge in workflow.edges:
@@ -173,7 +184,9 @@ def _mismatches(plan: Plan, sample: Sample) -> Iterator[ValidationIssue]:
             )
             yield ValidationIssue(f"results.{name}", text)
         else:
-            mocked = MockedStep(name, kind, step.raw or {}, loops[name], frozenset(ports.get(name, ())))
+            mocked = MockedStep(
+                name, kind, step.raw or {}, plan.places[name].loops, frozenset(ports.get(name, ()))
+            )
             yield from entry_problems(mocked, entry)
 
 
@@ -186,7 +199,7 @@ def _runs_unmocked(workflow: Definition, step: Step) -> bool:
     if kind is None:
         return False
     if not python_name(step, workflow.level):
-        return kind.effect == "pure" or (workflow.level == 2 and step.type in LOOPS)
+        return kind.effect == "pure" or (workflow.level == 2 and step.type in _CONTROL_FLOW_TYPES)
     declared_effect = step.policy.effect if step.policy is not None else None
     connects = kind.parameters is not None and kind.parameters.connection
     return kind.effect == "pure" and declared_effect in (None, "pure") and not connects
@@ -194,7 +207,7 @@ def _runs_unmocked(workflow: Definition, step: Step) -> bool:
 
 def _real_step(workflow: Definition, step: Step) -> dict[str, Any]:
     data: Any = None if step.raw is None else dict(step.raw)
-    policy = _instant_retry_policy(step)
+    policy = _sample_policy(step)
     if workflow.level == 2 and step.type == "retry":
         data |= _NO_DELAY
     elif workflow.level == 2 and step.type == "for_each":
@@ -209,9 +222,14 @@ def _real_step(workflow: Definition, step: Step) -> dict[str, Any]:
     return {"id": step.id, "type": step.type, "data": data, "policy": policy or None}
 
 
-def _mock_step(workflow: Definition, step: Step, absent: frozenset[str]) -> dict[str, Any]:
+def _mock_step(plan: Plan, step: Step, absent: frozenset[str], is_loser: bool) -> dict[str, Any]:
+    workflow, place = plan.definition, plan.places[step.id]
     own, kind = python_name(step, workflow.level), workflow.type_of(step)
     data: dict[str, Any] = {"type": own or step.type}
+    if is_loser:
+        data[LOSES] = True
+    if place.handler is not None:
+        data[HANDLER_DEPTH] = place.handler_depth
     if own or kind is None:
         data |= {"own": True, "absent": kind is None or own in absent}
     if workflow.level == 2:
@@ -229,22 +247,23 @@ def _mock_step(workflow: Definition, step: Step, absent: frozenset[str]) -> dict
     elif step.type == "delay":
         data["fields"] = {"duration": (step.data or {}).get("duration") or ""}
     is_approval = step.type == "approval" and not own
-    policy = _instant_retry_policy(step) or None
+    policy = _sample_policy(step) or None
     return {
         "id": step.id,
-        "type": SAMPLED_APPROVAL if is_approval else SAMPLED,
+        "type": SAMPLED_APPROVAL if is_approval or is_loser else SAMPLED,
         "data": data,
         "policy": policy,
     }
 
 
-def _instant_retry_policy(step: Step) -> dict[str, Any]:
-    """Return the step's retry policy without delays between attempts."""
+def _sample_policy(step: Step) -> dict[str, Any]:
+    """Return the step's `undo`, and its retry policy without delays between attempts."""
     retry = step.policy.retry if step.policy is not None else None
+    undo = {"undo": step.policy.undo} if step.policy is not None and step.policy.undo else {}
     if retry is None:
-        return {}
+        return undo
     again = {"max_attempts": retry.max_attempts, "non_retryable": list(retry.non_retryable)}
-    return {"retry": again | {"initial_interval_s": 0, "max_interval_s": 0}}
+    return undo | {"retry": again | {"initial_interval_s": 0, "max_interval_s": 0}}
 
 
 def _quote_possible_code(node: Any, absent: Mapping[str, StepType]) -> Any:

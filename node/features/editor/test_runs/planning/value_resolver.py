@@ -182,6 +182,9 @@ class StepValueResolver:
                 run.in_loops[step_id][1] if self.loop else run.result(step_id), True, {}, True
             )
         step_inputs = self.resolve_inputs(step_id)
+        if self.workflow.is_race(step_id) and step_inputs.feeds:
+            winner = step_inputs.feeds[0]
+            return ResolvedValue({"winner": winner.source, "value": winner.value}, step_inputs.is_reached)
         if not self._is_computable(step_id):
             return ResolvedValue(
                 NO_VALUE, step_inputs.is_reached, {step_id: "it has no result yet; test it, or pin a result"}
@@ -306,7 +309,9 @@ class StepValueResolver:
         """
         workflow, incoming = self.workflow, self.workflow.incoming[step_id]
         if not incoming:
-            return ResolvedInputs([], True, {})
+            return (
+                self._handler_input(step_id) if step_id in workflow.handlers else ResolvedInputs([], True, {})
+            )
         sources = [
             self.item if workflow.is_entry(incident_edge) else self.resolve(incident_edge.source)
             for incident_edge in incoming
@@ -323,12 +328,26 @@ class StepValueResolver:
         taken = taken or [edge for edge in edges if edge[2] is None]
         takes_all = workflow.steps[step_id].type in _ALL_INPUTS or bool(workflow.python_step(step_id))
         feeds = [self._edge_input(incident_edge, source) for incident_edge, source, _ in taken or edges]
-        if not taken and not takes_all:
+        if (not taken and not takes_all) or workflow.is_race(step_id):
             feeds.sort(key=lambda feed: bool(feed[1]))
         missing = {name: why for _, found in feeds[: None if takes_all else 1] for name, why in found.items()}
         return ResolvedInputs(
             [] if missing else [feed for feed, found in feeds if not found], is_reached, missing
         )
+
+    def _handler_input(self, step_id: str) -> ResolvedInputs:
+        """Return the input of a handler's first step. The `finally` steps see a completed execution."""
+        owner = self.workflow.handlers[step_id]
+        value: Value = {"status": "completed", "error": None, "compensation": "none"}
+        if owner:
+            result, given = self.resolve(owner), self.resolve_inputs(owner)
+            if result.missing:
+                return ResolvedInputs([], None, result.missing)
+            value = {
+                "input": given.inputs[0] if given.inputs else None,
+                "result": None if is_failure(owner, result.value) else result.value,
+            }
+        return ResolvedInputs([EdgeInput(owner or step_id, value, is_result=False)], True, {})
 
     def _is_live(self, incident_edge: EditorEdge, source: ResolvedValue) -> bool | None:
         if source.is_reached is False or self.workflow.is_entry(incident_edge):

@@ -14,14 +14,13 @@ from msgspec.structs import asdict, replace
 
 from node.features.editor.test_runs.planning.sample_definition import (
     LOOPS,
-    enclosing_loops_by_step,
     load_with_placeholders,
 )
 from node.language import codec
 from node.language.definition import FlowEdge
 from node.language.graph import is_satisfied
 from node.language.messages import StepError
-from node.language.mocks.sample_steps import ENDS_TEST_RUN
+from node.language.mocks.sample_steps import ENDS_TEST_RUN, MISSING
 from node.language.plan import Plan
 from node.language.v2.expressions import dates
 from node.language.v2.expressions.operators import to_plain_value
@@ -156,7 +155,7 @@ def _trace_path(
     plan: Plan, runs: Sequence[SampleStepRun], sampled: Container[str]
 ) -> tuple[list[SampleStepRun], set[int]]:
     """Return the ordered step runs, and the edges taken: those that are live and whose target ran."""
-    steps, loops = {step.id: step for step in plan.steps}, enclosing_loops_by_step(plan)
+    steps, places = {step.id: step for step in plan.steps}, plan.places
     ran = {(run.id, run.path) for run in runs}
     entered = {(run.id, run.path[:-1]) for run in runs if run.path}
     outgoing: dict[str, list[tuple[int, FlowEdge]]] = {}
@@ -164,7 +163,7 @@ def _trace_path(
         outgoing.setdefault(edge.source, []).append((at, edge))
 
     def is_taken(run: SampleStepRun, edge: FlowEdge) -> bool:
-        if len(loops[edge.target]) > len(run.path):
+        if len(places[edge.target].loops) > len(places[run.id].loops):
             return (edge.target, run.path) in entered
         if (edge.target, run.path) not in ran:
             return False
@@ -177,11 +176,15 @@ def _trace_path(
         return edge.handle is None or is_done or is_satisfied(edge.handle, run.value)
 
     def order(run: SampleStepRun) -> list[float]:
-        """Return a sort key that puts a loop after its iterations."""
-        loop_position = [each for pair in zip(loops[run.id], run.path, strict=False) for each in pair]
+        """Return a sort key that puts a loop after its iterations, and handlers last, in the order they ran."""
+        place = places[run.id]
+        turn = -1 if place.handler is None else run.path[place.handler_depth]
+        loop_position = [
+            each for pair in zip(place.loops, place.iterations(run.path), strict=False) for each in pair
+        ]
         return [
             steps[each].index if isinstance(each, str) else each
-            for each in [*loop_position, run.id, math.inf]
+            for each in [turn, *loop_position, run.id, math.inf]
         ]
 
     found = []
@@ -190,7 +193,9 @@ def _trace_path(
         taken = {at: edge.handle for at, edge in outgoing.get(run.id, ()) if is_taken(run, edge)}
         edges |= taken.keys()
         ports = tuple(dict.fromkeys(filter(None, taken.values())))
-        found.append(replace(run, ports=ports, sampled=run.id in sampled))
+        found.append(
+            replace(run, path=places[run.id].iterations(run.path), ports=ports, sampled=run.id in sampled)
+        )
     return found, edges
 
 
@@ -210,8 +215,11 @@ def _within_limits(runs: Sequence[SampleStepRun]) -> Iterator[SampleStepRun]:
 
 def _check_expectations(sample: Mapping[str, Value], ended: FinishedSampleRun) -> Iterator[SampleMismatch]:
     error, expected_error = ended.error, sample["expect_error"]
+    missing = [run for run in ended.runs if run.error is not None and run.error["code"] == MISSING]
     if error is not None and error.type == ENDS_TEST_RUN:
         yield SampleMismatch(f"results.{error.node}", error.message)
+    elif missing:  # A handler's failure does not change the execution's error.
+        yield from (SampleMismatch(f"results.{run.id}", str((run.error or {})["message"])) for run in missing)
     elif ended.status == "failed" and error is not None and expected_error is not None:
         yield from differences(expected_error, comparable_error(error), "expect_error")
     elif ended.status == "failed" and error is not None:

@@ -6,8 +6,9 @@ from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from node.features.editor.test_runs.planning.sample_definition import (
-    enclosing_loops_by_step,
     steps_needing_mocks,
 )
 from node.features.editor.test_runs.planning.samples import entry_from_result, reminders_max
@@ -24,7 +25,8 @@ _DIFFERS: Final = object()
 
 def sample_results(plan: Plan, runs: Iterable[SampleStepRun], masks: Collection[str]) -> Tree:
     """Return the sample's `results` as JSON. A result that is one of `masks` is left unchanged."""
-    mocked, loops = steps_needing_mocks(plan), enclosing_loops_by_step(plan)
+    mocked, loops = steps_needing_mocks(plan), {id: place.loops for id, place in plan.places.items()}
+    runs = [replace(run, path=plan.places[run.id].iterations(run.path)) for run in runs if run.id in loops]
     runs = sorted(runs, key=lambda run: run.path)
     rounds = {
         (loop, run.path[:depth]): run.path[depth] + 1
