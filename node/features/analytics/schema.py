@@ -69,9 +69,13 @@ class ExecutionRow(Struct, gc=False):
         0.0
     )
     attempts: Annotated[BigInt, "The number of the execution's rows in `steps`."] = 0
-    retries: Annotated[BigInt, "The number of times that the execution failed and was retried."] = 0
+    retries: Annotated[
+        BigInt,
+        "The number of times that the execution failed and was retried, or was reopened to compensate.",
+    ] = 0
     path: Annotated[
-        Texts, "The steps in the order in which they started. A step in a loop is listed once."
+        Texts,
+        "The steps of the normal flow in the order in which they started. A step in a loop is listed once.",
     ] = []
     path_counts: Annotated[
         BigInts, "The number of times that each step of `path` started, not counting retries."
@@ -105,6 +109,9 @@ class ExecutionRow(Struct, gc=False):
     withheld: Annotated[
         Texts, "The facts, and `steps.input_hash`, that are NULL because of encrypted data."
     ] = []
+    compensated: Annotated[
+        Boolean, "Whether compensations ran because the execution failed or was cancelled."
+    ] = False
 
 
 class StepRow(Struct, gc=False):
@@ -190,6 +197,7 @@ class StepRow(Struct, gc=False):
         TextOrNull,
         "For a step that reads, a hash that is equal for equal requests. NULL if the values are encrypted.",
     ] = None
+    phase: Annotated[TextOrNull, "`compensation` or `finally`. NULL in the normal flow."] = None
 
 
 class WaitRow(Struct, gc=False):
@@ -208,8 +216,8 @@ class WaitRow(Struct, gc=False):
     waited_for: Annotated[
         Text,
         "The cause of the wait. Limits: `slot`, `rate`, `breaker`, `gate` (before the first step). External "
-        "events: `timer`, `signal`, `child`, `pause`, `breakpoint`. Retries: `backoff`, `dead_letter`, "
-        "`retry` (of a failed execution).",
+        "events: `timer`, `signal`, `child`, `pause`, `breakpoint`, `cleanup` (a child's compensations, or an "
+        "in-doubt write). Retries: `backoff`, `dead_letter`, `retry` (of a failed execution).",
     ]
     name: Annotated[TextOrNull, "The name of the signal, or the id of the child execution."]
     began_at: Annotated[Time, "When the wait started."]

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
+from node.language.analysis.races import race_branches
 from node.language.loading.loader import load
 from node.language.messages import ControlPlan, SegmentPlan, StepPolicy
 from node.language.packages.pins import Packages
@@ -16,6 +17,7 @@ from node.language.packages.placeholders import placeholder_packages_for
 from node.language.plan import Plan, compile_plan
 from node.language.policies.node_labels import placeholder_step_type, placeholder_step_types, python_name
 from node.language.steps.registry import LEVEL1
+from node.language.v2.steps.lifecycle import RESTART, is_built_in
 from node.language.versions.fingerprint import parse_definition_json
 
 GUARDS: Final = ("retry", "timeout", "try_catch")
@@ -37,6 +39,7 @@ class OutlineStep:
     guards: tuple[str, ...]  # The guards that follow it, in language version 2.
     task_steps: tuple[str, ...]  # All steps of its task, including this one.
     segment: SegmentPlan
+    is_handler: bool = False  # It belongs to a compensation or to the `finally` steps.
 
     @property
     def is_caught(self) -> bool:
@@ -80,16 +83,11 @@ class WorkflowOutline:
     def steps(self) -> dict[str, OutlineStep]:
         """The steps by ID, in execution order."""
         plan, found = self.plan, {}
-        owners = {each.body: each for each in plan.segments if each.body is not None}
         guards_after: dict[str, list[str]] = {}
         for step in plan.steps if plan.level > 1 else ():
             if step.type in GUARDS and step.sources:
                 guards_after.setdefault(step.sources[0][0], []).append(step.id)
         for segment in plan.segments:
-            loops, scope = [], segment.scope
-            while scope:
-                loops.append(plan.steps[owners[scope].steps[0]].id)
-                scope = owners[scope].scope
             task_steps = tuple(plan.steps[index].id for index in segment.steps)
             for step in map(plan.steps.__getitem__, segment.steps):
                 guards = list(guards_after.get(step.id, ()))
@@ -102,16 +100,32 @@ class WorkflowOutline:
                     step.step.raw or {},
                     segment.policy or StepPolicy(),
                     python_name(step.step, plan.level),
-                    tuple(reversed(loops)),
+                    plan.places[step.id].loops,
                     tuple(guards),
                     task_steps,
                     segment,
+                    plan.places[step.id].handler is not None,
                 )
         return {step.id: found[step.id] for step in plan.steps}
 
     def body_of(self, loop: str) -> list[OutlineStep]:
-        """Return the steps in a loop's body, including those of nested loops."""
-        return [step for step in self.steps.values() if loop in step.loops]
+        """Return the steps in a loop's body, including those of nested loops, but not their compensations."""
+        is_handler = loop in self.steps and self.steps[loop].is_handler
+        return [step for step in self.steps.values() if loop in step.loops and step.is_handler == is_handler]
+
+    @cached_property
+    def racing(self) -> frozenset[str]:
+        """The races, and the steps of their branches."""
+        return frozenset(
+            step.id
+            for race, branches in race_branches(self.plan)
+            for step in (race, *[each for branch in branches for each in branch.steps])
+        )
+
+    @cached_property
+    def has_restart(self) -> bool:
+        """Whether the workflow has a built-in `restart` step."""
+        return any(is_built_in(step.step, RESTART, self.level) for step in self.plan.steps)
 
     def guard_of(self, step: OutlineStep, type: str) -> OutlineStep | None:
         """Return the step's guard of this type (`retry`, `timeout` or `try_catch`), if it has one."""

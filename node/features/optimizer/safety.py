@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from node.features.optimizer.effective_timeout import effective_timeout
 from node.features.optimizer.outline import OutlineStep, WorkflowOutline
-from node.features.optimizer.patches import PatchInvalid, apply_edits
+from node.features.optimizer.patches import PatchInvalid, apply_edits, edited_steps
 from node.features.optimizer.suggestion import DefinitionEdit, SetField
 from node.language.definition import LoadError
 from node.language.messages import Concurrency, RetryPolicy
@@ -38,6 +38,20 @@ def manual_review_reason(
     `is_called` means that another workflow starts this one.
     """
     return next(_reasons(outline, edits, is_called=is_called), "")
+
+
+def disturbs_saga(outline: WorkflowOutline, edits: Sequence[DefinitionEdit]) -> bool:
+    """Return whether the edits must not even be suggested.
+
+    That is so if they change a handler, or restructure a race or the surroundings of a step that has a compensation.
+    """
+    handlers = {id for id, step in outline.steps.items() if step.is_handler}
+    compensated = {id for id, step in outline.steps.items() if step.policy.undo}
+    structural = [edit for edit in edits if not isinstance(edit, SetField) or edit.path == ("type",)]
+    return not (
+        handlers.isdisjoint(edited_steps(edits))
+        and (compensated | outline.racing).isdisjoint(edited_steps(structural))
+    )
 
 
 def _reasons(before: WorkflowOutline, edits: Sequence[DefinitionEdit], *, is_called: bool) -> Iterator[str]:
@@ -71,6 +85,10 @@ def _reasons(before: WorkflowOutline, edits: Sequence[DefinitionEdit], *, is_cal
             "the workflow rejects or cancels executions at its concurrency limit, and different timing "
             "would change which ones"
         )
+    if before.racing:
+        yield "the workflow has a race, and different timing could change its winner"
+    if before.plan.definition.limits.deadline_s:
+        yield "the workflow has a deadline, and different timing could change which executions miss it"
     if is_called:
         yield "another workflow starts this one, and may catch its failure or write concurrently with it"
 

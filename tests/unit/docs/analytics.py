@@ -61,8 +61,8 @@ _COLUMNS: Final = {
         "ran_s": "Running time",
         "retried_s": "Time in failed attempts and until the next attempt",
         "attempts": "Number of rows in `steps`",
-        "retries": "Retries of the whole execution",
-        "path": "Steps in start order; steps in a loop appear once",
+        "retries": "Retries of the whole execution, and reopenings to compensate",
+        "path": "Steps of the normal flow in start order; steps in a loop appear once",
         "path_counts": "Runs of each step in `path`, without retries",
         "error_step": "Step that caused the failure",
         "parent": "ID of the parent execution",
@@ -76,6 +76,7 @@ _COLUMNS: Final = {
         "migrated_from": "Version on which the execution started; NULL unless it was migrated",
         "withheld": "Facts, and `steps.input_hash`, that are NULL because of "
         "[encrypted data](../guides/analytics.md#personal-data)",
+        "compensated": "Whether compensations ran after a failure or a cancellation",
     },
     "steps": {
         "version": "Registered version on which the attempt ended, even if the execution migrated later",
@@ -99,12 +100,14 @@ _COLUMNS: Final = {
         "occupied_by_class": "`occupied` by node class, if several were used; otherwise empty",
         "in_summed_loop": "Whether the attempt is in a summarized loop",
         "input_hash": "Hash of a read step's request; NULL if values are encrypted",
+        "phase": "`compensation` or `finally`; NULL in the normal flow",
     },
     "waits": {
         "version": "Registered version on which the wait ended, even if the execution migrated later",
         "seq": "`steps.seq` of the attempt; NULL if the whole execution waited",
         "waited_for": "Limits: `slot`, `rate`, `breaker`, `gate` (before the first step). Events: `timer`, "
-        "`signal`, `child`, `pause`, `breakpoint`. Retries: `backoff`, `dead_letter`, `retry` (of the execution)",
+        "`signal`, `child`, `pause`, `breakpoint`, `cleanup` (a child's compensations, or an in-doubt write). "
+        "Retries: `backoff`, `dead_letter`, `retry` (of the execution)",
         "name": "Signal name, or ID of the child execution",
         "began_at": "Start time",
     },

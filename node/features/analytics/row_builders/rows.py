@@ -10,6 +10,7 @@ from node.coordinator.interface.usage import add_quantities, decode_usage, per_s
 from node.coordinator.interface.views import is_test_run
 from node.execution_duration import duration_s
 from node.features.analytics.row_builders.timeline import (
+    CLEANUP_WAIT,
     LIMIT_WAITS,
     RETRY_WAITS,
     AttemptSpan,
@@ -32,7 +33,7 @@ _StepTimings = list[tuple[str, int, int]]
 
 def add_rows(rows: RowBatch, x: Execution, layout: PlanLookup) -> ExecutionRow:
     """Append an execution's rows to `rows`, without facts, and return its execution row."""
-    timeline = JournalTimeline(layout)
+    timeline = JournalTimeline(layout, has_cleanup=x.saga is not None)
     timeline.read(x.journal, x.created_at)
     execution_row = _execution_row(x, timeline)
     began: dict[str, tuple[tuple[int, int], set[tuple[int, ...]]]] = {}
@@ -44,6 +45,8 @@ def add_rows(rows: RowBatch, x: Execution, layout: PlanLookup) -> ExecutionRow:
         rows.waits.append(_wait_row(execution_row, None, wait, is_critical=True))
         if wait.what in RETRY_WAITS:
             execution_row.retried_s += wait.until - wait.since
+        elif wait.what == CLEANUP_WAIT:
+            execution_row.waited_s += wait.until - wait.since
         else:
             execution_row.limited_s += wait.until - wait.since
     _sum_steps(execution_row, rows.steps[first:])
@@ -79,6 +82,7 @@ def _execution_row(x: Execution, timeline: JournalTimeline) -> ExecutionRow:
         label=x.label or None,
         priority=x.priority,
         tags=x.tags,
+        compensated=x.saga is not None and x.saga.is_compensated,
     )
     if x.error is not None:
         row.error_code, row.error_step = x.error.code[:CODE_CHARS_MAX], x.error.node
@@ -104,6 +108,8 @@ def _add_span(
     ready = min(_micros(span.ready_at), ended - ran_us) if span.is_stray else _micros(span.ready_at)
     attempt = entry.attempt or 1
     queue = layout.queues[entry.segment] if entry.segment >= 0 else None
+    phase, depth = layout.phases.get(span.steps[0][1], (None, 0))
+    path = entry.path if phase is None else entry.path[:depth] + entry.path[depth + 1 :]
     step_rows = [
         StepRow(
             execution_row.id,
@@ -115,7 +121,7 @@ def _add_span(
             seq,
             step,
             layout.types.get(step),
-            entry.path,
+            path,
             attempt,
             "completed",
             ready,
@@ -125,6 +131,7 @@ def _add_span(
             node=None if end is None else end.node,
             queue=queue,
             in_summed_loop=span.is_stray,
+            phase=phase,
         )
         for seq, (step, start, duration) in enumerate(ran, execution_row.attempts + 1)
     ]
@@ -152,7 +159,8 @@ def _add_span(
     if span.waits:
         own_s -= _add_waits(rows, execution_row, span, step_rows, ran_us / 1e6)
     _assign_queue_time(step_rows, own_s)
-    if span.status != "stopped" or usage is not _NO_USAGE or span.waits or span.items is not None:
+    has_started = span.status != "stopped" or usage is not _NO_USAGE or span.waits or span.items is not None
+    if has_started and phase is None:
         for at, row in enumerate(step_rows):
             position = span.end_place if at and span.items is not None else span.place
             began.setdefault(row.step, ((position, at), set()))[1].add(entry.path)
@@ -294,7 +302,7 @@ def _sum_steps(execution_row: ExecutionRow, steps: list[StepRow]) -> None:
             ran += row.ran_s
     execution_row.queued_s, execution_row.waited_s, execution_row.ran_s = (
         round(queued, 6),
-        round(waited, 6),
+        round(execution_row.waited_s + waited, 6),
         round(ran, 6),
     )
     execution_row.limited_s = round(execution_row.limited_s + limited, 6)

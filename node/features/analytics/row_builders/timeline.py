@@ -7,7 +7,7 @@ without comparing clocks or counting parallel steps twice.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -18,6 +18,7 @@ from node.coordinator.interface.state import Stage
 from node.language.messages import ControlPlan
 
 LIMIT_WAITS: Final = frozenset({"slot", "rate", "breaker", "gate"})
+CLEANUP_WAIT: Final = "cleanup"
 RETRY_WAITS: Final = frozenset({"backoff", "dead_letter", "retry"})
 """The waits that count as retry time. A wait that is in neither set is for an external event."""
 
@@ -51,6 +52,21 @@ class PlanLookup:
         self.enclosing_loop = {each.index: loops[each.scope] for each in segments if each.scope in loops}
         self.types = dict(zip(plan.step_ids, plan.step_types, strict=True))
         """The step types by step ID."""
+        self.phases = dict(_phases(plan))
+        """For each step of a handler, its phase and the index in its path that is not a loop item."""
+
+
+def _phases(plan: ControlPlan) -> Iterator[tuple[str, tuple[str, int]]]:
+    bodies, depths = {0: ("", 0)}, dict[int, int]()  # For a body outside handlers, the number is its depth.
+    for segment in plan.segments:  # A body comes after its loop, or after the step that it compensates.
+        if segment.scope not in bodies:
+            undoes = plan.bodies[segment.scope - 1].undoes
+            bodies[segment.scope] = ("finally", 0) if undoes is None else ("compensation", depths[undoes])
+        phase, depth = bodies[segment.scope]
+        if segment.body is not None:
+            bodies[segment.body] = phase, depth if phase else depth + 1
+        depths |= dict.fromkeys(segment.steps, depth)
+        yield from ((plan.step_ids[step], (phase, depth)) for step in segment.steps if phase)
 
 
 class WaitInterval(Struct, gc=False):
@@ -96,10 +112,22 @@ class JournalTimeline:
     `spans` are in the order in which they became ready. `waits` are the periods in which the whole execution waited.
     """
 
-    __slots__ = ("_failed", "_idle_since", "_last", "_layout", "_loops", "_open", "retries", "spans", "waits")
+    __slots__ = (
+        "_failed",
+        "_has_cleanup",
+        "_idle_since",
+        "_last",
+        "_layout",
+        "_loops",
+        "_open",
+        "retries",
+        "spans",
+        "waits",
+    )
 
-    def __init__(self, layout: PlanLookup) -> None:
+    def __init__(self, layout: PlanLookup, *, has_cleanup: bool = False) -> None:
         self._layout = layout
+        self._has_cleanup = has_cleanup
         self._open: dict[SpanKey, AttemptSpan] = {}
         self._failed: dict[SpanKey, AttemptSpan] = {}  # Failed attempts whose follow-up is not known yet.
         self._loops: dict[SpanKey, AttemptSpan] = {}  # Loops that have spawned their items.
@@ -146,6 +174,8 @@ class JournalTimeline:
         key, before = self._key(entry), self._last
         if self._idle_since:
             self._add_execution_wait(entry.at)
+        elif self._has_cleanup:
+            self._add_cleanup_wait(entry.at)
         if self._failed and key in self._failed:
             before = self._end_retry_wait(key, entry.at)
         if key in self._open:  # A migration or its loop abandoned it without a journal entry.
@@ -156,6 +186,11 @@ class JournalTimeline:
         if at > self._idle_since:
             self.waits.append(WaitInterval("retry" if self.retries >= 0 else "gate", self._idle_since, at))
         self._idle_since = 0.0
+
+    def _add_cleanup_wait(self, at: float) -> None:
+        """Record the time in which no step was open, because the cleanup waited for a child or a person."""
+        if self._last is not None and not self._open and not self._failed and _resumed_at(self._last) < at:
+            self.waits.append(WaitInterval(CLEANUP_WAIT, _resumed_at(self._last), at))
 
     def _end_retry_wait(self, key: SpanKey, at: float) -> AttemptSpan:
         span = self._failed.pop(key)
@@ -265,6 +300,8 @@ class JournalTimeline:
     def _finish(self, entry: JournalEntry, position: int) -> None:
         if self._idle_since:
             self._add_execution_wait(entry.at)
+        elif self._has_cleanup:
+            self._add_cleanup_wait(entry.at)
         is_cut_off = self._last is None or _resumed_at(self._last) < entry.at
         left = [self._end_retry_wait(key, entry.at) for key in list(self._failed)] if self._failed else []
         left += [self._close(key, entry.at, position) for key in list(self._open)]

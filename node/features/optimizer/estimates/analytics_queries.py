@@ -72,7 +72,7 @@ _ROWS: Final = f"""
 _VISITS: Final = f"""
     SELECT execution_id, task, epoch(min(ready_at)), epoch(max(ended_at)), max(items),
         CASE WHEN sum(waited_s) = 0 THEN max(bytes_in) END
-    FROM ({_ROWS}) WHERE len(loop_path) = 0 GROUP BY ALL
+    FROM ({_ROWS}) WHERE len(loop_path) = 0 AND phase IS NULL GROUP BY ALL
 """  # noqa: S608
 _LOOP_MIDPOINTS: Final = f"""
     SELECT execution_id, task, count(*), median(ended_at) FROM (

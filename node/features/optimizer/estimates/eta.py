@@ -76,7 +76,7 @@ class EtaEstimator(EtaSource):
 
     def end_of(self, x: Execution, wall: float) -> EtaRange | None:
         leader = self._leader
-        if x.status or not leader.is_leading or _is_stopped(x):
+        if x.status or not leader.is_leading or _is_stopped(x) or (x.saga is not None and x.saga.outcome):
             return None
         now, state = leader.cluster_time, leader.state
         usual = self._durations.get(x, fetch=now - x.created_at >= FETCH_AGE_MIN_S)
@@ -208,14 +208,15 @@ def expected_end(
     """
     began_at, scheduled_at = _start_times(x)
     open, least_s = [], 0.0
+    is_racing = bool(program.races) and len(x.attempts) > 1  # A race may cancel a timer before it is due.
     for attempt in sorted(x.attempts.values(), key=lambda each: scheduled_at.get(each.segment, now))[
         :open_steps_max
     ]:
         each = _open_step(x, program, attempt, now - scheduled_at.get(attempt.segment, attempt.since))
         due_s = attempt.due - (wall if attempt.wall else now)
-        if attempt.stage in (Stage.TIMER, Stage.BACKOFF, Stage.RATE):
+        if attempt.stage in (Stage.TIMER, Stage.BACKOFF, Stage.RATE) and not is_racing:
             least_s = max(least_s, due_s)
-        open.append(each._replace(due_s=due_s) if attempt.stage == Stage.TIMER else each)
+        open.append(each._replace(due_s=due_s) if attempt.stage == Stage.TIMER and not is_racing else each)
     done = [
         program.last_steps[segment]
         for segment in scheduled_at

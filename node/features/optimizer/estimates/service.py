@@ -98,6 +98,8 @@ def tasks_of(program: Program) -> list[TaskDescriptor]:
 def _outermost_loop(program: Program, segment: int) -> int:
     loop = -1
     while (body := program.scope_of[segment]) in program.loop_of:
+        if body in program.handler_of:
+            return -1
         loop = segment = program.loop_of[body]
     return loop
 

@@ -103,7 +103,10 @@ class DependencyGraph:
         return [
             id
             for id, step in self.steps.items()
-            if step.loops == loops and id not in waited_for and own.isdisjoint(self.upstream[id])
+            if step.loops == loops
+            and not step.is_handler
+            and id not in waited_for
+            and own.isdisjoint(self.upstream[id])
         ]
 
     def with_guards(self, id: str) -> list[str] | None:

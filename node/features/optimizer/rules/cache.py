@@ -76,6 +76,7 @@ def _is_cacheable(graph: DependencyGraph, step: OutlineStep) -> bool:
     ]
     return (
         graph.outline.plan.classification is None
+        and not graph.outline.has_restart
         and not (step.type == "http" and step.data.get("response", "body") not in ("body", None))
         and all(graph.steps[id].type == "for_each" for id in step.loops)
         and not any(each.effect == "write" or each.type in ("cache", "sub_workflow") for each in earlier)

@@ -38,8 +38,8 @@ def find(context: RuleContext) -> Iterator[RuleFinding]:
 def _may_move(step: OutlineStep) -> bool:
     """Return whether the step may be reordered. A limit may serve as a lock, and log lines reveal their order."""
     is_limited = step.policy.concurrency is not None or step.policy.rate is not None
-    has_effect = step.effect not in ("pure", "read") or step.type in ("fail", "log")
-    return not (has_effect or is_limited or step.segment.shared_state)
+    has_effect = step.effect not in ("pure", "read") or step.type in ("fail", "log", "restart")
+    return not (has_effect or is_limited or step.segment.shared_state or step.policy.undo or step.is_handler)
 
 
 def _find_chains(graph: DependencyGraph) -> Iterator[list[list[str]]]:

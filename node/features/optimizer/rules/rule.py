@@ -150,12 +150,12 @@ class RuleContext:
         return self if since is None else replace(self, since=max(since, self.since))
 
     def busiest(self, steps: Iterable[OutlineStep], having: str = "true") -> list[OutlineStep]:
-        """Return the steps that have history, with the most total time first.
+        """Return the steps of the normal flow that have history, with the most total time first.
 
         `having` is a SQL condition on a step's rows of all versions. Use it to avoid queries for steps that cannot
         produce a finding.
         """
-        candidates = {step.id: step for step in steps}
+        candidates = {step.id: step for step in steps if not step.is_handler}
         if not candidates:
             return []
         found = self.tables.rows(

@@ -63,6 +63,7 @@ class AttemptSampler:
         self._takes_s = takes_s
         self._rng = random.Random(1)  # noqa: S311
         self._is_same = model.sources == recorded.sources
+        self._racing = recorded.outline.racing & model.outline.racing
         self._altered = {step for step in model.steps if self._is_altered(step)}
         self._ports: dict[str, dict[str, list[str]]] = {}
         for (step, port), successors in model.successors.items():
@@ -90,7 +91,7 @@ class AttemptSampler:
         found, own = [], (cursor.record, path)
         for step in segment.steps:
             has_run = (step, path) in cursor.record.visits
-            follows_recording = self._is_same and not cursor.has_diverged
+            follows_recording = (self._is_same and not cursor.has_diverged) or step in self._racing
             if has_run if follows_recording else self._has_input(cursor, step, segment, path, results):
                 others = None if has_run else self._recording.visits.get(step)
                 source = results[step] = self._rng.choice(others) if others else own

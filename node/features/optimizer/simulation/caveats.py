@@ -168,7 +168,7 @@ def steps_without_history(
         step.id
         for step in model.steps.values()
         if step.id not in recording.attempts and step.id not in takes_s and model.delay_s(step.id) is None
-        if recording.summarized_loops.isdisjoint(step.loops)
+        if recording.summarized_loops.isdisjoint(step.loops) and not step.is_handler
     ]
 
 

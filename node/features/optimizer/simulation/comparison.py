@@ -275,6 +275,10 @@ class WhatIfSimulation:
             yield "each slot is as fast as the recorded ones, and the leader keeps up"
         if scenario.slots is None and not all(worker.is_known for worker in self._workers.last):
             yield "a node has no more slots than it was observed to use"
+        if model.outline.racing:
+            yield "each race has the same winner as recorded"
+        if model.outline.plan.has_handlers:
+            yield "compensations and finally steps are left out of all durations"
         if self._background.others:
             yield "other work arrives and runs as recorded"
         if model is not self._recorded:

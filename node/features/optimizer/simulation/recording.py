@@ -125,8 +125,8 @@ class WorkloadRecording:
         occupied: Counter[str] = Counter()
         cpu: Counter[str] = Counter()
         waiting, segments = {}, self._model.segment_of
-        for id, seq, step, path, wall_s, occupied_s, cpu_s, *fields in tables.rows(
-            "SELECT execution_id, seq, step, loop_path, wall_us / 1e6, occupied['slots'], cpu_us / 1e6, ran_s, "  # noqa: S608
+        for id, seq, step, phase, path, wall_s, occupied_s, cpu_s, *fields in tables.rows(
+            "SELECT execution_id, seq, step, phase, loop_path, wall_us / 1e6, occupied['slots'], cpu_us / 1e6, ran_s, "  # noqa: S608
             "status, coalesce(error_code, ''), epoch(ready_at), epoch(ended_at), queued_s, limited_s, waited_s, "
             "retried_s, coalesce(items, 0), coalesce(node, ''), coalesce(lost, false) "
             f"FROM steps WHERE {where} ORDER BY execution_id, seq",
@@ -134,6 +134,10 @@ class WorkloadRecording:
         ):
             segment, record, attempt = segments.get(step), by_id[id], AttemptRecording(*fields)
             if segment is None:  # The execution migrated to a version without this step.
+                continue
+            if phase is not None:  # Only the normal flow is replayed.
+                if phase == "finally" or record.has_failed:
+                    record.duration_s = min(record.duration_s, attempt.ready - record.accepted)
                 continue
             if not (attempt.queued_s or wall_s or step == segment.steps[-1]):
                 attempt.queued_s = UNKNOWN
