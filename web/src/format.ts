@@ -113,10 +113,6 @@ export const words = (name: string) => name.replaceAll("_", " ")
 export const sentence = (text: string) =>
   text.replace(/^./, (first) => first.toUpperCase()).replace(/\.?$/, ".")
 
-/** Convert an API operation ID to words: `startExecution` becomes "start execution". */
-export const describeOperation = (operation: string) =>
-  operation.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)
-
 /** Quote a string as one argument for a POSIX shell. */
 export const shellQuote = (word: string) =>
   /^[\w@:/.-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`

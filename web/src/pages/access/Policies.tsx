@@ -2,7 +2,8 @@
 
 import { useEffect, useRef, useState } from "react"
 import { type Problem, post, send, ApprovalRequired } from "../../api"
-import { count, duration, formatTime, pluralize, describeOperation } from "../../format"
+import { count, duration, formatTime, pluralize } from "../../format"
+import { describeOperation } from "../../operationNames"
 import { useQuery } from "../../live"
 import { Collapsible, ProblemNote } from "../../components/basics"
 import { TextChanges } from "../../components/diff/Changes"

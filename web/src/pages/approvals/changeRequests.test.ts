@@ -63,7 +63,7 @@ test("only a change that was applied immediately and is still pending counts as 
 test.each([
   ["registerWorkflow", "workflow payout", "register workflow payout"],
   ["cancelExecution", "workflow payout", "cancel execution: workflow payout"],
-  ["putRules", "the tenant", "put rules"],
+  ["putRules", "the tenant", "put policies"],
 ])("%s of %s is described as %s", (operation, thing, title) => {
   expect(titleOf({ ...request, operation, thing })).toBe(title)
 })

@@ -1,7 +1,7 @@
 /** Types and pure helpers for change requests, and for listing them together with pending approval steps. */
 
 import { joinApprovers, type Definition, type Json } from "../../api"
-import { describeOperation } from "../../format"
+import { describeOperation } from "../../operationNames"
 
 export type ChangeRequestStatus = "waiting" | "agreed" | "done" | "refused" | "withdrawn" | "expired" | "void"
 
@@ -117,7 +117,7 @@ function resourceName(path = ""): string {
   }
 }
 
-/** Return a title such as "register workflow payout", "put rules" or "put schedule nightly: workflow payout". */
+/** Return a title such as "register workflow payout", "put policies" or "put schedule nightly: workflow payout". */
 export function titleOf({ operation, thing, request }: ChangeRequest): string {
   const [kind, ...name] = thing.split(" ")
   const call = `${describeOperation(operation)} ${resourceName(request?.path)}`.trim()

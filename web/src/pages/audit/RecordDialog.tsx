@@ -3,7 +3,8 @@
 import { Download } from "lucide-react"
 import { apiFetch, apiPath } from "../../api"
 import { save } from "../../files"
-import { formatUtcTime, describeOperation } from "../../format"
+import { formatUtcTime } from "../../format"
+import { describeOperation } from "../../operationNames"
 import { useQuery } from "../../live"
 import { runWithToast, Dialog, Fact, ProblemNote } from "../../components/basics"
 import { href, updateQueryParams } from "../../route"
@@ -47,7 +48,8 @@ export function RecordDialog({ number, status }: { number: number; status: Audit
             <Fact name="Action">
               <a href={href(["audit"], { action: record.action })} title="View all records of this action">
                 {describeOperation(record.action)}
-              </a>
+              </a>{" "}
+              <small className="mono">{record.action}</small>
             </Fact>
             {record.target && (
               <Fact name="Target">

@@ -1,7 +1,8 @@
 /** The searchable list of all audit records, newest first. */
 
 import { useState } from "react"
-import { count, describeOperation } from "../../format"
+import { count } from "../../format"
+import { describeOperation, operationOf } from "../../operationNames"
 import { Empty, ExecutionId, ProblemNote } from "../../components/basics"
 import { FilterField } from "../../components/fields/FilterField"
 import { Count, Table } from "../../components/Table"
@@ -16,10 +17,6 @@ const TIMES = { since: "Since", until: "Until" }
 const NONE: AuditRecord[] = []
 const idOf = ({ number }: AuditRecord) => `${number}`
 const set = (name: string, value: string) => updateQueryParams({ [name]: value })
-
-/** Convert a displayed action such as `start execution` to its API name, `startExecution`. */
-const operationOf = (displayName: string) =>
-  displayName.replace(/ +(.)/g, (_, letter: string) => letter.toUpperCase())
 
 function filterOf(query: URLSearchParams): string {
   const filter = new URLSearchParams()
@@ -116,7 +113,7 @@ function Cells({ record }: { record: AuditRecord }) {
       <span role="gridcell" title={[record.how, record.role, record.tenant].filter(Boolean).join(", ")}>
         {record.who}
       </span>
-      <span role="gridcell" className="strong">
+      <span role="gridcell" className="strong" title={record.action}>
         {describeOperation(record.action)}
         {(record.count ?? 1) > 1 && <small> × {count(record.count!)}</small>}
       </span>

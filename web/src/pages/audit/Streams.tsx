@@ -2,7 +2,8 @@
 
 import { useState } from "react"
 import { apiPath, post } from "../../api"
-import { ago, count, duration, pluralize, describeOperation } from "../../format"
+import { ago, count, duration, pluralize } from "../../format"
+import { describeOperation } from "../../operationNames"
 import { type Query, useNow } from "../../live"
 import {
   runWithToast,
