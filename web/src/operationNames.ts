@@ -4,7 +4,7 @@
 const NAMES: Record<string, string> = {
   agree: "approve change request",
   answerReview: "submit access review",
-  askHook: "probe webhook",
+  askHook: "verify webhook URL",
   beginTriggerElsewhere: "reset trigger position",
   deleteClass: "delete data class",
   deleteGoal: "delete SLO",
@@ -21,7 +21,7 @@ const NAMES: Record<string, string> = {
   putHold: "put legal hold",
   putMarks: "put data classification",
   putRules: "put policies",
-  refuse: "reject change request",
+  refuseDecision: "reject change request",
   releaseHold: "release legal hold",
   replaceHookAddress: "replace webhook URL",
   resealExecutions: "re-encrypt executions",
@@ -29,7 +29,8 @@ const NAMES: Record<string, string> = {
   sendToHook: "deliver to webhook",
   startTrial: "start test run",
   urgentDecision: "run change request as urgent",
-  withdraw: "withdraw change request",
+  voidDecision: "void change request",
+  withdrawDecision: "withdraw change request",
 }
 
 /** Convert an operation ID to words: `startExecution` becomes "start execution". */
