@@ -70,7 +70,8 @@ def _compiled(step: Step, field: str, text: Value) -> CompiledExpression:
 
 def expression_failure(step: Step, field: str, error: ExpressionError) -> StepFailed:
     """Convert an expression error to a non-retryable step failure."""
-    return StepFailed(f"{step.type}.{field}: {error}", code="expression", retryable=False)
+    place = field if field == step.type else f"{step.type}.{field}"
+    return StepFailed(f"{place}: {error}", code="expression", retryable=False)
 
 
 def _first(step: Step, inputs: Sequence[Value]) -> Value:
