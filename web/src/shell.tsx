@@ -189,8 +189,13 @@ function UserMenu() {
   return (
     <>
       {(who.everywhere || who.tenant !== "default") && (
-        <button className="quiet tenant" disabled={!who.everywhere} onClick={() => setChoosing(true)}>
-          Tenant {who.tenant}
+        <button
+          className="quiet tenant"
+          title={`Tenant ${who.tenant}`}
+          disabled={!who.everywhere}
+          onClick={() => setChoosing(true)}
+        >
+          <span>Tenant</span> {who.tenant}
         </button>
       )}
       {who.method !== "none" && (

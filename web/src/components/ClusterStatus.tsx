@@ -17,7 +17,7 @@ export function ClusterStatus() {
   const { data, error } = useQuery<ClusterSummary>("/v1/cluster", { gap_ms: 2000 })
   const [status, text] = error ? ["failed", "No response"] : healthOf(data)
   return (
-    <a className="pill" href={href(["cluster"])} title={error?.message ?? data?.next}>
+    <a className="pill" href={href(["cluster"])} title={error?.message ?? (data?.next || text)}>
       <span className={`status is-${status}`}>
         <i aria-hidden="true" />
         <span>{text}</span>
