@@ -3,7 +3,8 @@
 import { Background, Controls, type Edge, MiniMap, ReactFlow } from "@xyflow/react"
 import { type ReactNode, useMemo, useRef } from "react"
 import type { Definition, WorkflowEdge } from "../api"
-import { EDGE_TYPES } from "./FlowEdge"
+import { EDGE_TYPES, edgeStatusClass } from "./FlowEdge"
+import { allEdgesOf, handlersOf, isUndoEdge } from "./handlers"
 import { UNCULLED_STEPS_MAX, FIT_VIEW_OPTIONS, useAutoFit } from "./useAutoFit"
 import {
   groupBySource,
@@ -52,13 +53,16 @@ export function Canvas({
   const steps = useMemo(() => definition.nodes ?? [], [definition])
   const autoFit = useAutoFit(triggers.length)
   const base = useMemo(() => {
-    const outgoing = groupBySource(definition.edges ?? [])
+    const outgoing = groupBySource(allEdgesOf(definition))
+    const handlers = handlersOf(definition)
     return steps.map((node): StepNodeType => {
       const edges = outgoing.get(node.id) ?? []
       const ports = portsInOrder(node, edges, languageVersionOf(definition), (id) => positions.get(id))
       const hasErrorPort = !ports.includes(ERROR_PORT) && edges.some((edge) => portOf(edge) === ERROR_PORT)
       const label = typeof node.data?.label === "string" ? node.data.label : node.id
-      const data = { type: node.type ?? "", label, ports, hasErrorPort, isErrorJoined: hasErrorPort }
+      const hasUndoPort = edges.some(isUndoEdge)
+      const below = { hasErrorPort, isErrorJoined: hasErrorPort, hasUndoPort, isUndoJoined: hasUndoPort }
+      const data = { type: node.type ?? "", label, ports, phase: handlers.get(node.id)?.phase, ...below }
       const { measured: _, ...shape } = stepGeometry(data) // React Flow fits the view after it has measured
       return { id: node.id, type: "step", position: positions.get(node.id)!, ...shape, data }
     })
@@ -81,7 +85,7 @@ export function Canvas({
   const isFocusable = !hasEdgeLabels && !isInText
   const plainEdges = useMemo(() => {
     const byId = new Map(steps.map((node) => [node.id, node]))
-    return (definition.edges ?? []).map((edge, index): Edge => {
+    return allEdgesOf(definition).map((edge, index): Edge => {
       const { source, target } = edge
       const port = renderedPortOf(edge, byId.get(source) ?? { id: source }, languageVersionOf(definition))
       return { id: `${index}`, source, target, sourceHandle: port || null }
@@ -94,9 +98,12 @@ export function Canvas({
   const renderedEdges = useRef<Edge[]>([])
   const edges = routedEdges.map((edge, index) => {
     if (index >= plainEdges.length) return edge // from a trigger
-    const className = edgeClass?.(definition.edges![index]) ?? ""
+    const declared = definition.edges?.[index] // undefined for an undo edge
+    const className = declared
+      ? (edgeClass?.(declared) ?? "")
+      : `undo ${edgeStatusClass(null, look(edge.source), look(edge.target))}`
     const before = renderedEdges.current[index]
-    const next = { ...edge, className, label: edgeLabel?.(definition.edges![index]) }
+    const next = { ...edge, className, label: declared && edgeLabel?.(declared) }
     return before && isShallowEqual(before, next) ? before : next
   })
   renderedEdges.current = edges

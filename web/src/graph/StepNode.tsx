@@ -7,6 +7,7 @@ import {
   Clock,
   Code2,
   Filter,
+  Flag,
   GitFork,
   GitMerge,
   Globe,
@@ -19,9 +20,11 @@ import {
   Plug,
   Repeat,
   Reply,
+  RotateCw,
   Send,
   ShieldAlert,
   SquareTerminal,
+  Tags,
   TextCursorInput,
   Variable,
   Workflow,
@@ -30,7 +33,17 @@ import { memo, type ReactNode } from "react"
 import type { StepStatus } from "../api"
 import { duration } from "../format"
 import { Masked } from "../masks/Masked"
-import { ERROR_LABEL, ERROR_PORT, heightOf, labelWidthOf, portPosition, portName, WIDTH } from "./layout"
+import { type Phase, UNDO_PORT } from "./handlers"
+import {
+  ERROR_LABEL,
+  ERROR_PORT,
+  heightOf,
+  labelWidthOf,
+  portPosition,
+  portName,
+  UNDO_LABEL,
+  WIDTH,
+} from "./layout"
 
 /** The state of a step in a run, as shown on its graph node. */
 export interface StepRunDisplay {
@@ -52,6 +65,10 @@ export interface StepData extends StepRunDisplay, Record<string, unknown> {
   ports: string[]
   hasErrorPort?: boolean
   isErrorJoined?: boolean
+  hasUndoPort?: boolean
+  isUndoJoined?: boolean
+  /** The phase in which the step runs. It is not set in the normal flow. */
+  phase?: Phase
   isCritical?: boolean
   /** Whether the step is paused at a breakpoint. */
   isPaused?: boolean
@@ -77,6 +94,9 @@ const ICONS: [RegExp, LucideIcon][] = [
   [/^(delay|timeout|throttle|rate_limiter)$/, Clock],
   [/^(approval|wait_signal)$/, Hand],
   [/^(retry|try_catch|fail)$/, ShieldAlert],
+  [/^race$/, Flag],
+  [/^restart$/, RotateCw],
+  [/^set_tags$/, Tags],
   [/^sub_workflow$/, Workflow],
   [/^task$/, SquareTerminal],
   [/^(number|operation|counter|accumulator|range)$/, Calculator],
@@ -97,7 +117,11 @@ export const iconOf = (type: string): LucideIcon =>
  *
  * With these, React Flow does not measure the node, and it notices when ports are added or removed.
  */
-export function stepGeometry({ ports, hasErrorPort }: Pick<StepData, "ports" | "hasErrorPort">) {
+export function stepGeometry({
+  ports,
+  hasErrorPort,
+  hasUndoPort,
+}: Pick<StepData, "ports" | "hasErrorPort" | "hasUndoPort">) {
   const size = { width: WIDTH, height: heightOf(ports) }
   const source = (port: string, position: Position) =>
     ({ type: "source", id: port || null, position, ...portPosition(port, ports) }) as const
@@ -105,6 +129,7 @@ export function stepGeometry({ ports, hasErrorPort }: Pick<StepData, "ports" | "
     { type: "target", id: null, position: Position.Left, x: 0, y: size.height / 2 } as const,
     ...ports.map((port) => source(port, Position.Right)),
     ...(hasErrorPort ? [source(ERROR_PORT, Position.Bottom)] : []),
+    ...(hasUndoPort ? [source(UNDO_PORT, Position.Bottom)] : []),
   ]
   return { ...size, measured: size, handles }
 }
@@ -127,6 +152,7 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
   if (data.problem) classes.push("faulty")
   else if (data.warning) classes.push("doubtful")
   const caption = data.isStale ? "edited since run" : data.note || (data.took ? duration(data.took) : "")
+  const hasPortBelow = data.hasErrorPort || data.hasUndoPort
   const resultText = data.error || data.value
   return (
     <div
@@ -156,21 +182,20 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
       </span>
       {data.classes && (
         <span
-          className={data.hasErrorPort && data.note ? "about classes higher" : "about classes"}
+          className={hasPortBelow && data.note ? "about classes higher" : "about classes"}
           title={data.classes}
         >
           {data.classes}
         </span>
       )}
+      {data.phase && !data.hasBody && <span className="about phase">{data.phase}</span>}
       {data.isPinned ? (
         <span className="about pinned">
           <Pin size={10} aria-hidden="true" /> pinned
         </span>
       ) : (
         caption && (
-          <span className={data.hasErrorPort && caption === data.note ? "about at-top" : "about"}>
-            {caption}
-          </span>
+          <span className={hasPortBelow && caption === data.note ? "about at-top" : "about"}>{caption}</span>
         )
       )}
       {ports.map((port) => (
@@ -199,6 +224,19 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
           title={isEditable ? "Drag to add a step that runs if this step fails" : undefined}
         >
           {data.isErrorJoined && <span className="port">{ERROR_LABEL.text}</span>}
+        </Handle>
+      )}
+      {data.hasUndoPort && (
+        <Handle
+          id={UNDO_PORT}
+          type="source"
+          position={Position.Bottom}
+          isConnectable={isEditable}
+          className={data.isUndoJoined ? "of-undo" : "of-undo idle"}
+          style={{ left: portPosition(UNDO_PORT, ports).x - 1 }}
+          title={isEditable ? "Drag to add a compensation, which undoes this step" : undefined}
+        >
+          {data.isUndoJoined && <span className="port">{UNDO_LABEL.text}</span>}
         </Handle>
       )}
       {children}

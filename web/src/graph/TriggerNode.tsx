@@ -28,7 +28,7 @@ const INERT = { selectable: false, focusable: false, deletable: false }
 export function triggerElements(triggers: TriggerBox[], steps: Node[], stepEdges: Edge[]) {
   if (!triggers.length || !steps.length) return { nodes: [], edges: [] }
   const targets = new Set(stepEdges.map(({ target }) => target))
-  const first = steps.filter(({ id }) => !targets.has(id))
+  const first = steps.filter(({ id, data }) => !targets.has(id) && !data.phase)
   const middles = (first.length ? first : steps).map(({ position, height }) => position.y + height! / 2)
   const x = Math.min(...steps.map(({ position }) => position.x)) - WIDTH - GAP.x
   const top = (Math.min(...middles) + Math.max(...middles) - triggers.length * (HEIGHT + GAP.y) + GAP.y) / 2

@@ -5,12 +5,23 @@
  * and with right angles otherwise.
  */
 
-import { ERROR_LABEL, heightOf, labelsWidthOf, type Point, portPosition, WIDTH } from "./layout"
+import { UNDO_PORT } from "./handlers"
+import {
+  ERROR_LABEL,
+  ERROR_PORT,
+  heightOf,
+  labelsWidthOf,
+  type Point,
+  portPosition,
+  UNDO_LABEL,
+  WIDTH,
+} from "./layout"
 import { findOrthogonalPath, type Obstacle, overlap, segmentCost } from "./orthogonalPath"
 
 export interface StepShape extends Point {
   ports: string[]
   isErrorJoined?: boolean
+  isUndoJoined?: boolean
 }
 
 export interface EdgeEnds {
@@ -35,14 +46,16 @@ function obstacleAround(a: Point, b: Point, margin: number, cost: number, cleara
   return { left, right, top, bottom, cost, clearance }
 }
 
-function obstaclesOf({ x, y, ports, isErrorJoined }: StepShape) {
+function obstaclesOf({ x, y, ports, isErrorJoined, isUndoJoined }: StepShape) {
   const [right, bottom, labelsWidth] = [x + WIDTH, y + heightOf(ports), labelsWidthOf(ports)]
   const label = (a: Point, b: Point) => obstacleAround(a, b, 2, COSTS.label, 8)
   const labels = labelsWidth ? [label({ x: right + 6, y }, { x: right + labelsWidth, y: bottom })] : []
-  if (isErrorJoined) {
-    const end = x + WIDTH / 2 - ERROR_LABEL.offset
-    labels.push(label({ x: end - ERROR_LABEL.width, y: bottom }, { x: end, y: bottom + ERROR_LABEL.height }))
+  const addBelow = (port: string, { offset, width, height }: typeof ERROR_LABEL) => {
+    const end = x + portPosition(port, ports).x - offset
+    labels.push(label({ x: end - width, y: bottom }, { x: end, y: bottom + height }))
   }
+  if (isErrorJoined) addBelow(ERROR_PORT, ERROR_LABEL)
+  if (isUndoJoined) addBelow(UNDO_PORT, UNDO_LABEL)
   return { body: obstacleAround({ x, y }, { x: right, y: bottom }, 5, COSTS.step, 10), labels }
 }
 

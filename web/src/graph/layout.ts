@@ -2,6 +2,7 @@
 
 import { Graph, layout } from "@dagrejs/dagre"
 import type { Definition, WorkflowEdge, WorkflowNode } from "../api"
+import { allEdgesOf, finallyOf, handlersByStep, UNDO_PORT } from "./handlers"
 
 export const WIDTH = 196
 export const HEIGHT = 52
@@ -55,7 +56,7 @@ export const isPoint = (at: Partial<Point> | undefined): at is Point =>
 export function positionsOf(definition: Definition): Positions {
   const [nodes, edges, level] = [
     definition.nodes ?? [],
-    definition.edges ?? [],
+    allEdgesOf(definition),
     languageVersionOf(definition),
   ]
   const positions: Positions = new Map()
@@ -67,7 +68,7 @@ export function positionsOf(definition: Definition): Positions {
     cells.add(cell)
   }
   if (positions.size === nodes.length) return positions
-  if (positions.size * 2 <= nodes.length) return autoLayout(nodes, edges, level)
+  if (positions.size * 2 <= nodes.length) return autoLayout(nodes, edges, level, finallyOf(definition))
   const sizes = sizesOf(nodes, edges, level)
   const boxOf = (id: string, at: Point) => ({ ...at, width: WIDTH, height: sizes.get(id)!.height })
   const taken = [...positions].map(([id, at]) => boxOf(id, at))
@@ -97,9 +98,52 @@ function sizesOf(nodes: WorkflowNode[], edges: WorkflowEdge[], level: number): S
 
 const DAGRE_STEPS_MAX = 300
 
-/** Lay out the steps in layers from left to right, each after its predecessors. Long graphs wrap into rows. */
-export function autoLayout(nodes: WorkflowNode[], edges: WorkflowEdge[], level = 2): Positions {
-  const positions = wrapIntoRows(singleRowLayout(nodes, edges, level))
+/** The offset of a handler from the left of its step, and from the bottom of the normal flow. */
+export const HANDLER_OFFSET = { x: 60, y: 52 }
+
+/**
+ * Lay out the steps in layers from left to right, each after its predecessors. Long graphs wrap into rows.
+ *
+ * Handlers go below the normal flow: a compensation under its step, and the finally steps under the last step.
+ * `edges` must include the undo edges.
+ */
+export function autoLayout(
+  nodes: WorkflowNode[],
+  edges: WorkflowEdge[],
+  level = 2,
+  finallyStep?: string,
+): Positions {
+  const handlers = handlersByStep(edges, finallyStep)
+  const flow = nodes.filter(({ id }) => !handlers.has(id))
+  const row = singleRowLayout(flow, edges, level)
+  const anchors = new Map<string, Point>()
+  if (handlers.size) {
+    const sizes = sizesOf(nodes, edges, level)
+    const boxAround = (steps: Positions) =>
+      boundingBox([...steps].map(([id, at]) => ({ ...at, width: WIDTH, height: sizes.get(id)!.height })))
+    const bottom = Math.max(0, ...[...row].map(([id, { y }]) => y + sizes.get(id)!.height))
+    const last = [...row.values()].reduce((a, b) => (b.x > a.x ? b : a), { x: 0, y: 0 })
+    const taken: Box[] = []
+    for (const { compensates = "", steps } of new Set(handlers.values())) {
+      const own = singleRowLayout(
+        nodes.filter(({ id }) => steps.has(id)),
+        edges,
+        level,
+      )
+      if (!own.size) continue
+      const [box, anchor] = [boxAround(own), row.get(compensates) ?? last]
+      const at = findFreePosition(
+        { ...box, x: anchor.x + HANDLER_OFFSET.x, y: bottom + HANDLER_OFFSET.y },
+        taken,
+      )
+      taken.push({ ...box, ...at })
+      for (const [id, { x, y }] of own) {
+        row.set(id, { x: x - box.x + at.x, y: y - box.y + at.y })
+        anchors.set(id, anchor)
+      }
+    }
+  }
+  const positions = wrapIntoRows(row, anchors)
   return new Map([...positions].map(([id, { x, y }]) => [id, { x: Math.round(x), y: Math.round(y) }]))
 }
 
@@ -179,14 +223,19 @@ function dagreLayout(nodes: WorkflowNode[], edges: WorkflowEdge[], sizes: Sizes)
 const CANVAS_ASPECT_RATIO = 2.4 // the approximate ratio of width to height
 const ROW_GAP = 70
 
-/** Wrap a long graph into rows, because its steps would be too small to read in a single row. */
-function wrapIntoRows(positions: Positions): Positions {
+/**
+ * Wrap a long graph into rows, because its steps would be too small to read in a single row.
+ *
+ * A step that has an anchor goes into the row of that position.
+ */
+function wrapIntoRows(positions: Positions, anchors: Positions): Positions {
+  const columnOf = (id: string) => Math.round((anchors.get(id) ?? positions.get(id)!).x)
   const all = [...positions.values()]
   const width = Math.max(0, ...all.map(({ x }) => x)) + WIDTH
   const height = Math.max(0, ...all.map(({ y }) => y)) + HEIGHT
   const lines = Math.round(Math.sqrt(width / CANVAS_ASPECT_RATIO / (height + ROW_GAP)))
   if (lines < 2) return positions
-  const columns = [...new Set(all.map(({ x }) => Math.round(x)))].sort((a, b) => a - b)
+  const columns = [...new Set([...positions.keys()].map(columnOf))].sort((a, b) => a - b)
   const perLine = Math.ceil(columns.length / lines)
   const place = new Map(
     columns.map((x, column) => [
@@ -196,7 +245,7 @@ function wrapIntoRows(positions: Positions): Positions {
   )
   return new Map(
     [...positions].map(([id, { x, y }]) => {
-      const { line, begin } = place.get(Math.round(x))!
+      const { line, begin } = place.get(columnOf(id))!
       return [id, { x: x - begin, y: y + line * (height + ROW_GAP) }]
     }),
   )
@@ -210,6 +259,9 @@ export const DEFAULT_PORT = ""
 export const ERROR_PORT = "error"
 /** The label of the error port. It is below the step, and ends `offset` pixels to the left of the port. */
 export const ERROR_LABEL = { text: "on error", width: 54, height: 18, offset: 6 }
+/** The label of the undo port, which is also below the step, to the left of the error port's label. */
+export const UNDO_LABEL = { ...ERROR_LABEL, text: "undo", width: 34 }
+const UNDO_PORT_X = 28
 
 type OutgoingEdge = Pick<WorkflowEdge, "source" | "target" | "sourceHandle" | "condition">
 
@@ -266,7 +318,7 @@ export function portsOf(node: WorkflowNode, outgoing: OutgoingEdge[], level: num
   const ports = new Set([
     ...(!own.length || named.includes(DEFAULT_PORT) ? [DEFAULT_PORT] : []),
     ...own,
-    ...named.filter((port) => level !== 2 || port !== ERROR_PORT),
+    ...named.filter((port) => port !== UNDO_PORT && (level !== 2 || port !== ERROR_PORT)),
   ])
   return [...ports]
 }
@@ -330,5 +382,6 @@ export const gapAfter = (ports: string[]) => GAP.x + labelsWidthOf(ports)
 /** Return the position of a port, relative to the top-left corner of its step. */
 export function portPosition(port: string, ports: string[]): Point {
   const [place, height] = [ports.indexOf(port), heightOf(ports)]
+  if (port === UNDO_PORT) return { x: UNDO_PORT_X, y: height }
   return place < 0 ? { x: WIDTH / 2, y: height } : { x: WIDTH, y: ((place + 0.5) * height) / ports.length }
 }

@@ -20,8 +20,8 @@ export function useRoutedEdges(nodes: Node[], edges: Edge[], { hasLabels, dragge
   return useMemo(() => {
     const steps = new Map<string, StepShape>()
     for (const { id, position, data } of nodes) {
-      const { ports, isErrorJoined } = data as Partial<StepData>
-      if (ports) steps.set(id, { x: position.x, y: position.y, ports, isErrorJoined })
+      const { ports, isErrorJoined, isUndoJoined } = data as Partial<StepData>
+      if (ports) steps.set(id, { x: position.x, y: position.y, ports, isErrorJoined, isUndoJoined })
     }
     const shape = dragged?.size
       ? ""

@@ -8,7 +8,7 @@ import { StepFindings } from "../../components/Findings"
 import { SelectField } from "../../components/fields/SimpleFields"
 import { TextArea } from "../../components/fields/TextArea"
 import { useEditor } from "./editorContext"
-import { PolicyForm } from "./fields/PolicyForm"
+import { LIFECYCLE_FIELDS, PolicyForm } from "./fields/PolicyForm"
 import { errorsAt } from "./fields/fieldValues"
 import { DeclarationTable, type FieldRename } from "./inputs/DeclarationTable"
 import { type DeclaredFields, renamePinnedInput } from "./inputs/declarations"
@@ -40,6 +40,20 @@ export function WorkflowForm() {
   const unknown = inputsOf(rest)
     .flatMap(([, declaration]) => Object.keys(declaration))
     .find((key) => !LANGUAGE_1_INPUT_KEYS.includes(key))
+  const policy = (rest.policy ?? {}) as Record<string, Json>
+  const policySection = (part: "lifecycle" | "limits", title: string) => (
+    <Collapsible
+      title={title}
+      open={Object.keys(policy).some((name) => LIFECYCLE_FIELDS.includes(name) === (part === "lifecycle"))}
+    >
+      <PolicyForm
+        part={part}
+        fieldErrors={errorsAt(workflowErrors, "policy")}
+        value={policy}
+        onChange={(next) => set("policy", Object.keys(next).length ? next : undefined)}
+      />
+    </Collapsible>
+  )
   return (
     <Panel title="Workflow">
       <StepFindings
@@ -92,16 +106,8 @@ export function WorkflowForm() {
           />
         </Collapsible>
       )}
-      {level === 2 && (
-        <Collapsible title="Concurrency, rate limit and placement" open={!!rest.policy}>
-          <PolicyForm
-            isOfWorkflow
-            fieldErrors={errorsAt(workflowErrors, "policy")}
-            value={(rest.policy ?? {}) as Record<string, Json>}
-            onChange={(policy) => set("policy", Object.keys(policy).length ? policy : undefined)}
-          />
-        </Collapsible>
-      )}
+      {level === 2 && policySection("lifecycle", "Business key, deadline and cleanup")}
+      {level === 2 && policySection("limits", "Concurrency, rate limit and placement")}
     </Panel>
   )
 }

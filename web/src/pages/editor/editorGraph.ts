@@ -2,9 +2,12 @@
  * Converts between a workflow definition and an `EditorGraph`, the editable form that the canvas uses.
  *
  * Fields that the canvas does not know, such as policies and the fields of other tools, are preserved.
+ *
+ * A compensation is an edge in an `EditorGraph`. That edge, not the step's own `policy.undo`, is authoritative.
  */
 
 import type { Definition, Json, WorkflowEdge, WorkflowNode } from "../../api"
+import { allEdgesOf, finallyOf, isUndoEdge, withFinally, withUndo } from "../../graph/handlers"
 import { type Point, portOf, type Positions, positionsOf } from "../../graph/layout"
 
 export interface EditorStep {
@@ -52,21 +55,22 @@ export function toEditorEdge(edge: WorkflowEdge): EditorEdge {
 }
 
 export function toEditorGraph(definition: Definition): EditorGraph {
-  const { nodes, edges, ...rest } = definition
+  const { nodes, edges: _, ...rest } = definition
   const positions = positionsOf(definition)
   return {
     steps: (nodes ?? []).map((node) => toEditorStep(node, positions.get(node.id) ?? { x: 0, y: 0 })),
-    edges: (edges ?? []).map(toEditorEdge),
+    edges: allEdgesOf(definition).map(toEditorEdge),
     rest,
   }
 }
 
 const nodeCache = new WeakMap<WorkflowNode, WorkflowNode>()
 
-function nodeOf({ data: { node }, position }: EditorStep): WorkflowNode {
-  const hasPosition = (one: WorkflowNode) => one.position?.x === position.x && one.position?.y === position.y
-  if (hasPosition(node)) return node
-  if (!nodeCache.has(node) || !hasPosition(nodeCache.get(node)!)) nodeCache.set(node, { ...node, position })
+function nodeOf({ data: { node }, position }: EditorStep, undo: string | undefined): WorkflowNode {
+  const isSame = (one?: WorkflowNode) =>
+    one?.position?.x === position.x && one.position.y === position.y && withUndo(one, undo) === one
+  if (isSame(node)) return node
+  if (!isSame(nodeCache.get(node))) nodeCache.set(node, withUndo({ ...node, position }, undo))
   return nodeCache.get(node)!
 }
 
@@ -96,10 +100,14 @@ export function definitionOf({ steps, edges, rest }: EditorGraph): Definition {
   const last = definitionCache.get(rest)
   const reuseIfEqual = <T>(next: T[], before?: T[] | null) =>
     before?.length === next.length && before.every((one, index) => one === next[index]) ? before : next
+  const undos = new Map(edges.filter(isUndoEdge).map(({ source, target }) => [source, target]))
   const next = {
     ...rest,
-    nodes: reuseIfEqual(steps.map(nodeOf), last?.nodes),
-    edges: reuseIfEqual(edges.map(edgeOf), last?.edges),
+    nodes: reuseIfEqual(
+      steps.map((step) => nodeOf(step, undos.get(step.id))),
+      last?.nodes,
+    ),
+    edges: reuseIfEqual(edges.filter((edge) => !isUndoEdge(edge)).map(edgeOf), last?.edges),
   }
   if (next.nodes === last?.nodes && next.edges === last.edges) return last
   definitionCache.set(rest, next)
@@ -130,11 +138,20 @@ export function withPositions(graph: EditorGraph, positions: Positions): EditorG
   return { ...graph, steps }
 }
 
-/** Update pinned results after steps change. `nameOf` returns a step's new ID, or undefined if it was removed. */
-export function remapPinnedResults(
+/**
+ * Update the finally step and the pinned results after steps change.
+ *
+ * `nameOf` returns a step's new ID, or undefined if it was removed.
+ */
+export function remapStepReferences(
   rest: Definition,
   nameOf: (step: string) => string | undefined,
 ): Definition {
+  const finallyStep = finallyOf(rest)
+  return remapPinnedResults(withFinally(rest, finallyStep && nameOf(finallyStep)), nameOf)
+}
+
+function remapPinnedResults(rest: Definition, nameOf: (step: string) => string | undefined): Definition {
   const samples = rest._samples as { results?: Record<string, Json> } | null | undefined
   const pins = Object.entries(samples?.results ?? {})
   if (pins.every(([step]) => nameOf(step) === step)) return rest

@@ -1,12 +1,13 @@
 /** Sets the `items` of a loop when it is connected to a step that outputs a list, such as a query. */
 
 import type { Json, WorkflowNode } from "../../api"
+import { UNDO_PORT } from "../../graph/handlers"
 import { type EditorEdge, type EditorGraph, withStep } from "./editorGraph"
 import { findList } from "./fields/lists"
 import { arrayIn, pathText } from "./fields/paths"
 
 /** These ports pass on something other than the step's output. */
-const PORTS_WITHOUT_OUTPUT = new Set(["error", "item", "body", "remind"])
+const PORTS_WITHOUT_OUTPUT = new Set(["error", "item", "body", "remind", UNDO_PORT])
 
 export const isLoopWithoutItems = ({ type, data }: WorkflowNode) =>
   type === "for_each" && data?.items === undefined

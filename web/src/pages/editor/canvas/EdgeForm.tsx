@@ -1,12 +1,14 @@
 /** The properties panel of the selected edge. */
 
 import { Plus } from "lucide-react"
+import { isUndoEdge } from "../../../graph/handlers"
 import { allPortsOf, bodyPortOf, renderedPortOf, DEFAULT_PORT } from "../../../graph/layout"
 import type { EditorEdge } from "../editorGraph"
 import { useEditor } from "../editorContext"
 import { Panel } from "../Panel"
 import { outgoingEdges } from "./graphEdits"
 import { pointBelow } from "./Popover"
+import { UndoSettings } from "./StepEdges"
 import type { CanvasActions } from "./useCanvasActions"
 
 export function EdgeForm({ edge, steps }: { edge: EditorEdge; steps: CanvasActions }) {
@@ -20,6 +22,12 @@ export function EdgeForm({ edge, steps }: { edge: EditorEdge; steps: CanvasActio
   const ports = allPortsOf(source, outgoingEdges(graph, edge.source), level).filter(
     (port) => port !== DEFAULT_PORT,
   )
+  if (isUndoEdge(edge))
+    return (
+      <Panel title={`${edge.source} → ${edge.target}`} onRemove={steps.removeSteps}>
+        <UndoSettings node={source} />
+      </Panel>
+    )
   return (
     <Panel title={`${edge.source} → ${edge.target}`} onRemove={steps.removeSteps}>
       <div className="field">

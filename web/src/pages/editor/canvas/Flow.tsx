@@ -15,6 +15,7 @@ import {
 } from "@xyflow/react"
 import { memo, type RefObject, useEffect, useMemo, useRef, useState } from "react"
 import { EDGE_TYPES } from "../../../graph/FlowEdge"
+import { UNDO_PORT } from "../../../graph/handlers"
 import { useRoutedEdges } from "../../../graph/useRoutedEdges"
 import { LOW_DETAIL_ZOOM, FIT_VIEW_OPTIONS } from "../../../graph/useAutoFit"
 import {
@@ -138,7 +139,9 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
         change("", (before) => withEdge(before, from, target))
       else if (from.step !== target)
         showToast(
-          `Cannot connect ${from.step} to ${target}: the edge already exists or would create a cycle.`,
+          from.port === UNDO_PORT
+            ? `${target} cannot compensate ${from.step}. Choose a step that has no incoming edge.`
+            : `Cannot connect ${from.step} to ${target}: the edge already exists or would create a cycle.`,
         )
     }
     const onNodeChanges = (changes: NodeChange<FlowNode>[]) => {

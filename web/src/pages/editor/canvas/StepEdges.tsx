@@ -2,6 +2,15 @@
 
 import { BetweenVerticalStart, Link2, Plus, X } from "lucide-react"
 import { useState } from "react"
+import type { WorkflowNode } from "../../../api"
+import {
+  canHaveUndo,
+  finallyOf,
+  handlersByStep,
+  isUndoEdge,
+  UNDO_PORT,
+  withUndoIfInDoubt,
+} from "../../../graph/handlers"
 import {
   allPortsOf,
   renderedPortOf,
@@ -11,7 +20,8 @@ import {
   type Point,
 } from "../../../graph/layout"
 import { More } from "../../../components/basics"
-import { labelOf } from "../editorGraph"
+import { CheckField } from "../../../components/fields/SimpleFields"
+import { labelOf, withStep } from "../editorGraph"
 import { useEditor } from "../editorContext"
 import { invalidTargets, withEdge, outgoingEdges, type Port } from "./graphEdits"
 import { focusCanvas } from "./focus"
@@ -38,18 +48,25 @@ export function StepEdges({ step, steps }: { step: string; steps: CanvasActions 
     </button>
   )
   const ports = allPortsOf(node, outgoing, level)
+  const hasUndo = outgoing.some(isUndoEdge)
+  const hasUndoPort =
+    hasUndo ||
+    (level === 2 && canHaveUndo(node) && !handlersByStep(graph.edges, finallyOf(graph.rest)).has(step))
   return (
     <section className="leads" aria-label="Next steps">
       <h3>Next steps</h3>
-      {ports.map((port) => {
+      {[...ports, ...(hasUndoPort ? [UNDO_PORT] : [])].map((port) => {
         const edges = outgoing.filter((edge) => renderedPortOf(edge, node, level) === port)
-        const name = port === DEFAULT_PORT ? step : port
+        const isUndo = port === UNDO_PORT
+        const name = port === DEFAULT_PORT ? step : isUndo ? "undo" : port
         return (
           <div key={port} className="way">
             <span className="hint">
-              {level === 2 && port === ERROR_PORT
-                ? ERROR_LABEL.text
-                : port || (ports.length > 2 ? "always" : "next")}
+              {isUndo
+                ? "on undo"
+                : level === 2 && port === ERROR_PORT
+                  ? ERROR_LABEL.text
+                  : port || (ports.length > 2 ? "always" : "next")}
             </span>
             <ul>
               {edges.slice(0, LISTED_MAX).map(({ id, target }) => (
@@ -83,7 +100,7 @@ export function StepEdges({ step, steps }: { step: string; steps: CanvasActions 
             </ul>
             <button
               className="quiet"
-              aria-label={`Add step after ${name}`}
+              aria-label={isUndo ? "Add compensation" : `Add step after ${name}`}
               onClick={({ currentTarget }) =>
                 steps.offer({ after: { step, port } }, pointBelow(currentTarget))
               }
@@ -92,7 +109,7 @@ export function StepEdges({ step, steps }: { step: string; steps: CanvasActions 
             </button>
             <button
               className="quiet"
-              aria-label={`Connect ${name} to a step`}
+              aria-label={isUndo ? "Connect compensation" : `Connect ${name} to a step`}
               onClick={({ currentTarget }) => setConnecting({ port, at: pointBelow(currentTarget) })}
             >
               <Link2 size={13} aria-hidden="true" /> Connect
@@ -100,6 +117,7 @@ export function StepEdges({ step, steps }: { step: string; steps: CanvasActions 
           </div>
         )
       })}
+      {hasUndo && <UndoSettings node={node} />}
       {sources.length > 0 && (
         <>
           <h3>Previous steps</h3>
@@ -117,6 +135,19 @@ export function StepEdges({ step, steps }: { step: string; steps: CanvasActions 
         </Popover>
       )}
     </section>
+  )
+}
+
+/** The settings of a step's compensation. */
+export function UndoSettings({ node }: { node: WorkflowNode }) {
+  const { change } = useEditor()
+  return (
+    <CheckField
+      label="Undo even if the write is in doubt"
+      hint={`The compensation undoes ${node.id} if the execution fails or is cancelled. Select this only if it is also safe when ${node.id} had no effect. Otherwise, the execution waits for a person to check.`}
+      value={node.policy?.undo_if_in_doubt === true}
+      onChange={(isOn) => change("", (before) => withStep(before, withUndoIfInDoubt(node, isOn)))}
+    />
   )
 }
 
@@ -156,7 +187,9 @@ function TargetPicker({ from, onDone }: { from: Port; onDone: () => void }) {
         <p>
           {candidates.length
             ? "No steps match your search."
-            : "All other steps are upstream of this step or already connected to it."}
+            : from.port === UNDO_PORT
+              ? "A compensation must be a step without an incoming edge. Add one first."
+              : "All other steps are upstream of this step or already connected to it."}
         </p>
       )}
     </div>

@@ -2,6 +2,7 @@
 
 import type { Edge } from "@xyflow/react"
 import { edgeStatusClass } from "../../../graph/FlowEdge"
+import { canHaveUndo, finallyOf, handlersByStep, isUndoEdge } from "../../../graph/handlers"
 import {
   bodyPortOf,
   groupBySource,
@@ -58,6 +59,7 @@ export function buildFlowElements(
   const level = languageVersionOf(graph.rest)
   const [outgoing, folds, hidden] = [groupBySource(graph.edges), foldedBodies(graph), hiddenSteps(graph)]
   const byId = new Map(graph.steps.map((step) => [step.id, step]))
+  const handlers = handlersByStep(graph.edges, finallyOf(graph.rest))
   const looks = new Map(graph.steps.map(({ id }) => [id, look(id)]))
   const previousNodes = new Map(before.nodes.map((node) => [node.id, node]))
   const visible = graph.steps.filter(({ id }) => !hidden.has(id))
@@ -69,6 +71,7 @@ export function buildFlowElements(
     const edges = outgoing.get(id) ?? []
     const ports = portsInOrder(node, edges, level, (other) => byId.get(other)?.position)
     const hasErrorPort = level === 2 && !ports.includes(ERROR_PORT)
+    const [phase, isUndoJoined] = [handlers.get(id)?.phase, edges.some(isUndoEdge)]
     const bodyPort = bodyPortOf(node, level)
     const body = [...(folds.get(id) ?? [])]
     const inBody = body.find((other) => issues.get(other)?.problem)
@@ -78,6 +81,9 @@ export function buildFlowElements(
       ports: last && isShallowEqual(last.data.ports, ports) ? last.data.ports : ports,
       hasErrorPort,
       isErrorJoined: hasErrorPort && edges.some(({ sourceHandle }) => sourceHandle === ERROR_PORT),
+      hasUndoPort: isUndoJoined || (level === 2 && !phase && canHaveUndo(node)),
+      isUndoJoined,
+      phase,
       isEditable: true,
       hasBody: !!bodyPort && edges.some(({ sourceHandle }) => sourceHandle === bodyPort),
       folded: body.length,
@@ -140,7 +146,10 @@ export function buildFlowElements(
     const from = byId.get(source)
     if (!from || hidden.has(source) || hidden.has(target)) return []
     const sourceHandle = renderedPortOf(edge, from.data.node, level) || null
-    const className = edgeStatusClass(edge.sourceHandle, looks.get(source), looks.get(target))
+    const ends = [looks.get(source), looks.get(target)] as const
+    const className = isUndoEdge(edge)
+      ? `undo ${edgeStatusClass(null, ...ends)}`
+      : edgeStatusClass(edge.sourceHandle, ...ends)
     const [next, last] = [{ id, source, target, sourceHandle, selected, className }, previousEdges.get(id)]
     return last && isShallowEqual(last, next) ? last : next
   })

@@ -1,6 +1,7 @@
 /** Copies and pastes workflow fragments, in a format that other windows, editors and files accept. */
 
 import type { Definition } from "../../../api"
+import { allEdgesOf, finallyOf, undoOf, withFinally, withUndo } from "../../../graph/handlers"
 import { boundingBox, type Box, findFreePosition } from "../../../graph/layout"
 import { definitionOf, type EditorGraph, toEditorGraph, toEditorEdge, freeId, idsOf } from "../editorGraph"
 import { isDeepEqual } from "../drafts/merge"
@@ -18,14 +19,15 @@ export function extractFragment(graph: EditorGraph): Definition {
   const ids = selectedStepsWithBodies(graph)
   const { language, nodes, edges } = definitionOf(graph)
   const notes = notesOf(graph.rest).filter(({ id }) => graph.selectedNotes?.includes(id))
+  const ifCopied = (step: string | undefined) => (step && ids.has(step) ? step : undefined)
   const fragment = {
     ...(language ? { language } : {}),
-    nodes: nodes!.filter(({ id }) => ids.has(id)),
+    nodes: nodes!.filter(({ id }) => ids.has(id)).map((node) => withUndo(node, ifCopied(undoOf(node)))),
     edges: edges!.filter(({ source, target }) => ids.has(source) && ids.has(target)),
     ...(notes.length ? { _notes: notes } : {}),
   }
   return withPinned(
-    fragment,
+    withFinally(fragment, ifCopied(finallyOf(graph.rest))),
     "results",
     pinsOf(graph.rest, (step) => ids.has(step)),
   )
@@ -52,7 +54,8 @@ export function resolveIdConflicts(graph: EditorGraph, fragment: Definition): St
  * Add the steps, pinned results and notes of a fragment, and select them. Its step IDs must be unused.
  *
  * The items retain their relative positions, and go to the first free space in or below `view`. If the canvas has no
- * steps, the fragment also supplies the language version, inputs and title.
+ * steps, the fragment also supplies the language version, inputs and title. Its finally step is adopted if the
+ * workflow has none.
  */
 export function withFragment(graph: EditorGraph, fragment: Definition, view: Box): EditorGraph {
   const fragmentGraph = toEditorGraph(fragment)
@@ -73,7 +76,7 @@ export function withFragment(graph: EditorGraph, fragment: Definition, view: Box
     position: { x: one.position.x + offset.x, y: one.position.y + offset.y },
   })
   const edgeIds = new Set(graph.edges.flatMap(({ data }) => data.edge.id ?? []))
-  const edges = (fragment.edges ?? []).map((edge) => {
+  const edges = allEdgesOf(fragment).map((edge) => {
     if (typeof edge.id !== "string") return toEditorEdge(edge)
     const id = freeId(edgeIds, edge.id) // the original Thaiyyal editor shows only one edge per ID
     edgeIds.add(id)
@@ -86,7 +89,8 @@ export function withFragment(graph: EditorGraph, fragment: Definition, view: Box
     ...pinsOf(graph.rest, (step) => !ids.has(step)),
     ...pinsOf(fragment, (step) => ids.has(step)),
   }
-  const whole = isFirst ? { ...others, ...graph.rest, language } : graph.rest
+  const merged = isFirst ? { ...others, ...graph.rest, language } : graph.rest
+  const whole = withFinally(merged, finallyOf(merged) ?? finallyOf(fragment))
   const rest = isDeepEqual(results, pinnedValues(whole, "results"))
     ? whole
     : withPinned(whole, "results", results)

@@ -1,7 +1,9 @@
 /** Adds and removes steps and edges, and decides where a new step is placed and connected. */
 
 import type { Json, WorkflowNode } from "../../../api"
+import { finallyOf, isUndoEdge, UNDO_PORT } from "../../../graph/handlers"
 import {
+  HANDLER_OFFSET,
   renderedPortOf,
   findFreePosition,
   gapAfter,
@@ -21,7 +23,7 @@ import {
   toEditorStep,
   freeId,
   idsOf,
-  remapPinnedResults,
+  remapStepReferences,
 } from "../editorGraph"
 import { stepBoxes, boxOfNote } from "./boxes"
 import { selectionOf, withSelection, selectedStepsWithBodies } from "./selection"
@@ -56,7 +58,11 @@ function newEdge({ edges, rest }: EditorGraph, { step: source, port }: Port, tar
   return toEditorEdge({ id, source, target, sourceHandle: port || null, targetHandle: null })
 }
 
-/** Return the steps that a port cannot connect to: its current targets, its own step, and all upstream steps. */
+/**
+ * Return the steps that a port cannot connect to: its current targets, its own step, and all upstream steps.
+ *
+ * The undo port cannot connect to a step that has an incoming edge or is the finally step either.
+ */
 export function invalidTargets(graph: EditorGraph, { step, port }: Port): Set<string> {
   const sources = new Map<string, string[]>()
   for (const { source, target } of graph.edges)
@@ -65,13 +71,19 @@ export function invalidTargets(graph: EditorGraph, { step, port }: Port): Set<st
   const node = stepOf(graph, step)?.data.node ?? { id: step }
   for (const edge of outgoingEdges(graph, step))
     if (renderedPortOf(edge, node, languageVersionOf(graph.rest)) === port) invalid.add(edge.target)
+  if (port === UNDO_PORT) for (const id of [...sources.keys(), finallyOf(graph.rest) ?? step]) invalid.add(id)
   return invalid
 }
 
-export const withEdge = (graph: EditorGraph, from: Port, target: string): EditorGraph => ({
-  ...graph,
-  edges: [...graph.edges, newEdge(graph, from, target)],
-})
+/** Add an edge. A step has only one compensation, so an undo edge replaces the previous one. */
+export function withEdge(graph: EditorGraph, from: Port, target: string): EditorGraph {
+  const isReplaced = (edge: EditorEdge) =>
+    from.port === UNDO_PORT && edge.source === from.step && isUndoEdge(edge)
+  return {
+    ...graph,
+    edges: [...graph.edges.filter((edge) => !isReplaced(edge)), newEdge(graph, from, target)],
+  }
+}
 
 /** Add a step and select it. `middle` is the centre of the viewport. */
 export function withNewStep(
@@ -109,12 +121,13 @@ function insertionPointFromSelection(graph: EditorGraph): InsertionPoint {
   return { after: { step: last.id, port } }
 }
 
-/** Return the preferred position for a successor: directly to the right, or lower for the error port. */
+/** Return the preferred position for a successor: directly to the right, or lower for the ports below the step. */
 function positionAfter(graph: EditorGraph, { step, port }: Port, height: number): Point | undefined {
   const source = stepOf(graph, step)
   if (!source) return undefined
   const ports = portsOf(source.data.node, outgoingEdges(graph, step), languageVersionOf(graph.rest))
   const { x, y } = source.position
+  if (port === UNDO_PORT) return { x: x + HANDLER_OFFSET.x, y: y + heightOf(ports) + HANDLER_OFFSET.y }
   const down = ports.includes(port) ? (heightOf(ports) - height) / 2 : portPosition(port, ports).y + 22
   return { x: x + WIDTH + gapAfter(ports), y: y + down }
 }
@@ -186,7 +199,7 @@ export function withoutSelection(graph: EditorGraph): EditorGraph {
     edges: graph.edges.filter(
       ({ source, target, selected }) => !selected && !removed.has(source) && !removed.has(target),
     ),
-    rest: remapPinnedResults(graph.rest, (step) => (removed.has(step) ? undefined : step)),
+    rest: remapStepReferences(graph.rest, (step) => (removed.has(step) ? undefined : step)),
   }
   return withNotes(next, (note) => (graph.selectedNotes?.includes(note.id) ? undefined : note))
 }

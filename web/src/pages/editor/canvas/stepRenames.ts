@@ -1,7 +1,7 @@
 /** Renames steps, including references in expressions. The server does the parsing, as it does for a run. */
 
 import { type Definition, type ProblemLocation, post, type WorkflowNode } from "../../../api"
-import { type EditorGraph, remapPinnedResults } from "../editorGraph"
+import { type EditorGraph, remapStepReferences } from "../editorGraph"
 import { type ValidationIssue, toValidationIssue } from "../../../components/useValidation"
 
 export type StepRenames = Record<string, string>
@@ -47,5 +47,5 @@ export function withRenamedSteps(graph: EditorGraph, { nodes }: Definition, name
     const node = withRenamedLabel(nodes![place], names)
     return { ...step, id: node.id, data: { node } }
   })
-  return { ...graph, steps, edges, rest: remapPinnedResults(graph.rest, nameOf) }
+  return { ...graph, steps, edges, rest: remapStepReferences(graph.rest, nameOf) }
 }

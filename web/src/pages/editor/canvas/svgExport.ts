@@ -1,6 +1,7 @@
 /** Exports the canvas as a self-contained SVG file in light colours, with no scripts or external resources. */
 
 import { routeEdges } from "../../../graph/edgeRouting"
+import { finallyOf, handlersByStep, isUndoEdge } from "../../../graph/handlers"
 import {
   boundingBox,
   groupBySource,
@@ -13,6 +14,7 @@ import {
   portPosition,
   portName,
   portsInOrder,
+  UNDO_LABEL,
   WIDTH,
 } from "../../../graph/layout"
 import { type EditorGraph, labelOf } from "../editorGraph"
@@ -64,9 +66,19 @@ export function exportSvg(graph: EditorGraph, title: string): string {
         const ports = portsInOrder(node, outgoing.get(id) ?? [], level, (other) => positions.get(other))
         const isErrorJoined =
           !ports.includes(ERROR_PORT) && outgoing.get(id)?.some((edge) => edge.sourceHandle === ERROR_PORT)
+        const isUndoJoined = outgoing.get(id)?.some(isUndoEdge)
         return [
           id,
-          { node, ports, isErrorJoined, x, y, height: heightOf(ports), width: WIDTH + gapAfter(ports) },
+          {
+            node,
+            ports,
+            isErrorJoined,
+            isUndoJoined,
+            x,
+            y,
+            height: heightOf(ports),
+            width: WIDTH + gapAfter(ports),
+          },
         ]
       }),
   )
@@ -75,13 +87,14 @@ export function exportSvg(graph: EditorGraph, title: string): string {
     const source = steps.get(edge.source)?.node ?? { id: edge.source }
     return { ...edge, sourceHandle: renderedPortOf(edge, source, level) }
   })
-  const edges = [...routeEdges(steps, ends).values()].map(
-    ({ path }) =>
-      `<path d="${path}" fill="none" stroke="${STROKE}" stroke-width="1.5" marker-end="url(#tip)"/>`,
+  const edges = [...routeEdges(steps, ends)].map(
+    ([edge, { path }]) =>
+      `<path d="${path}" fill="none" stroke="${STROKE}" stroke-width="1.5"${isUndoEdge(edge) ? ' stroke-dasharray="5 4"' : ""} marker-end="url(#tip)"/>`,
   )
   const small = (colour: string) => `font-size="11" fill="${colour}"`
   const onLine = (colour: string) => `${small(colour)} stroke="#fff" stroke-width="5" paint-order="stroke"`
-  const boxes = [...steps].map(([id, { node, ports, isErrorJoined, x, y, height }]) => {
+  const handlers = handlersByStep(graph.edges, finallyOf(graph.rest))
+  const boxes = [...steps].map(([id, { node, ports, isErrorJoined, isUndoJoined, x, y, height }]) => {
     const below = `${node.type ?? ""}${folds.get(id)?.size ? ` · ${folds.get(id)!.size} collapsed` : ""}`
     const named = ports.filter((port) => portName(port, ports))
     return [
@@ -99,6 +112,8 @@ export function exportSvg(graph: EditorGraph, title: string): string {
       isErrorJoined
         ? svgText(ERROR_LABEL.text, x + WIDTH / 2 - ERROR_LABEL.width, y + height + 14, onLine(MUTED))
         : "",
+      isUndoJoined ? svgText(UNDO_LABEL.text, x - 6, y + height + 14, onLine(MUTED)) : "",
+      handlers.has(id) ? svgText(handlers.get(id)!.phase, x + 10, y + 4, onLine(MUTED)) : "",
     ].join("")
   })
   const taken = [...steps.values(), ...notes.map(boxOfNote)]

@@ -3,6 +3,7 @@
 import { useReactFlow } from "@xyflow/react"
 import { useCallback, useEffect, useRef, useState } from "react"
 import type { Definition, Problem } from "../../../api"
+import { allEdgesOf, finallyOf } from "../../../graph/handlers"
 import { type Box, findFreePosition, autoLayout, type Point } from "../../../graph/layout"
 import { showToast } from "../../../components/basics"
 import { takePendingFile, readWorkflowFile, parseWorkflowText } from "../../../components/workflowFiles"
@@ -142,8 +143,8 @@ export function useCanvasActions({ graph, definition, level, types, change }: Ed
     )
   }
   const tidy = () => {
-    const { nodes, edges } = definitionOf(graph)
-    const positions = autoLayout(nodes!, edges!, level)
+    const current = definitionOf(graph)
+    const positions = autoLayout(current.nodes!, allEdgesOf(current), level, finallyOf(current))
     change("", (before) => withPositions(before, positions))
     showAll()
   }

@@ -130,6 +130,42 @@ const WORKFLOW_POLICY_LABELS: Record<string, Schema> = {
   },
 }
 
+const LIFECYCLE_LABELS: Record<string, Schema> = {
+  key: {
+    ...keyField("An expression, such as an order number. Only one execution at a time can have each key."),
+    title: "Business key",
+    examples: ["inputs.order"],
+    "x-names": ["inputs"],
+  },
+  deadline: {
+    title: "Deadline",
+    description: "An execution fails if it has not ended within this time.",
+  },
+  on_failure: {
+    title: "Failure handler",
+    description: "The ID of a workflow that starts when an execution fails.",
+  },
+  finally: {
+    title: "Finally step",
+    description: "A step without an incoming edge. It runs at the end, whatever the outcome.",
+  },
+  debounce: {
+    title: "Debounce starts",
+    description: "Combines a burst of starts into one execution with the latest inputs.",
+    "x-begins": { wait: "5s", max_wait: "1m" },
+    properties: { wait: { title: "Wait after the latest start" }, max_wait: { title: "Maximum wait" } },
+  },
+  batch: {
+    title: "Batch starts",
+    description: "Combines starts into one execution, which reads them from `inputs.batch`.",
+    "x-begins": { size: 100, wait: "10s" },
+    properties: { size: { title: "Batch size" }, wait: { title: "Maximum wait" } },
+  },
+}
+
+export const LIFECYCLE_FIELDS = Object.keys(LIFECYCLE_LABELS)
+/** These fields of a step's policy are edited with the step's edges. */
+export const UNDO_FIELDS = ["undo", "undo_if_in_doubt"]
 const LANGUAGE_2_FIELDS = ["concurrency", "rate", "fairness", "hedge"]
 
 function withLabels(schema: Schema, labels: Schema = { "x-rare": true }): Schema {
@@ -145,17 +181,27 @@ interface PolicyFormProps {
   value: Record<string, Json>
   onChange: (value: Record<string, Json>) => void
   fieldErrors: FieldError[]
-  /** Whether to edit the workflow's policy, which applies to whole executions. */
-  isOfWorkflow?: boolean
+  /** The part of the workflow's policy to edit. By default, the form edits a step's policy. */
+  part?: "lifecycle" | "limits"
 }
 
 const POLICY_PARENT = { field: "policy", hasTemplates: false }
 
-export function PolicyForm({ isOfWorkflow, ...props }: PolicyFormProps) {
-  const { schemas, level } = useEditor()
-  const given = isOfWorkflow ? schemas.workflow_policy : schemas.policy
-  const properties = isOfWorkflow ? WORKFLOW_POLICY_LABELS : STEP_POLICY_LABELS
-  const schema = useMemo(() => withLabels(given ?? {}, { properties }), [given, properties])
-  const skip = level === 1 ? LANGUAGE_2_FIELDS.filter((name) => !Object.hasOwn(props.value, name)) : []
+export function PolicyForm({ part, ...props }: PolicyFormProps) {
+  const { schemas, level, graph } = useEditor()
+  const given = part ? schemas.workflow_policy : schemas.policy
+  const labels = useMemo(() => {
+    if (part !== "lifecycle") return part ? WORKFLOW_POLICY_LABELS : STEP_POLICY_LABELS
+    const targets = new Set(graph.edges.map(({ target }) => target))
+    const choices = graph.steps.map(({ id }) => id).filter((id) => !targets.has(id))
+    return { ...LIFECYCLE_LABELS, finally: { ...LIFECYCLE_LABELS.finally, "x-choices": choices } }
+  }, [part, part && graph])
+  const schema = useMemo(() => withLabels(given ?? {}, { properties: labels }), [given, labels])
+  const unsupported = level === 1 ? LANGUAGE_2_FIELDS.filter((name) => !Object.hasOwn(props.value, name)) : []
+  const skip = part
+    ? Object.keys(schema.properties ?? {}).filter(
+        (name) => LIFECYCLE_FIELDS.includes(name) !== (part === "lifecycle"),
+      )
+    : [...UNDO_FIELDS, ...unsupported]
   return <SchemaForm {...props} schema={schema} skip={skip} within={POLICY_PARENT} />
 }

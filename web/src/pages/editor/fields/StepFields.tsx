@@ -8,7 +8,7 @@ import { useEditor } from "../editorContext"
 import { StepClassification } from "../ClassificationFields"
 import { ExtraArguments } from "../steps/ExtraArguments"
 import { LoopItemsSuggestion } from "./LoopItemsSuggestion"
-import { PolicyForm } from "./PolicyForm"
+import { PolicyForm, UNDO_FIELDS } from "./PolicyForm"
 import { type Schema, SchemaForm } from "./SchemaForm"
 import { errorsAt } from "./fieldValues"
 
@@ -27,7 +27,12 @@ export function isShownAtField(
   policy: Schema | undefined,
 ) {
   const [, part, name] = /^(data|policy)\.(\w+)/.exec(error.path) ?? []
-  return !!name && name !== "label" && !!(part === "data" ? schema : policy)?.properties?.[name]
+  return (
+    !!name &&
+    name !== "label" &&
+    !UNDO_FIELDS.includes(name) &&
+    !!(part === "data" ? schema : policy)?.properties?.[name]
+  )
 }
 
 const ESCALATE_SCHEMA: Schema = {
@@ -84,7 +89,7 @@ export function StepFields({ node, schema, errors, onChange }: StepFieldsProps) 
             Retries, limits and queue {policyErrors.length > 0 && <small className="bad">Has errors</small>}
           </>
         }
-        open={!!node.policy}
+        open={Object.keys(node.policy ?? {}).some((name) => !UNDO_FIELDS.includes(name))}
       >
         <PolicyForm
           value={node.policy ?? {}}

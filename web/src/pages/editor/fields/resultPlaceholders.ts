@@ -25,6 +25,12 @@ export function declaredOutputOf(types: StepType[], node: WorkflowNode): Json | 
   return result && (result.items ?? result).properties ? placeholderFor(result) : undefined
 }
 
+/** Return a placeholder for the input of a compensation: the input and result of the step that it undoes. */
+export const compensationInput = (result: Json | undefined): Json => ({
+  input: placeholderFor({}),
+  result: result ?? placeholderFor({}),
+})
+
 /** Return the type name to show for a placeholder, or undefined for a real value. */
 export function placeholderType(value: Json): string | undefined {
   if (Array.isArray(value)) return placeholderArrays.has(value) ? "array" : undefined

@@ -2,6 +2,7 @@
 
 import { createContext, type ReactNode, use, useEffect, useMemo, useRef, useState } from "react"
 import { type Json, post, type Problem, type WorkflowNode } from "../../../api"
+import { isUndoEdge } from "../../../graph/handlers"
 import { useQuery } from "../../../live"
 import type { EditorGraph } from "../editorGraph"
 import { useEditor } from "../editorContext"
@@ -10,7 +11,7 @@ import type { StepType } from "../steps/catalogue"
 import { type CompletionScope, LANGUAGE_1_BUILTINS } from "./completion"
 import { findList } from "./lists"
 import { ARRAY_STEPS, arrayIn, elementVariables, type Variables, type Path } from "./paths"
-import { declaredOutputOf } from "./resultPlaceholders"
+import { compensationInput, declaredOutputOf } from "./resultPlaceholders"
 
 const DEBOUNCE_MS = 150
 const RETRY_MS = 2000
@@ -77,10 +78,12 @@ function withPlaceholders(look: StepScope, graph: EditorGraph, step: string, typ
       return output ? [[id, output] as const] : []
     }),
   )
-  if (!placeholders.size) return look
   const edgeInto = (id: string | undefined) => graph.edges.find(({ target }) => target === id)
-  const inputOf = (id: string | undefined) => {
+  const isCompensation = isUndoEdge(edgeInto(step) ?? {})
+  if (!placeholders.size && !isCompensation) return look
+  const inputOf = (id: string | undefined): Json | undefined => {
     const edge = edgeInto(id)
+    if (edge && isUndoEdge(edge)) return compensationInput(placeholders.get(edge.source))
     return edge && !edge.sourceHandle ? placeholders.get(edge.source) : undefined
   }
   const loop = graph.steps.find(({ id }) => id === enclosingLoop(graph, step))?.data.node
@@ -92,7 +95,8 @@ function withPlaceholders(look: StepScope, graph: EditorGraph, step: string, typ
     ...look.names,
     node: { ...(look.names.node as object), ...Object.fromEntries(placeholders) },
   }
-  const input = "input" in look.names ? undefined : inputOf(step)
+  const isKnown = isCompensation ? !!look.names.input : "input" in look.names
+  const input = isKnown ? undefined : inputOf(step)
   return input ? { ...look, names: { ...names, input }, from: [edgeInto(step)!.source] } : { ...look, names }
 }
 

@@ -10,6 +10,7 @@ import {
   type StepStatus,
   type WorkflowNode,
 } from "../../../api"
+import { allEdgesOf } from "../../../graph/handlers"
 import { isLongNumber } from "../../../json"
 
 /** The details that `GET /v1/trials/{id}` adds to the execution of a test run. */
@@ -224,10 +225,10 @@ export function findStaleSteps(definition: Definition, outcomes: Map<string, Ste
 }
 
 /** Return whether a step is in the body of a `for_each`. */
-export function isInLoop({ nodes, edges }: Definition, step: string): boolean {
-  const loops = new Set(nodes?.flatMap(({ id, type }) => (type === "for_each" ? id : [])))
+export function isInLoop(definition: Definition, step: string): boolean {
+  const loops = new Set(definition.nodes?.flatMap(({ id, type }) => (type === "for_each" ? id : [])))
   if (!loops.size) return false
-  const incoming = groupBy(edges ?? [], ({ target }) => target)
+  const incoming = groupBy(allEdgesOf(definition), ({ target }) => target)
   const upstream = new Set([step])
   for (const id of upstream)
     for (const { source, sourceHandle } of incoming.get(id) ?? []) {
