@@ -1,6 +1,6 @@
 """Takes the screenshots that the manual shows, on clusters with demo data.
 
-    python -m tests.browser.screenshots [FOLDER [shop|cost|time-travel|suggestions]...]
+    python -m tests.browser.screenshots [FOLDER [shop|cost|time-travel|suggestions|sagas]...]
 
 The screenshots are documentation, not a test. Look at each one before you commit it.
 """
@@ -27,6 +27,7 @@ from tests.browser.support.approval_scene import start_approval
 from tests.browser.support.cost_scene import PRICES, node_with_cost_history, run_oversized_workflow
 from tests.browser.support.login_link import log_in
 from tests.browser.support.postgres_scene import shop
+from tests.browser.support.saga_scene import book_trip
 from tests.browser.support.scene import (
     CUSTOMER,
     OPTIONS,
@@ -193,6 +194,20 @@ def optimizer_scene(data: Path) -> Iterator[Scene]:
         yield Scene(cluster.leader().address, {"number": str(number)})
 
 
+@contextmanager
+def saga_scene(data: Path) -> Iterator[Scene]:
+    """Run a trip whose last step fails, so that its bookings and its payment are compensated."""
+    with (
+        ledger() as sink,
+        running_cluster(data, voters=1, options=("--allow-http", "--allow-localhost")) as cluster,
+        cluster.client() as client,
+    ):
+        client.wait(book_trip(client, sink))  # The first request of a node is slow.
+        id = book_trip(client, sink, issue_tickets=409)
+        client.wait(id)
+        yield Scene(cluster.leader().address, {"id": id})
+
+
 GROUPS = {
     "shop": (shop_scene, SHOP_PICTURES),
     "cost": (cost_scene, (Picture("cost-light", "/#/cost?last=7d"),)),
@@ -204,6 +219,7 @@ GROUPS = {
         optimizer_scene,
         (Picture("suggestions-light", "/#/workflows/order?tab=suggestions&suggestion={number}"),),
     ),
+    "sagas": (saga_scene, (Picture("compensation-light", "/#/executions/{id}"),)),
 }
 
 

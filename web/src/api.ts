@@ -47,6 +47,9 @@ export interface ExecutionSummary {
   error_message: string | null
   steps_total: number
   steps_done: number
+  business_key?: string
+  /** The time at which a delayed or debounced execution starts. */
+  starts_at?: string
 }
 
 /** The resources that attempts have used. */
@@ -70,6 +73,7 @@ export interface Step {
   finished_at: string | null
   error: StepError | null
   waits_for: string | null
+  phase?: "compensation" | "finally"
   /** The child execution that the step started. Set only in time travel. */
   child?: string
   usage?: Usage | null
@@ -95,6 +99,25 @@ export interface EtaRange {
   latest: string
 }
 
+export interface StepPlace {
+  step: string
+  path: number[]
+}
+
+/** The state of an execution's compensations and finally steps. */
+export interface Cleanup {
+  outcome: "completed" | "failed" | "cancelled" | "restarted" | null
+  compensation: "none" | "pending" | "running" | "blocked" | "completed" | "failed" | "skipped"
+  compensated: number
+  remaining: number
+  running: (StepPlace & { child: string | null }) | null
+  in_doubt: StepPlace[]
+  failures: (StepPlace & { error: StepError; dead_letter: string | null })[]
+  skipped: StepPlace[]
+  finally: "none" | "pending" | "running" | "completed" | "failed" | "skipped"
+  can_retry: boolean
+}
+
 export interface Execution extends Omit<ExecutionSummary, "error_message"> {
   workflow_version: number | null
   /** The label that selected the workflow version. */
@@ -107,6 +130,9 @@ export interface Execution extends Omit<ExecutionSummary, "error_message"> {
   usage?: Usage | null
   parent?: string
   origin?: string
+  cleanup?: Cleanup
+  restarted_as?: string
+  restarted_from?: string
   expected_end?: EtaRange
   waited_for_regions_s?: number
   /** The schedule that started the execution, and the time interval that it covers. */

@@ -1,6 +1,6 @@
 /** Formats times, sizes and values for display. */
 
-import type { EtaRange, Json } from "./api"
+import type { EtaRange, ExecutionSummary, Json } from "./api"
 import { isFile, isStored, sizeOf } from "./json"
 
 export const ms = (time: string | null | undefined) => (time ? Date.parse(time) : 0)
@@ -107,6 +107,12 @@ export function brief(value: Json | undefined, width = 60): string {
     typeof whole === "string" ? whole : JSON.stringify(whole, (_key, part) => summarizePayload(part))
   return text.length > width ? `${text.slice(0, width - 1)}…` : text
 }
+
+/** Return the time at which a delayed or debounced execution will start, if that is still in the future. */
+export const pendingStart = (
+  { starts_at, finished_at }: Pick<ExecutionSummary, "starts_at" | "finished_at">,
+  now: number,
+) => (starts_at && !finished_at && ms(starts_at) > now ? starts_at : undefined)
 
 export const words = (name: string) => name.replaceAll("_", " ")
 

@@ -2,6 +2,7 @@
 
 import { useState } from "react"
 import {
+  apiPath,
   type Definition,
   type Execution,
   type Json,
@@ -11,11 +12,16 @@ import {
   type Workflow,
 } from "../api"
 import { uploadFilesIfLarge } from "../files"
+import { sendable } from "../json"
+import { useQuery } from "../live"
+import { checkUnmasked } from "../masks/dataClasses"
 import { pinOf } from "../releases/labels"
 import { PinField } from "../releases/PinField"
 import { useStartDefinition } from "../releases/useStartDefinition"
-import { Dialog, Collapsible } from "./basics"
+import { Dialog, Collapsible, ProblemNote } from "./basics"
+import { DateTimeField } from "./fields/DateTimeField"
 import { InputField, inputsOf, isUnfinished, JsonField, LanguageVersionContext } from "./fields/Fields"
+import { SelectField, TextField } from "./fields/SimpleFields"
 import { Form, useIdempotencyKey } from "./Form"
 import { go } from "../route"
 
@@ -87,7 +93,28 @@ interface StartDialogProps {
   workflow: Workflow
   /** The label or version number by which the workflow was requested. */
   pin?: string
+  /** The inputs and business key of an earlier execution, which prefill the form. */
+  previous?: { inputs: Json; key: string | undefined }
   onClose: () => void
+}
+
+const CONFLICT_RULES: [string, string][] = [
+  ["", "Default"],
+  ["reject", "Reject this start"],
+  ["use_existing", "Use the existing execution"],
+  ["replace", "Cancel the existing execution"],
+  ["queue", "Wait for the existing execution to end"],
+]
+
+/** Loads the live version of a workflow, and shows its start dialog. */
+export function StartLiveDialog({ id, ...props }: { id: string } & Omit<StartDialogProps, "workflow">) {
+  const { data, error } = useQuery<Workflow>(apiPath("workflows", id), { live: false })
+  if (data?.workflow) return <StartDialog workflow={data} {...props} />
+  return error ? (
+    <Dialog title={`Start ${id}`} onClose={props.onClose}>
+      <ProblemNote problem={error} />
+    </Dialog>
+  ) : null
 }
 
 /** Parse tags such as `customer:acme, region:eu`. Throws for a tag without a value. */
@@ -103,7 +130,7 @@ function parseTags(text: string): Record<string, string> {
   )
 }
 
-export function StartDialog({ workflow, pin: shownBy = "", onClose }: StartDialogProps) {
+export function StartDialog({ workflow, pin: shownBy = "", previous, onClose }: StartDialogProps) {
   const { id, version, live_version, newest_version, labels = [] } = workflow
   // Do not pin the live version by number, which would bypass a release or a rollback made since the page loaded.
   const [first] = useState(() =>
@@ -112,7 +139,11 @@ export function StartDialog({ workflow, pin: shownBy = "", onClose }: StartDialo
   const [pin, setPin] = useState(first)
   const started = useStartDefinition(id, pinOf(pin))
   const definition = started.data ?? workflow.workflow!
-  const [values, setValues] = useState<Values>({})
+  const [values, setValues] = useState(() => sendable(previous?.inputs ?? {}) as Values)
+  const keyExpression = (definition.policy as { key?: string } | undefined)?.key
+  const [businessKey, setBusinessKey] = useState(previous?.key ?? "")
+  const [onConflict, setOnConflict] = useState("")
+  const [startAt, setStartAt] = useState<Json>()
   const [refused, setRefused] = useState<ProblemLocation[]>()
   const [tags, setTags] = useState("")
   const [priority, setPriority] = useState(5)
@@ -120,12 +151,16 @@ export function StartDialog({ workflow, pin: shownBy = "", onClose }: StartDialo
   const start = async () => {
     const declared = new Map(inputsOf(definition)) // Drop values that were typed for another version.
     const given = Object.entries(values).filter(([name]) => !declared.size || declared.has(name))
+    checkUnmasked(values, previous?.inputs)
     const body = {
       workflow_id: id,
       version: pinOf(pin),
       inputs: await uploadFilesIfLarge(Object.fromEntries(given)),
       priority,
       tags: parseTags(tags),
+      business_key: (!keyExpression && businessKey) || undefined,
+      on_conflict: onConflict || undefined,
+      start_at: startAt,
     }
     const made = await post<Execution>("/v1/executions", { ...body, idempotency_key: keyOf(body) }).catch(
       (problem: Problem) => {
@@ -164,6 +199,32 @@ export function StartDialog({ workflow, pin: shownBy = "", onClose }: StartDialo
               onChange={(event) => setPriority(Number(event.target.value))}
             />
           </div>
+        </Collapsible>
+        <Collapsible title="Business key and start time" open={!keyExpression && !!previous?.key}>
+          {keyExpression ? (
+            <p className="hint">
+              The business key is <code>{keyExpression}</code>.
+            </p>
+          ) : (
+            <TextField
+              label="Business key"
+              value={businessKey}
+              onText={setBusinessKey}
+              hint="An identifier such as an order number. Only one execution at a time can have each key."
+            />
+          )}
+          <SelectField
+            label="If the key is in use"
+            value={onConflict}
+            onText={setOnConflict}
+            options={CONFLICT_RULES}
+          />
+          <DateTimeField
+            label="Start time"
+            value={startAt}
+            onChange={setStartAt}
+            hint="Leave empty to start now"
+          />
         </Collapsible>
         <footer>
           <button className="primary">Start</button>

@@ -59,6 +59,13 @@ function useResults(text: string): [Result[], boolean] {
     const id = text.trim().toLowerCase()
     if (EXECUTION_ID.test(id))
       found.unshift({ title: id, about: "Execution", target: href(["executions", id]) })
+    const address = text.trim()
+    if (workflows.some(({ id }) => address.startsWith(`${id}/`) && address !== `${id}/`))
+      found.unshift({
+        title: address,
+        about: "Execution with this business key",
+        target: href(["executions", address]),
+      })
     return found
   }, [workflows, isWhole, manual, permissions, text])
   return [results, isWhole && !!(manual || error)]
@@ -87,7 +94,7 @@ export function Palette({ onClose }: { onClose: () => void }) {
     <Dialog title="Go to" onClose={onClose}>
       <input
         className="big"
-        placeholder="Page, action, workflow, execution ID or help topic"
+        placeholder="Page, action, workflow, execution ID, WORKFLOW/KEY or help topic"
         aria-label="Go to"
         role="combobox"
         aria-expanded="true"

@@ -3,7 +3,7 @@
 import { Inbox } from "lucide-react"
 import { useEffect, useMemo, useState } from "react"
 import type { Page } from ".."
-import { apiPath, type Json, post, type Problem, type StepError, type Write } from "../../api"
+import { apiPath, type Execution, type Json, post, type Problem, type StepError, type Write } from "../../api"
 import { uploadFilesIfLarge } from "../../files"
 import { ago, brief, count, formatTime, ms, duration, pluralize, shortId } from "../../format"
 import { sendable } from "../../json"
@@ -27,6 +27,7 @@ import { listOf, useRows } from "../../components/pagination"
 import { Count, Table } from "../../components/Table"
 import { href, updateQueryParams, useRoute } from "../../route"
 import { IfPermitted } from "../../session"
+import { keyOf } from "../executions/replay"
 import { Writes } from "../executions/Writes"
 import "./page.css"
 
@@ -429,7 +430,7 @@ function DeadLetterPanel({
       {dialog && (
         <Dialog title={`${ACTIONS[dialog].title} ${letter.step}`} onClose={() => setDialog(undefined)}>
           <Form work={decide} onDone={() => setDialog(undefined)}>
-            <p>{ACTIONS[dialog].about}</p>
+            {dialog === "purge" ? <PurgeEffect letter={letter} /> : <p>{ACTIONS[dialog].about}</p>}
             {dialog === "edit" && editWarning(letter) && <p className="note wait">{editWarning(letter)}</p>}
             {dialog !== "purge" && (
               <JsonField
@@ -452,6 +453,21 @@ function DeadLetterPanel({
         </Dialog>
       )}
     </aside>
+  )
+}
+
+/** Explains the effect of a purge, which is different for a compensation or a finally step. */
+function PurgeEffect({ letter }: { letter: DeadLetter }) {
+  const { data, error } = useQuery<Execution>(apiPath("executions", letter.execution_id), { live: false })
+  const failure = data?.cleanup?.failures.find(({ dead_letter }) => dead_letter === letter.id)
+  if (!failure) return <p>{data || error ? ACTIONS.purge.about : "Loading…"}</p>
+  return (
+    <p className="note bad">
+      {data!.cleanup!.running
+        ? `Purging gives up this compensation, so ${keyOf(failure.step, failure.path)} is not undone. The remaining compensations continue.`
+        : "Purging gives up this finally step, and the execution ends."}{" "}
+      The failure stays on record.
+    </p>
   )
 }
 
@@ -492,7 +508,7 @@ function BulkActionDialog({ verb, filter, onClose, onDone }: BulkActionProps) {
               : "Counting…"}{" "}
           {verb === "redrive"
             ? "Each step runs again, with a new set of attempts. In-doubt writes keep their idempotency keys."
-            : "Each step fails with its last error. Its execution also fails, unless the workflow handles the error."}
+            : "Each step fails with its last error. Its execution also fails, unless the workflow handles the error. A purged compensation is given up, so its step is not undone."}
         </p>
         <ProblemNote problem={problem} />
         <footer>

@@ -1,7 +1,7 @@
 /** The buttons that act on a whole execution, such as Retry, Pause, Fork and Stop. */
 
 import { GitFork, Pause, Pencil, Play, RotateCcw, Square } from "lucide-react"
-import { lazy, Suspense, useState } from "react"
+import { lazy, type ReactNode, Suspense, useState } from "react"
 import {
   apiPath,
   type Definition,
@@ -15,12 +15,14 @@ import {
 import { ShowButton } from "../../masks/RevealScope"
 import { runWithToast, Dialog } from "../../components/basics"
 import { Form } from "../../components/Form"
+import { StartLiveDialog } from "../../components/StartDialog"
 import { TextArea } from "../../components/fields/TextArea"
 import { href } from "../../route"
-import { usePermission } from "../../session"
+import { IfPermitted, usePermission } from "../../session"
 import type { ForkProps } from "./ForkDialog"
+import { isCompensated, TerminateWarning } from "./Cleanup"
 import { ContinueButton } from "./ContinueButton"
-import { isAtBreakpoint } from "./replay"
+import { isAtBreakpoint, type StepStates } from "./replay"
 import { SignalDialog } from "./SignalDialog"
 import type { DiagnosisResponse } from "./Diagnosis"
 import { Writes } from "./Writes"
@@ -31,12 +33,13 @@ interface ActionsProps {
   execution: Execution
   inputs: Json
   definition: Definition | undefined
+  states: StepStates
   step: string | undefined
   onDone: () => void
 }
 
-export function Actions({ execution, inputs, definition, step, onDone }: ActionsProps) {
-  const [dialog, setDialog] = useState<"stop" | "signal" | "fork">()
+export function Actions({ execution, inputs, definition, states, step, onDone }: ActionsProps) {
+  const [dialog, setDialog] = useState<"stop" | "signal" | "fork" | "start">()
   const [retrying, setRetrying] = useState<DiagnosisResponse>()
   const isLive = !ENDED.has(execution.status)
   const run = (verb: string, done: string) =>
@@ -70,10 +73,17 @@ export function Actions({ execution, inputs, definition, step, onDone }: Actions
     <div className="actions">
       <ShowButton />
       {edit}
-      {execution.status === "failed" && !holdsMessage(execution) && (
+      {execution.status === "failed" && !holdsMessage(execution) && !isCompensated(execution) && (
         <button className="primary" onClick={() => void retry()}>
           <RotateCcw size={14} aria-hidden="true" /> Retry
         </button>
+      )}
+      {isCompensated(execution) && !!version && (
+        <IfPermitted may="executions:start">
+          <button className="primary" onClick={() => setDialog("start")}>
+            <Play size={14} aria-hidden="true" /> Start again…
+          </button>
+        </IfPermitted>
       )}
       {isLive && execution.status === "paused" && (
         <button className="primary" onClick={() => run("resume", "Execution resumed")}>
@@ -106,7 +116,16 @@ export function Actions({ execution, inputs, definition, step, onDone }: Actions
       )}
       {dialog === "signal" && <SignalDialog execution={execution.id} onClose={() => setDialog(undefined)} />}
       {dialog === "stop" && (
-        <StopDialog execution={execution} onClose={() => setDialog(undefined)} onDone={onDone} />
+        <StopDialog execution={execution} onClose={() => setDialog(undefined)} onDone={onDone}>
+          <TerminateWarning cleanup={execution.cleanup} definition={definition} states={states} />
+        </StopDialog>
+      )}
+      {dialog === "start" && (
+        <StartLiveDialog
+          id={workflow_id}
+          previous={{ inputs, key: execution.business_key }}
+          onClose={() => setDialog(undefined)}
+        />
       )}
       {dialog === "fork" && (
         <LazyForkDialog
@@ -156,10 +175,12 @@ function StopDialog({
   execution,
   onClose,
   onDone,
+  children,
 }: {
   execution: Execution
   onClose: () => void
   onDone: () => void
+  children: ReactNode
 }) {
   const [reason, setReason] = useState("")
   const stop = async (verb: string) => {
@@ -174,6 +195,7 @@ function StopDialog({
           <b>Cancel</b> starts no new steps, waits for running writes, and stores their results.{" "}
           <b>Terminate</b> ends the execution immediately, and records each interrupted write as in doubt.
         </p>
+        {children}
         <TextArea
           label="Reason"
           text={reason}

@@ -109,8 +109,10 @@ function Reasons({
       {describeDenial(refusal)}
     </li>
   ))
-  const isInDoubt = !!data?.writes?.some(({ in_doubt }) => in_doubt)
-  const inDoubt = <InDoubtItems writes={data?.writes} execution={execution.id} mayResolve />
+  const isBlocked = execution.cleanup?.compensation === "blocked" // `CleanupStatus` then lists the writes.
+  const writes = data?.writes?.filter(({ execution_id }) => !isBlocked || execution_id !== execution.id)
+  const isInDoubt = !!writes?.some(({ in_doubt }) => in_doubt)
+  const inDoubt = <InDoubtItems writes={writes} execution={execution.id} mayResolve />
   const onlyNotes = (refusals.length > 0 || isInDoubt) && (
     <div className="why" role="status" aria-label={isInDoubt ? "In-doubt writes" : "Access denials"}>
       <CircleHelp size={16} aria-hidden="true" />
@@ -153,14 +155,26 @@ function Reasons({
     )
   }
   if (!isLive || !data) return onlyNotes
-  const causes = data.reasons
+  const { cleanup } = execution
+  // `CleanupStatus` shows the progress of a cleanup, its in-doubt writes and its dead letters.
+  const isCleaning = isBlocked || !!cleanup?.outcome || !!cleanup?.running
+  const hasFailure = cleanup?.failures.some(({ dead_letter }) => dead_letter)
+  const reasons = data.reasons.filter(
+    ({ code }) => code !== "in_doubt" && !(hasFailure && code === "dead_letter"),
+  )
+  const causes = reasons
     .filter(({ code }) => !UPSTREAM_WAIT_CODES.has(code))
     .sort((one, other) => +runsAsUsual(one) - +runsAsUsual(other))
   const text = data.text.replace(IN_DOUBT_SENTENCE, "")
-  const others = data.reasons.length + data.more - causes.length
+  const others = reasons.length + data.more - causes.length
   const hidden = others + Math.max(0, causes.length - SHOWN_MAX)
-  const shown = isOpen ? data.reasons : causes.slice(0, SHOWN_MAX)
-  if (causes.every(runsAsUsual) && !isOpen && execution.status === "running") return onlyNotes
+  const shown = isOpen ? reasons : causes.slice(0, SHOWN_MAX)
+  if (
+    causes.every(runsAsUsual) &&
+    !isOpen &&
+    (execution.status === "running" || (isCleaning && execution.status !== "paused"))
+  )
+    return onlyNotes
   return (
     <div className="why" role="status" aria-label="Wait reasons">
       <CircleHelp size={16} aria-hidden="true" />

@@ -9,13 +9,16 @@ import {
   executionDuration,
   formatUtcTime,
   formatTime,
+  pendingStart,
   shortId,
   words,
 } from "../../format"
 import { Canvas } from "../../graph/Canvas"
 import { edgeStatusClass, portTaken } from "../../graph/FlowEdge"
+import { handlersOf } from "../../graph/handlers"
 import { portOf } from "../../graph/layout"
 import { usePolling, useNow, useQuery } from "../../live"
+import { Masked } from "../../masks/Masked"
 import { useReader } from "../../masks/RevealScope"
 import { CopyButton, Empty, ExecutionId, Fact, ProblemNote, StatusMark, Tabs } from "../../components/basics"
 import { JsonView } from "../../components/JsonView"
@@ -23,6 +26,7 @@ import { versionUrl } from "../../releases/labels"
 import { go, href, updateQueryParams, useRoute } from "../../route"
 import { usePermission } from "../../session"
 import { Actions, LazyForkDialog } from "./Actions"
+import { CleanupStatus, raceWinner } from "./Cleanup"
 import { Compare } from "./Compare"
 import { History } from "./History"
 import { Logs } from "./Logs"
@@ -133,6 +137,7 @@ export function ExecutionPage({ id }: { id: string }) {
   )
   const shownDefinition = workflowAtEvent?.workflow ?? definition
   const bodies = useMemo(() => loopBodiesOf(shownDefinition), [shownDefinition])
+  const handlers = useMemo(() => handlersOf(shownDefinition), [shownDefinition])
   const stepsAtEvent = past ? (computed?.at === seq ? computed?.steps : undefined) : execution?.steps
   const states = useMemo(() => {
     const found = replay(
@@ -149,10 +154,13 @@ export function ExecutionPage({ id }: { id: string }) {
       ),
     [states, bodies, chosen, position.round?.join()],
   )
-  const critical = useMemo(
-    () => (isLive || past || !definition ? new Set<string>() : criticalPath(states, definition.edges ?? [])),
-    [definition, isLive, past, states],
-  )
+  const critical = useMemo(() => {
+    if (isLive || past || !definition) return new Set<string>()
+    return criticalPath(
+      new Map([...states].filter(([, { id }]) => !handlers.has(id))),
+      definition.edges ?? [],
+    )
+  }, [definition, handlers, isLive, past, states])
 
   const leadsTo = useMemo(() => {
     const path = [...critical]
@@ -183,7 +191,11 @@ export function ExecutionPage({ id }: { id: string }) {
     ) : (
       <ProblemNote problem={error} />
     )
+  const startsAt = pendingStart(execution, now)
   const skipped = [...shown.values()].filter(({ status }) => status === "skipped").length
+  const results = ((past && computed) || execution).node_results
+  const races = new Set(shownDefinition?.nodes?.flatMap(({ id, type }) => (type === "race" ? id : [])))
+  const winnerOf = (step: string) => (races.has(step) ? raceWinner(results[step]) : undefined)
   const event = events[(position.at ?? events.length) - 1]
   const choose = (step: string | undefined, path?: number[]) =>
     moveTo({
@@ -215,6 +227,7 @@ export function ExecutionPage({ id }: { id: string }) {
           execution={execution}
           inputs={inputs ?? null}
           definition={definition}
+          states={states}
           step={chosen}
           onDone={reload}
         />
@@ -223,6 +236,11 @@ export function ExecutionPage({ id }: { id: string }) {
         <Fact name="Execution">
           <span className="mono">{id}</span> <CopyButton text={id} label="Copy execution ID" />
         </Fact>
+        {execution.business_key && (
+          <Fact name="Business key">
+            <Masked text={execution.business_key} />
+          </Fact>
+        )}
         {!!execution.workflow_version && (
           <Fact name="Version">
             <a
@@ -238,10 +256,16 @@ export function ExecutionPage({ id }: { id: string }) {
             {migrations.length > 0 && <em>migrated from {`${migrations.at(-1)!.detail?.from_version}`}</em>}
           </Fact>
         )}
-        <Fact name="Started">
+        <Fact name={startsAt ? "Created" : "Started"}>
           <time title={formatUtcTime(execution.created_at)}>{formatTime(execution.created_at)}</time>
         </Fact>
-        <Fact name="Duration">{executionDuration(execution, now)}</Fact>
+        {startsAt ? (
+          <Fact name="Starts">
+            <time title={formatUtcTime(startsAt)}>{formatTime(startsAt)}</time>
+          </Fact>
+        ) : (
+          <Fact name="Duration">{executionDuration(execution, now)}</Fact>
+        )}
         {!!execution.waited_for_regions_s && (
           <Fact name="Waited for other regions">{duration(execution.waited_for_regions_s * 1000)}</Fact>
         )}
@@ -264,6 +288,8 @@ export function ExecutionPage({ id }: { id: string }) {
           </Fact>
         )}
         {execution.origin && <RelatedExecution name="Forked from" id={execution.origin} />}
+        {execution.restarted_from && <RelatedExecution name="Restarted from" id={execution.restarted_from} />}
+        {execution.restarted_as && <RelatedExecution name="Restarted as" id={execution.restarted_as} />}
         {Object.entries(execution.tags).map(([name, value]) => (
           <Fact key={name} name={name}>
             {value}
@@ -272,6 +298,7 @@ export function ExecutionPage({ id }: { id: string }) {
       </dl>
       {reader.isOpen && <ProblemNote problem={error} />}
       <Diagnosis execution={execution} onChoose={choose} />
+      <CleanupStatus execution={execution} onChoose={choose} onDone={reload} />
       <div className="split">
         <section className="stage" aria-label="Graph">
           <div className="canvas">
@@ -284,17 +311,25 @@ export function ExecutionPage({ id }: { id: string }) {
                 look={(step) => {
                   const one = shown.get(step)
                   const waitsFor = one?.status === "waiting" ? one.waitsFor : ""
+                  const hasFailure = !past && execution.cleanup?.failures.some((each) => each.step === step)
+                  const undo = one?.undo && hasFailure ? "compensation failed" : one?.undo
+                  const outcome = winnerOf(step) ? `won by ${winnerOf(step)}` : undo
                   return {
                     status: one?.status ?? "pending",
                     took: one?.took,
                     attempt: one?.attempt,
-                    note: isAtBreakpoint(waitsFor) ? "paused at a breakpoint" : waitsFor,
+                    note: isAtBreakpoint(waitsFor) ? "paused at a breakpoint" : waitsFor || outcome,
+                    problem: undo === "compensation failed" ? "This step was not undone." : undefined,
                     isPaused: isAtBreakpoint(waitsFor),
                     runs: one && one.runs > 1 ? `${one.done}/${one.runs}` : undefined,
                     isCritical: critical.has(step),
                   }
                 }}
-                edgeClass={(edge) => edgeClass(edge, (past && computed) || execution, shown, leadsTo)}
+                edgeClass={(edge) =>
+                  (winnerOf(edge.target) ?? edge.source) === edge.source
+                    ? edgeClass(edge, results, shown, leadsTo)
+                    : "unused"
+                }
               />
             )}
           </div>
@@ -328,6 +363,8 @@ export function ExecutionPage({ id }: { id: string }) {
               {tab === "timeline" && (
                 <Timeline
                   states={states}
+                  handlers={handlers}
+                  bodies={bodies}
                   now={now}
                   isLive={isLive && !past}
                   chosen={chosen}
@@ -386,6 +423,8 @@ export function ExecutionPage({ id }: { id: string }) {
             inputs={inputs ?? null}
             states={states}
             bodies={bodies}
+            handler={handlers.get(step)}
+            winner={winnerOf(step)}
             timeTravel={timeTravel}
             stateAtEvent={ofStep}
             place={position}
@@ -428,13 +467,13 @@ function RelatedExecution({ name, id }: { name: string; id: string }) {
 /** Return an edge's CSS class. Edges that were taken are highlighted, and those on the critical path more strongly. */
 function edgeClass(
   edge: { source: string; target: string; sourceHandle?: string | null; condition?: string | null },
-  execution: Execution,
+  results: Execution["node_results"],
   shown: ReturnType<typeof summarizeByStep>,
   leadsTo: Map<string, string | undefined>, // Maps each step on the critical path to the step that it waited for.
 ): string {
   const source = {
     status: shown.get(edge.source)?.status,
-    port: portTaken(execution.node_results[edge.source]),
+    port: portTaken(results[edge.source]),
   }
   const look = edgeStatusClass(portOf(edge), source, { status: shown.get(edge.target)?.status })
   return look === "taken" && leadsTo.get(edge.target) === edge.source ? "taken critical" : look

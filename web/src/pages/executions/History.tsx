@@ -1,7 +1,7 @@
 /** The table of an execution's events. Selecting an event shows the graph as it was at that point. */
 
 import { useMemo, useState } from "react"
-import type { HistoryEvent } from "../../api"
+import type { HistoryEvent, Json } from "../../api"
 import { brief, formatUtcTime, words } from "../../format"
 import { Masked } from "../../masks/Masked"
 import { Table } from "../../components/Table"
@@ -11,10 +11,26 @@ import { keyOf } from "./replay"
 const seqOf = (event: HistoryEvent) => `${event.seq}`
 const clock = (time: string) => time.slice(11, 23)
 
+/** The descriptions of the events whose raw details are hard to read. */
+const DESCRIPTIONS: Record<string, (detail: Record<string, Json>) => string> = {
+  execution_migrated: ({ from_version, to_version }) => `from version ${from_version} to ${to_version}`,
+  execution_restarted: ({ restarted_as }) => `continues as ${restarted_as}`,
+  execution_reopened: ({ parent }) => `to compensate its writes for the parent ${parent}`,
+  child_started: ({ child }) => `${child}, without waiting for it`,
+  compensation_started: ({ child }) => (child ? `in the child ${child}` : ""),
+  compensation_completed: () => "the step was undone",
+  compensation_failed: ({ code }) => `the step was not undone: ${code}`,
+  finally_started: ({ status }) => `the outcome is ${status}`,
+  cleanup_blocked: () => "waits until the in-doubt writes are resolved",
+  cleanup_skipped: ({ steps, has_finally }) =>
+    `skipped ${[...(steps as string[]).map((step) => `the compensation of ${step}`), ...(has_finally ? ["the finally steps"] : [])].join(", ")}`,
+  write_resolved: ({ took_effect }) => (took_effect ? "it took effect" : "it did not take effect"),
+}
+
 function describeDetail({ type, detail }: HistoryEvent) {
-  if (type !== "execution_migrated" || !detail) return detail && brief(detail, 160)
-  const { from_version, to_version, by, reason } = detail
-  return `from version ${from_version} to ${to_version}${by ? `, by ${nameOf(`${by}`)}` : ""}${reason ? `: ${reason}` : ""}`
+  if (!DESCRIPTIONS[type]) return detail && brief(detail, 160)
+  const { by, reason } = detail ?? {}
+  return `${DESCRIPTIONS[type](detail ?? {})}${by ? `, by ${nameOf(`${by}`)}` : ""}${reason ? `: ${reason}` : ""}`
 }
 
 interface HistoryProps {
@@ -68,7 +84,10 @@ export function History({ events, isWhole, current, onChoose }: HistoryProps) {
             <span role="gridcell" className="mono" title={formatUtcTime(event.time)}>
               {clock(event.time)}
             </span>
-            <span role="gridcell" className={/fail|letter|cancel|terminat/.test(event.type) ? "bad" : ""}>
+            <span
+              role="gridcell"
+              className={/fail|letter|cancel|terminat|cleanup/.test(event.type) ? "bad" : ""}
+            >
               {words(event.type)}
             </span>
             <span role="gridcell" className="strong">

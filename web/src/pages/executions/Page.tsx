@@ -12,7 +12,17 @@ import {
   type ExecutionSummary,
   ApprovalRequired,
 } from "../../api"
-import { ago, brief, count, executionDuration, formatUtcTime, pluralize } from "../../format"
+import {
+  ago,
+  brief,
+  count,
+  duration,
+  executionDuration,
+  formatUtcTime,
+  ms,
+  pendingStart,
+  pluralize,
+} from "../../format"
 import { useNow, useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
 import { ShowButton, RevealScope, useReader } from "../../masks/RevealScope"
@@ -63,6 +73,19 @@ const TIMES = {
 const EXECUTIONS = listOf<ExecutionSummary>("executions")
 const isTime = (name: string | null): name is keyof typeof TIMES => !!name && name in TIMES
 
+/** Convert a search for `WORKFLOW/KEY` to a filter by business key, if an execution has that key. */
+function useKeyFilter(filter: string): string {
+  const byKey = new URLSearchParams(filter)
+  const [, workflow, key] = /^([\w.-]+)\/(.+)$/.exec(byKey.get("text") ?? "") ?? []
+  byKey.delete("text")
+  byKey.set("workflow", workflow)
+  byKey.set("business_key", key)
+  const { data } = useQuery<{ executions: ExecutionSummary[] }>(
+    key ? `/v1/executions?${byKey}&limit=1` : null,
+  )
+  return key && data?.executions.length ? byKey.toString() : filter
+}
+
 function ExecutionsPage() {
   const { query } = useRoute()
   const text = useMemo(() => {
@@ -70,10 +93,11 @@ function ExecutionsPage() {
     for (const field of FIELDS) if (query.get(field)) known.set(field, query.get(field)!)
     return known.toString()
   }, [query])
+  const filter = useKeyFilter(text)
   const time = query.get("time")
   const age_s = isTime(time) ? TIMES[time][0] : undefined
   const { rows, isLoading, hasMore, error, onView } = useRows(
-    (text && `/v1/executions?${text}`) || "/v1/executions",
+    (filter && `/v1/executions?${filter}`) || "/v1/executions",
     EXECUTIONS,
     { age_s, by: useReader().get },
   )
@@ -206,6 +230,12 @@ function ExecutionsPage() {
               </span>
               <span role="gridcell" className="strong">
                 {row.workflow_id || <em>unnamed</em>}
+                {row.business_key && (
+                  <small title="Business key">
+                    {" / "}
+                    <Masked text={row.business_key} />
+                  </small>
+                )}
               </span>
               <span role="gridcell">
                 <ExecutionId id={row.id} href={href(["executions", row.id])} />
@@ -223,8 +253,10 @@ function ExecutionsPage() {
                 />
                 {isCompleted(row) ? row.steps_total : `${row.steps_done}/${row.steps_total}`}
               </span>
-              <span role="gridcell" title={formatUtcTime(row.created_at)}>
-                {ago(row.created_at, now)}
+              <span role="gridcell" title={formatUtcTime(pendingStart(row, now) ?? row.created_at)}>
+                {pendingStart(row, now)
+                  ? `in ${duration(ms(row.starts_at!) - now)}`
+                  : ago(row.created_at, now)}
               </span>
               <span role="gridcell" className="figure">
                 {executionDuration(row, now)}

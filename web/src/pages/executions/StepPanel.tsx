@@ -3,7 +3,8 @@
 import { GitFork, SkipForward, X } from "lucide-react"
 import { useState } from "react"
 import { type Definition, ENDED, type Execution, type Json, type Usage } from "../../api"
-import { bytes, duration, formatUtcTime, formatTime, pluralize, shortId } from "../../format"
+import { bytes, duration, formatUtcTime, formatTime, pluralize, sentence, shortId } from "../../format"
+import { type Handler, undoOf } from "../../graph/handlers"
 import { Masked } from "../../masks/Masked"
 import { Collapsible, More, StatusMark } from "../../components/basics"
 import { JsonView } from "../../components/JsonView"
@@ -15,7 +16,7 @@ import { ContinueButton, describeBreakpoint } from "./ContinueButton"
 import { StepLogs } from "./Logs"
 import { IterationPicker } from "./time-travel/IterationPicker"
 import type { StateAtEvent, LineageQuery } from "./time-travel/types"
-import { type LoopBodies, isWithin } from "./time-travel/navigation"
+import { type LoopBodies, isWithin, placeName } from "./time-travel/navigation"
 import type { TimeTravelResult } from "./time-travel/useStateAtEvent"
 import type { TimeTravelPosition } from "./time-travel/usePosition"
 import { traceOf } from "./time-travel/ExecutionValues"
@@ -31,6 +32,10 @@ interface StepPanelProps {
   inputs: Json
   states: StepStates
   bodies: LoopBodies
+  /** The compensation or finally steps that the step belongs to. */
+  handler: Handler | undefined
+  /** The step that won, if this step is a race. */
+  winner: string | undefined
   timeTravel: TimeTravelResult
   /** The state at the selected event, if it includes this step's values. */
   stateAtEvent: StateAtEvent | undefined
@@ -49,7 +54,7 @@ interface StepPanelProps {
 export function StepPanel(props: StepPanelProps) {
   const { step, execution, definition, inputs, states, timeTravel, stateAtEvent, place, path, latest, onGo } =
     props
-  const { onClose, onDone } = props
+  const { handler, winner, onClose, onDone } = props
   const [skipping, setSkipping] = useState<StepState>()
   const [isForking, setForking] = useState(false)
   const node = definition?.nodes?.find(({ id }) => id === step)
@@ -68,13 +73,18 @@ export function StepPanel(props: StepPanelProps) {
   )
   const refusals = why?.refused?.filter((refusal) => refusal.step === step) ?? []
   const canOperate = usePermission("executions:operate")
-  const canFork = canOperate && ["completed", "failed"].includes(main?.status ?? "")
+  const canFork = canOperate && !handler && ["completed", "failed"].includes(main?.status ?? "")
   const skippable = ENDED.has(execution.status) ? ["failed"] : ["waiting", "queued"]
   const stuck = canOperate && isNow ? all.find(({ status }) => skippable.includes(status)) : undefined
+  const link = (id: string) => (
+    <button className="link" onClick={() => onGo({ step: id, round: undefined })}>
+      {id}
+    </button>
+  )
   return (
     <aside className="panel" aria-label={`Step ${step}`}>
       <header>
-        <h2>{keyOf(step, path)}</h2>
+        <h2>{placeName(props.bodies, handler, step, path)}</h2>
         {stateAtEvent && (place.at !== undefined || stateAtEvent.at < stateAtEvent.events) && (
           <span className="tag">at event {stateAtEvent.at}</span>
         )}
@@ -96,6 +106,21 @@ export function StepPanel(props: StepPanelProps) {
           </button>
         )}
       </p>
+      {handler && (
+        <p className="note">
+          {handler.compensates ? (
+            <>This compensation undoes {link(handler.compensates)}.</>
+          ) : (
+            "This finally step runs at the end, whatever the outcome."
+          )}
+        </p>
+      )}
+      {main?.undo && (
+        <p className={main.undo === "compensation failed" ? "note bad" : "note"}>
+          {sentence(main.undo)} {node && undoOf(node) && <>See {link(undoOf(node)!)}.</>}
+        </p>
+      )}
+      {winner && <p className="note">The winner is {link(winner)}.</p>}
       {timeTravel.near &&
         !timeTravel.isUnrecorded &&
         (stateAtEvent || place.at !== undefined || place.round) &&
@@ -180,6 +205,8 @@ export function StepPanel(props: StepPanelProps) {
   )
 }
 
+const HANDLER_VALUES = "Select an event with the slider to see this value."
+
 interface StepInput {
   title: string
   name?: string // The expression that refers to the input.
@@ -198,6 +225,7 @@ function InputsAndOutput({
   timeTravel,
   stateAtEvent,
   place,
+  handler,
   onOrigin,
 }: StepPanelProps) {
   const edges = definition?.edges?.filter(({ target }) => target === step)
@@ -241,7 +269,9 @@ function InputsAndOutput({
           <p className="hint">
             {placeholder ||
               (isInRounds
-                ? "Each iteration has its own output. The loop's output contains all of them."
+                ? handler
+                  ? HANDLER_VALUES
+                  : "Each iteration has its own output. The loop's output contains all of them."
                 : values?.error
                   ? "No output, because the step failed."
                   : "No output yet.")}
@@ -267,7 +297,9 @@ function InputsAndOutput({
           <p className="hint">
             {placeholder ||
               (isInRounds
-                ? "Each iteration has its own input."
+                ? handler
+                  ? HANDLER_VALUES
+                  : "Each iteration has its own input."
                 : sources.length
                   ? "No input yet."
                   : "This step has no upstream steps.")}

@@ -3,7 +3,9 @@
 import { useVirtualizer } from "@tanstack/react-virtual"
 import { useMemo, useRef } from "react"
 import { duration } from "../../format"
+import type { Handler } from "../../graph/handlers"
 import { isAtBreakpoint, keyOf, type Span, type StepStates } from "./replay"
+import { type LoopBodies, placeName } from "./time-travel/navigation"
 
 const ROW_HEIGHT = 24
 const TICKS = 5
@@ -11,6 +13,8 @@ const KINDS = { queue: "queued", run: "ran", wait: "waited", retry: "retry delay
 
 interface TimelineProps {
   states: StepStates
+  handlers: Map<string, Handler>
+  bodies: LoopBodies
   now: number
   isLive: boolean
   chosen: string | undefined
@@ -18,7 +22,16 @@ interface TimelineProps {
   onChoose: (step: string, path: number[]) => void
 }
 
-export function Timeline({ states, now, isLive, chosen, critical, onChoose }: TimelineProps) {
+export function Timeline({
+  states,
+  handlers,
+  bodies,
+  now,
+  isLive,
+  chosen,
+  critical,
+  onChoose,
+}: TimelineProps) {
   const scroller = useRef<HTMLDivElement>(null)
   const rows = useMemo(
     () =>
@@ -39,7 +52,7 @@ export function Timeline({ states, now, isLive, chosen, critical, onChoose }: Ti
     (end, { spans }) => Math.max(end, spans.at(-1)!.to ?? spans.at(-1)!.from),
     startTime,
   )
-  const end = Math.max(isLive ? now : lastEnd, startTime + 1)
+  const end = Math.max(isLive ? now : 0, lastEnd, startTime + 1)
   const spanStyle = (span: Span) => {
     const from = ((span.from - startTime) / (end - startTime)) * 100
     const to = (((span.to ?? end) - startTime) / (end - startTime)) * 100
@@ -64,7 +77,14 @@ export function Timeline({ states, now, isLive, chosen, critical, onChoose }: Ti
           {virtual.getVirtualItems().map(({ index, start }) => {
             const state = rows[index]
             const key = keyOf(state.id, state.path)
-            const classes = ["line", chosen === state.id && "chosen", critical.has(state.id) && "critical"]
+            const handler = handlers.get(state.id)
+            const isNewPhase = handler?.phase !== handlers.get(rows[index - 1]?.id)?.phase
+            const classes = [
+              "line",
+              chosen === state.id && "chosen",
+              critical.has(state.id) && "critical",
+              isNewPhase && "new-phase",
+            ]
             return (
               <div
                 key={key}
@@ -73,7 +93,8 @@ export function Timeline({ states, now, isLive, chosen, critical, onChoose }: Ti
                 style={{ transform: `translateY(${start}px)` }}
               >
                 <button className="link" onClick={() => onChoose(state.id, state.path)} title={key}>
-                  {key}
+                  {placeName(bodies, handler, state.id, state.path)}
+                  {handler && <small> {handler.phase}</small>}
                 </button>
                 <span className="track">
                   {state.spans.map((span, number) => (

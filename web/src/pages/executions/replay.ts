@@ -21,6 +21,14 @@ interface Failure {
   message: string
 }
 
+const UNDO_STATUSES = {
+  compensation_started: "compensating",
+  compensation_completed: "compensated",
+  compensation_failed: "compensation failed",
+} as const
+
+type UndoStatus = (typeof UNDO_STATUSES)[keyof typeof UNDO_STATUSES] | "not compensated"
+
 export interface StepState {
   id: string
   path: number[]
@@ -31,6 +39,7 @@ export interface StepState {
   waitsFor: string
   agreed: string[] // The users who have approved, if the step needs several approvers.
   seq: number // The event that last changed this state.
+  undo?: UndoStatus
 }
 
 export type StepStates = Map<string, StepState>
@@ -95,11 +104,17 @@ function apply(states: StepStates, event: HistoryEvent) {
     if (ending)
       for (const state of states.values()) {
         close(state, time)
+        if (state.undo === "compensating") state.undo = "not compensated"
         if (["queued", "running", "waiting"].includes(state.status)) state.status = "cancelled"
       }
     if (event.type === "execution_retried")
       for (const state of states.values())
         if (["failed", "cancelled", "outcome_unknown"].includes(state.status)) state.status = "pending"
+    return
+  }
+  if (event.type in UNDO_STATUSES) {
+    const compensated = states.get(keyOf(event.step, event.path))
+    if (compensated) compensated.undo = UNDO_STATUSES[event.type as keyof typeof UNDO_STATUSES]
     return
   }
   const state = stateOf(states, event.step, event.path ?? [])
@@ -180,6 +195,9 @@ function apply(states: StepStates, event: HistoryEvent) {
       state.waitsFor = `dead letter ${detail.dead_letter}`
       open(state, "wait", time, "as a dead letter")
       break
+    case "write_resolved":
+      state.status = detail.took_effect ? "completed" : "failed"
+      break
     case "step_failed":
       fail()
       state.status = detail.code === "outcome_unknown" ? "outcome_unknown" : "failed"
@@ -235,6 +253,7 @@ interface StepSummary {
   done: number
   took: number | null // The total run time in milliseconds.
   waitsFor: string
+  undo?: UndoStatus
 }
 
 const STATUS_PRIORITY: StepStatus[] = [
@@ -266,6 +285,7 @@ export function summarizeByStep(states: StepStates): Map<string, StepSummary> {
       attempt: Math.max(state.attempt, before?.attempt ?? 0),
       runs: (before?.runs ?? 0) + 1,
       done: (before?.done ?? 0) + (isDone ? 1 : 0),
+      undo: before?.undo && before.undo !== "compensated" ? before.undo : (state.undo ?? before?.undo),
       took: (before?.took ?? 0) + took,
       waitsFor:
         hasPriority || (state.status === "waiting" && isAtBreakpoint(state.waitsFor))

@@ -3,7 +3,7 @@
 import { FolderOpen, Pencil, Play, Plus, Workflow as Flow } from "lucide-react"
 import { useCallback, useEffect, useMemo, useRef, useState } from "react"
 import type { Page } from ".."
-import { apiPath, type Workflow } from "../../api"
+import { type Workflow } from "../../api"
 import { useDraftServices, useDrafts } from "../../drafts/userDrafts"
 import { DraftList } from "../../drafts/DraftList"
 import { count, duration, formatTime } from "../../format"
@@ -17,7 +17,7 @@ import { go, href } from "../../route"
 import { IfPermitted } from "../../session"
 import type { TemplateOrigin } from "../../templates/types"
 import { ExampleList } from "../editor/steps/ExampleList"
-import { StartDialog } from "../../components/StartDialog"
+import { StartLiveDialog } from "../../components/StartDialog"
 import { WorkflowPage } from "./Workflow"
 import "./page.css"
 
@@ -208,7 +208,7 @@ function WorkflowsPage() {
         />
       )}
       <Count of="workflow" rows={rows.length} hasMore={hasMore} first="first" />
-      {starting && <Starter id={starting} onClose={() => setStarting(undefined)} />}
+      {starting && <StartLiveDialog id={starting} onClose={() => setStarting(undefined)} />}
     </div>
   )
 }
@@ -252,9 +252,4 @@ function OwnDrafts() {
       <DraftList draftServices={draftServices} drafts={drafts} />
     </section>
   )
-}
-
-function Starter({ id, onClose }: { id: string; onClose: () => void }) {
-  const { data } = useQuery<Workflow>(apiPath("workflows", id), { live: false })
-  return data?.workflow ? <StartDialog workflow={data} onClose={onClose} /> : null
 }

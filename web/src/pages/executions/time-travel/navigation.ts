@@ -1,8 +1,9 @@
 /** Pure functions for navigating between events and loop iterations. */
 
 import type { Definition, HistoryEvent } from "../../../api"
+import type { Handler } from "../../../graph/handlers"
 import { bodyPortOf, groupBySource, languageVersionOf, portOf } from "../../../graph/layout"
-import type { StepStates } from "../replay"
+import { keyOf, type StepStates } from "../replay"
 import type { LoopIteration } from "./types"
 
 const ENDS_STEP = /^(step_(completed|failed|dead_lettered)|attempt_failed|dead_letter_resolved)$/
@@ -46,6 +47,19 @@ export function loopBodiesOf(definition: Definition | undefined): LoopBodies {
     if (body.size) bodies.set(node.id, body)
   }
   return bodies
+}
+
+/** Return a step's name with its loop indices. A handler's path has one more index, which is omitted. */
+export function placeName(
+  bodies: LoopBodies,
+  handler: Handler | undefined,
+  step: string,
+  path: number[] = [],
+) {
+  return keyOf(
+    step,
+    handler ? path.toSpliced(enclosingLoops(bodies, handler.compensates ?? "").length, 1) : path,
+  )
 }
 
 /** Return the loops that enclose a step, outermost first. There is one for each index in the step's path. */
