@@ -85,6 +85,10 @@ class RouteSpec:
     permission_name: str = field(init=False)
     """The permission as the string that `Caller` carries."""
 
+    names_execution: bool = field(init=False)
+    """The path parameter `id` is an execution, and so may be a `WORKFLOW/KEY` (`shared/key_addresses.py`)."""
+
     def __post_init__(self) -> None:
         self.method, _, self.path = self.request.partition(" ")
+        self.names_execution = self.path.startswith("/v1/executions/{id}")
         self.permission_name = str(self.permission)

@@ -30,6 +30,10 @@ _REDUNDANT_ESCAPES: Final = re.compile("%(?:3[Aa]|2[DdEe]|5[Ff]|7[Ee]|3[0-9]|[46
 Many clients send these escapes, which are equivalent to the plain characters (RFC 3986, 2.3).
 """
 
+_PLAIN_ADDRESS: Final = re.compile(r"\A(/v1/executions/[^/]+)/")
+"""Matches the slash in `WORKFLOW/KEY`, which a person may not encode and a proxy may decode."""
+_BUSINESS_KEY: Final = re.compile(r"\A(/v1/executions/[^/]*?%2[Ff])[^/]*")
+
 STRONG_QUERY: Final = STRONG_ONLY.describe()
 
 Handler = Callable[["Call"], Awaitable[AnyReply]]
@@ -96,6 +100,11 @@ def _typed_handler(
     return handle
 
 
+def _shown(raw_path: str) -> str:
+    """Return a path for an error message, without a business key."""
+    return _BUSINESS_KEY.sub(r"\1***", raw_path[:200])
+
+
 class Router:
     """An immutable routing table. HEAD uses the GET route, and a trailing slash makes a different path."""
 
@@ -131,13 +140,15 @@ class Router:
                 _REDUNDANT_ESCAPES.sub(lambda found: unquote(found[0]), raw_path)
             )
         if methods is None:
+            methods, parameters = self._find(_PLAIN_ADDRESS.sub(r"\1%2F", raw_path))
+        if methods is None:
             raise self._no_such_route(raw_path)
         route = methods.get(method)
         if route is None:
             allowed = ", ".join(sorted(methods))
             raise ApiError(
                 "method_not_allowed",
-                f"{method} is not allowed for {raw_path[:200]}; use {allowed}",
+                f"{method} is not allowed for {_shown(raw_path)}; use {allowed}",
                 headers={"Allow": allowed},
             )
         return route, parameters
@@ -160,7 +171,7 @@ class Router:
         return None, {}
 
     def _no_such_route(self, raw_path: str) -> ApiError:
-        shown = raw_path[:200]
+        shown = _shown(raw_path)
         similar = difflib.get_close_matches(shown, [route.path for route in self.routes], n=1, cutoff=0.7)
         hint = f"; did you mean {similar[0]}?" if similar else ""
         return ApiError("no_such_route", f"no route matches {shown}{hint}")

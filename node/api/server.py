@@ -49,6 +49,7 @@ from node.api.requests.request import ApiRequest
 from node.api.responses.problems import ApiError, invalid_query
 from node.api.responses.replies import AnyReply, DisconnectedReply, Reply, StreamReply, add_headers
 from node.api.router import STRONG_QUERY, Route, Router
+from node.api.shared.key_addresses import KeyAddressedParameters
 from node.authorization.evaluator import INLINE_WORKFLOW, PolicyResource
 from node.authorization.permissions import Permission, describe_missing_permission, permits
 from node.caller import Caller, acting_as, current_caller, set_caller
@@ -203,6 +204,7 @@ class ChangeRequestHandler(Protocol):
 
 _REQUEST_ID: Final = re.compile(r"(?!rq-[0-9]+\Z)[A-Za-z0-9._:-]{1,100}", re.ASCII)
 """The request IDs that a client may choose. `rq-N` is reserved, because it marks an approved call in the audit log."""
+_KEY_IN_QUERY: Final = re.compile(r"([?&](?:business_key=|execution=[^&]*?(?:/|%2[Ff])))[^&]*")
 
 
 class ApiServer:
@@ -362,6 +364,8 @@ class ApiServer:
         outer = current_regional_request.get() if vicinity is not None and inner is not None else None
         try:
             route, parameters = self._route_of(request) if inner is None else (inner.route, inner.parameters)
+            if route.names_execution and "/" in parameters["id"]:
+                parameters = KeyAddressedParameters(parameters)
             if vicinity is not None:
                 current_regional_request.set(
                     visit := read_context_of(request, route, outer, is_inner=inner is not None)
@@ -413,7 +417,7 @@ class ApiServer:
         elif report is not None:
             self.node.report_call(report)
         if trace is not None and route is not None:
-            self._end_trace(request, trace, route, reply.status, time.monotonic() - started)
+            self._end_trace(request, trace, route, parameters, reply.status, time.monotonic() - started)
         return reply
 
     def _route_of(self, request: ApiRequest) -> tuple[Route, Mapping[str, str]]:
@@ -498,16 +502,25 @@ class ApiServer:
         return trace
 
     def _end_trace(
-        self, request: ApiRequest, trace: RequestTrace, route: Route, status: int, took_s: float
+        self,
+        request: ApiRequest,
+        trace: RequestTrace,
+        route: Route,
+        parameters: Mapping[str, str],
+        status: int,
+        took_s: float,
     ) -> None:
         assert self.tracer is not None, "it began the trace"
         now = time.time()
         is_open = route.permission is Permission.OPEN  # the URL of an open route may be a credential
+        target = request.raw_path
+        if type(parameters) is KeyAddressedParameters:
+            target = parameters.target(route, target)
         attributes = server_attributes(
             method=request.method,
             scheme=request.scheme,
             host=request.headers.get("Host", ""),
-            target=route.path if is_open else request.raw_path,
+            target=route.path if is_open else _KEY_IN_QUERY.sub(r"\1REDACTED", target),
             route=route.path,
             status=status,
             version=f"{request.version.major}.{request.version.minor}",

@@ -322,6 +322,7 @@ class Client:
         status: str | None = None,
         workflow: str | None = None,
         tag: tuple[str, str] | None = None,
+        business_key: str | None = None,
         text: str | None = None,
         since: str | None = None,
         until: str | None = None,
@@ -335,7 +336,7 @@ class Client:
         """
         query = {"limit": str(limit)}
         named = (("status", status), ("workflow", workflow), ("text", text), ("cursor", cursor))
-        for name, value in (*named, ("since", since), ("until", until)):
+        for name, value in (*named, ("since", since), ("until", until), ("business_key", business_key)):
             if value is not None:
                 query[name] = value
         if tag is not None:

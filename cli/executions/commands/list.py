@@ -31,6 +31,7 @@ PARENT = "executions"
 )
 @click.option("--workflow", metavar="ID", help="Filter by workflow.")
 @click.option("--tag", metavar="NAME=VALUE", help="Filter by tag.")
+@click.option("--business-key", metavar="KEY", help="Filter by business key.")
 @click.option(
     "--limit", type=click.IntRange(1, 500), default=20, show_default=True, help="Maximum number of results."
 )
@@ -43,6 +44,7 @@ def command(
     status: str | None,
     workflow: str | None,
     tag: str | None,
+    business_key: str | None,
     limit: int,
     cursor: str | None,
     addresses: list[str],
@@ -56,7 +58,9 @@ def command(
         pair = (name, value)
     page = call_node(
         addresses,
-        lambda client: client.list(status=status, workflow=workflow, tag=pair, limit=limit, cursor=cursor),
+        lambda client: client.list(
+            status=status, workflow=workflow, tag=pair, business_key=business_key, limit=limit, cursor=cursor
+        ),
     )
     if as_json:
         print_json({"executions": [asdict(item) for item in page.executions], "cursor": page.cursor})
@@ -66,7 +70,7 @@ def command(
             "no executions"
             + (
                 " match"
-                if status or workflow or tag or cursor
+                if status or workflow or tag or business_key or cursor
                 else " yet; start one with: thaiyyal-node run WORKFLOW.json"
             )
         )

@@ -24,6 +24,7 @@ from node.api.requests.privacy_headers import MASKS_HEADER, REASON_HEADER, apply
 from node.api.requests.request import ApiRequest
 from node.api.route_spec import CHECKED_ON_LOOKUP, RouteSpec
 from node.api.shared.execution_ids import resolve_execution_id
+from node.api.shared.key_addresses import KeyAddressedParameters
 from node.authorization.permissions import Permission, describe_missing_permission, permits
 from node.caller import DEFAULT_TENANT, RECOVERY, Caller, masked_reads, set_caller
 from node.cluster.access_freshness import CUT_OFF_S_MAX, LAG_S_MAX
@@ -136,13 +137,16 @@ class RequestGuard:
     async def authorize(self, caller: Caller, route: RouteSpec, parameters: Mapping[str, str]) -> Caller:
         """Authorize a call, and return the caller to continue with, or raise `Forbidden`.
 
-        The tenant's policies and temporary grants decide if there are any. Otherwise, the role does.
+        The tenant's policies and temporary grants decide if there are any. Otherwise, the role does. A
+        `WORKFLOW/KEY` in the path is resolved first.
         """
         policies = self._node.policies
         if policies is not None and caller.method != RECOVERY and route.permission is not Permission.OPEN:
             has_policies = policies.are_given(caller)
             if has_policies or (has_policies is None and await policies.learn(caller.tenant)):
                 caller = caller_for_route(caller, route)
+                if type(parameters) is KeyAddressedParameters:
+                    await parameters.resolve(self._node, caller, route)
                 resource = (
                     None if route.resource == CHECKED_ON_LOOKUP else resource_of_route(route, parameters)
                 )
@@ -152,6 +156,8 @@ class RequestGuard:
                     await enforce_policy(policies, caller, route.permission, resource)
                 set_caller(caller)
                 return caller
+        if type(parameters) is KeyAddressedParameters:
+            await parameters.resolve(self._node, caller, route)
         if not permits(caller, route.permission):
             raise Forbidden(describe_missing_permission(caller, route.permission))
         return caller
@@ -174,11 +180,7 @@ class RequestGuard:
             caller = apply_privacy_headers(caller, headers)
             set_caller(caller)
             caller = await self.authorize(caller, route, parameters)
-            if (
-                caller.asks
-                and route.resource == CHECKED_ON_LOOKUP
-                and route.path.startswith("/v1/executions/{id}")
-            ):
+            if caller.asks and route.resource == CHECKED_ON_LOOKUP and route.names_execution:
                 with masked_reads():
                     await self._node.engine.get(
                         await resolve_execution_id(self._node.call_leader, parameters["id"])

@@ -21,6 +21,7 @@ from node.coordinator.leader.operations.signals import StepLocation
 from node.errors import Conflict, NotFound, OutcomeUnknown
 from node.feature_levels import IDEMPOTENCY_KEYS_LEVEL
 from node.pages import Page
+from node.tenants import own_tenant
 from node.values.fields import BigValue, Plain
 from thaiyyal.api.workflows.names import VersionPin
 
@@ -46,6 +47,7 @@ class ListExecutions(Query[Page[ExecutionSummary]], frozen=True, kw_only=True):
     text: str | None = None
     since: float | None = None
     until: float | None = None
+    business_key: str = ""  # From feature level 20 on.
 
     async def execute(self, leader: Coordinator) -> Page[ExecutionSummary]:
         return await leader.executions.page(
@@ -57,6 +59,9 @@ class ListExecutions(Query[Page[ExecutionSummary]], frozen=True, kw_only=True):
             until=self.until,
             limit=self.limit,
             cursor=self.cursor,
+            business_keys=leader.starts.options.stored_forms(own_tenant(), self.business_key)
+            if self.business_key
+            else (),
         )
 
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from node.cluster.classified_data import InboundEncryption, classified_data
 from node.cluster.rpc.queries import Query
+from node.coordinator.leader.reads.key_lookup import find_by_key
 from node.language.messages import WorkflowClassification
 from node.values.fields import Plain
 from thaiyyal.api.workflows.names import VersionPin
@@ -67,3 +68,17 @@ class GetValueClassification(Query[InboundEncryption | None], frozen=True, tag=2
             else None
         )
         return classified_data(leader.state).inbound_encryption(leader.state, x, plan, steps)
+
+
+class FindExecutionByKey(Query[str], frozen=True):
+    """Returns the ID of the execution that a business key names, or "". It needs feature level 20."""
+
+    method = "engine.by_key"
+    allowed_callers = "any node"
+    tenant: str
+    workflow_id: str
+    key: str
+    signal: str = ""
+
+    async def execute(self, leader: Coordinator) -> str:
+        return await find_by_key(leader, self.tenant, self.workflow_id, self.key, self.signal)

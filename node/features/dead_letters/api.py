@@ -13,6 +13,7 @@ from node.api.change_requests.body_classification import execution_field_classif
 from node.api.openapi.schema import VALIDATED_UPDATE_PROBLEMS
 from node.api.requests.bodies import AnyValue, encode_raw_json
 from node.api.requests.query_parameters import Cursor, IfInvalid, Limit
+from node.api.requests.short_ids import execution_named
 from node.api.responses.json_types import render
 from node.api.responses.problems import ApiError
 from node.api.responses.render import (
@@ -22,7 +23,6 @@ from node.api.responses.replies import AnyReply, StreamReply, as_json
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
-from node.api.shared.execution_ids import resolve_execution_id
 from node.authorization.permissions import Permission
 from node.errors import NotFound, Problem
 from node.features.dead_letters.queries import (
@@ -101,7 +101,7 @@ class FilterParameters(Struct, frozen=True):
     code: Annotated[Text | None, Doc("Filter by error code.")] = None
     fingerprint: Annotated[Text | None, Doc("Filter by failure fingerprint.")] = None
     tenant: Annotated[Text | None, Doc("Filter by tenant.")] = None
-    execution: Annotated[Text | None, Doc("Filter by execution ID.")] = None
+    execution: Annotated[Text | None, Doc("Filter by execution ID or `WORKFLOW/KEY`.")] = None
     kind: Annotated[
         DeadLetterKind | None, IfInvalid("must be dead_letter or pause"), Doc("Filter by kind.")
     ] = None
@@ -318,7 +318,7 @@ async def _build_filter(call: Call, given: FilterParameters | LettersBody) -> De
     return from_fields(
         DeadLetterFilter,
         given,
-        execution=None if execution is None else await resolve_execution_id(call.call_leader, execution),
+        execution=None if execution is None else await execution_named(call, execution),
         before=None if given.older_than_s is None else now - given.older_than_s,
         since=None if given.newer_than_s is None else now - given.newer_than_s,
         up_to=None if given.up_to is None else int(given.up_to.removeprefix("dl-")),

@@ -253,6 +253,7 @@ class ExecutionReader:
         until: float | None = None,
         limit: int = 50,
         cursor: str | None = None,
+        business_keys: Sequence[str] = (),
     ) -> Page[ExecutionSummary]:
         """Return a page of executions, newest first.
 
@@ -270,6 +271,7 @@ class ExecutionReader:
             until,
             visible_tenant(),
             self._authorizer.visibility_filter(),
+            business_keys,
         )
         found: dict[int, ExecutionSummary] = {}
         if status not in TERMINAL:
@@ -342,6 +344,8 @@ class ExecutionReader:
         if criteria.is_visible is not None and not criteria.is_visible(x.workflow_id):
             return False
         if criteria.tag is not None and x.tags.get(criteria.tag[0]) != criteria.tag[1]:
+            return False
+        if criteria.business_keys and x.business_key not in criteria.business_keys:
             return False
         if criteria.since is not None and x.created_at < criteria.since:
             return False

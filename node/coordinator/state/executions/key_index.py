@@ -45,6 +45,10 @@ class KeyIndex(dict[BusinessKey, list[Execution]]):
         """Return the execution that collects the starts of a key, if there is one."""
         return next((x for x in self.get(key, ()) if x.gate == Gate.WINDOW), None)
 
+    def in_order(self, key: BusinessKey) -> list[Execution]:
+        """Return all live executions of a key, in the order in which they hold it."""
+        return [*self.claimants(key), *filter(None, [self.collector(key)])]
+
     def check_invariants(self, executions: Sequence[Execution]) -> None:
         """Raise `AssertionError` if the index disagrees with the executions, or a key has two holders."""
         rebuilt = KeyIndex()

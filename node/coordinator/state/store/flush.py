@@ -53,7 +53,9 @@ def finished_row(x: Execution, steps_total: int) -> FinishedRow:
         x.created_at,
         x.started_at,
         x.finished_at,
-        {**x.tags, BUSINESS_KEY_TAG: x.business_key} if x.business_key else x.tags,
+        {**x.tags, BUSINESS_KEY_TAG: x.business_key}
+        if x.business_key or BUSINESS_KEY_TAG in x.tags
+        else x.tags,
         format_step_error(x.error)[:500] if x.error is not None else None,
         steps_total,
         len(x.outputs),

@@ -26,7 +26,7 @@ from node.caller import DEFAULT_TENANT
 from node.coordinator.state.effects import FeatureRecord
 from node.coordinator.state.executions.recordings import RecordingPart
 from node.coordinator.state.store import analytics_backlog, audit, recording_rows, records, rewritten
-from node.coordinator.state.store.flush import FlushJob
+from node.coordinator.state.store.flush import BUSINESS_KEY_TAG, FlushJob
 from node.coordinator.state.store.recording_rows import RecordingsGap, RecordingsPage
 from node.coordinator.state.store.recordings import RecordingLimits, RecordingStore
 from node.coordinator.state.store.retention import HistoryRetention
@@ -92,6 +92,7 @@ class HistoryFilter(NamedTuple):
     until: float | None = None
     tenant: str | None = None
     is_visible: Callable[[str], bool] | None = None  # whether the caller may see a workflow
+    business_keys: Sequence[str] = ()  # the stored forms of one business key
 
 
 class HistoryGap(Struct, frozen=True):
@@ -152,6 +153,13 @@ def tags_of(tags: dict[str, str] | None, workflow_id: str) -> list[str]:
     found = [tag_text(*tag) for tag in (tags or {}).items()]
     tenant, _ = name_of(workflow_id)
     return found if tenant == DEFAULT_TENANT else [*found, _tenant_tag(tenant)]
+
+
+def visible_tags(column: str | None) -> dict[str, str]:
+    """Return the tags that a user gave, from the `tags` column."""
+    tags: dict[str, str] = json.loads(column) if column else {}
+    tags.pop(BUSINESS_KEY_TAG, None)
+    return tags
 
 
 def _tenant_tag(tenant: str) -> str:
@@ -648,7 +656,11 @@ class HistoryReader:
         elif filters.tenant is not None:
             tags.append(_tenant_tag(filters.tenant))
         source = "executions"
-        if tags and (filters.status in (None, "completed")):
+        if filters.business_keys:
+            source = _TAGGED
+            conditions.append(f"tags.tag IN ({', '.join('?' * len(filters.business_keys))})")
+            values += [tag_text(BUSINESS_KEY_TAG, key) for key in filters.business_keys]
+        elif tags and (filters.status in (None, "completed")):
             source = _TAGGED
             conditions.append("tags.tag = ?")
             values.append(tags.pop(0))
@@ -721,7 +733,7 @@ class HistoryReader:
         )
         newer = itertools.takewhile(lambda row: row[3] >= since, found)
         return [
-            (number, name_of(workflow)[1], *rest, json.loads(tags) if tags else {})
+            (number, name_of(workflow)[1], *rest, visible_tags(tags))
             for number, workflow, *rest, tags in newer
         ]
 

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from node.api.audit.call_reports import describe_failed_reply, is_internal_error
 from node.api.auth.authentication import AuthenticatedIdentity
+from node.api.change_requests.business_keys import without_business_keys
 from node.api.change_requests.capture import CallReplayer, CapturedCall, capture_call
 from node.api.requests.idempotency import idempotency_key_chars_max
 from node.api.responses.replies import AnyReply
@@ -94,7 +95,10 @@ class ChangeRequestService(BackgroundService):
     async def hold(self, call: Call, error: AgreementNeeded) -> AnyReply:
         """Store a call as a change request, or execute it if it is an approved call that was sent again."""
         stored_call, row = await self._with_target_row(
-            call, await capture_call(call.request, call.route, call.server.bodies)
+            call,
+            await without_business_keys(
+                call, await capture_call(call.request, call.route, call.server.bodies)
+            ),
         )
         route, key = (
             call.route,

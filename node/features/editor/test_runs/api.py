@@ -17,14 +17,14 @@ from node.api.ids import new_execution_id
 from node.api.openapi.schema import CREATE_PROBLEMS
 from node.api.requests.bodies import InputsObject, ShortText, WorkflowId, WorkflowObject
 from node.api.requests.idempotency import key_as_sent
-from node.api.requests.short_ids import execution_id_of
+from node.api.requests.short_ids import execution_id_of, execution_named
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.render import execution_reply
 from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
-from node.api.shared.execution_ids import resolve_execution_id
+from node.api.shared.key_addresses import ADDRESS_CHARS_MAX
 from node.authorization.evaluator import SOME
 from node.authorization.permissions import Permission
 from node.caller import acting_as
@@ -72,7 +72,7 @@ _PLACE: Final = re.compile(r"\b(?:nodes|edges)\[\d+\]")
 WaitSeconds = Annotated[float, Meta(ge=0, le=wait_s_max), Doc("Seconds to wait for the test run to end.")]
 _PREVIEW_PROBLEMS: Final = (400, 404, 408, 413, 415, 422, 429, 503)
 
-ExecutionId = Annotated[str, Meta(min_length=1, max_length=100)]
+ExecutionId = Annotated[str, Meta(min_length=1, max_length=ADDRESS_CHARS_MAX)]
 ItemNumber = Annotated[int, Meta(ge=0, le=10**9)]
 Executions = ExecutionId | Annotated[list[ExecutionId], Meta(max_length=executions_max)] | None
 Item = ItemNumber | Annotated[list[ItemNumber], Meta(max_length=LOOP_DEPTH_MAX)] | None
@@ -358,7 +358,7 @@ async def _outline(call: Call, given: str, *, is_copied: bool) -> RunOutline:
 
     `is_copied` means that its values go into a test run, which is visible to everyone who can see inline workflows.
     """
-    execution_id = await resolve_execution_id(call.call_leader, given)
+    execution_id = await execution_named(call, given)
     found = await call.call_leader(GetSourceExecutionValues(execution_id))
     if is_copied and found.hidden_from_viewers:
         raise Forbidden(

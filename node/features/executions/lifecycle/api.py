@@ -45,7 +45,7 @@ from node.coordinator.interface.views import (
 )
 from node.errors import AgreementNeeded, RequestInvalid, ThaiyyalError
 from node.execution_duration import duration_s
-from node.feature_levels import EXECUTION_INPUTS_LEVEL
+from node.feature_levels import EXECUTION_INPUTS_LEVEL, LEVEL_0_23
 from node.features.executions.lifecycle.openapi import BUSINESS_KEY, DURATION, STARTS_AT
 from node.features.executions.lifecycle.openapi import SCHEMAS as SCHEMAS
 from node.features.executions.lifecycle.queries import GetExecutionWithInputs
@@ -283,6 +283,7 @@ async def list_executions(
         Schema(pattern="^[^:]+:"),
         Doc("Filter by a tag, given as name:value."),
     ] = None,
+    business_key: Annotated[str | None, Doc("Filter by business key.")] = None,
     text: Annotated[str | None, Doc("Filter by a substring of the id, workflow, tags or error.")] = None,
     since: Annotated[
         float | None,
@@ -301,7 +302,10 @@ async def list_executions(
 ) -> Response[ExecutionPage]:
     """List executions, newest first."""
     stale = consistency == "stale"
+    if business_key:
+        call.check_level(LEVEL_0_23, "business keys")
     list_query = ListExecutions(
+        business_key=business_key or "",
         status=status,
         workflow=workflow,
         tag=tag,

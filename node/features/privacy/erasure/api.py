@@ -16,12 +16,13 @@ from node.api.openapi.schema import (
 from node.api.requests.bodies import ReasonText, ShortText
 from node.api.requests.idempotency import idempotency_key_of
 from node.api.requests.query_parameters import BooleanFlag, Cursor, Limit, Parse, parse_integer
+from node.api.requests.short_ids import execution_named
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
-from node.api.shared.execution_ids import resolve_execution_id
+from node.api.shared.key_addresses import ADDRESS_CHARS_MAX
 from node.authorization.permissions import Permission
 from node.caller import acting_as
 from node.errors import NotFound
@@ -157,7 +158,7 @@ class HoldBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=Tr
     why: ReasonText
     subject: str | None = None
     workflow: ShortText | None = None
-    execution: ShortText | None = None
+    execution: Annotated[str, Meta(min_length=1, max_length=ADDRESS_CHARS_MAX)] | None = None
 
 
 @Route(
@@ -200,7 +201,7 @@ async def put_hold(call: Call) -> AnyReply:
     _check_reason(fields.why)
     await require_approval(call, fields, subject)
     with acting_as(replace(call.caller, asks="")):  # `data:manage` covers all workflows of the tenant
-        execution = await resolve_execution_id(call.call_leader, fields.execution or "")
+        execution = await execution_named(call, fields.execution or "")
         mutation = q.PutLegalHoldMutation(
             call.caller.tenant, name, fields.why, subject, fields.workflow or "", execution
         )

@@ -11,10 +11,12 @@ from msgspec import Meta, Struct, field
 from node.api.openapi.schema import UPDATE_PROBLEMS, VALIDATED_UPDATE_PROBLEMS
 from node.api.requests.bodies import ReasonText
 from node.api.requests.idempotency import idempotency_key_of
+from node.api.requests.short_ids import execution_named
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.replies import as_json
 from node.api.router import Route
 from node.api.server import Call
+from node.api.shared.key_addresses import ADDRESS_CHARS_MAX
 from node.authorization.permissions import Permission
 from node.errors import Problem
 from node.features.workflows.migrations import queries as q
@@ -46,6 +48,7 @@ migration_named_max: Final = 1000
 """The most executions that a request may list by ID."""
 _Version = Annotated[int, Meta(ge=1, le=2**53)]
 _Name = Annotated[str, Meta(min_length=1, max_length=100)]
+_Execution = Annotated[str, Meta(min_length=1, max_length=ADDRESS_CHARS_MAX)]
 
 
 class MigrationBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -58,7 +61,7 @@ class MigrationBody(Struct, frozen=True, forbid_unknown_fields=True):
 
     to: _Version | _Name
     from_: _Version | None = field(name="from", default=None)
-    executions: Annotated[list[_Name], Meta(min_length=1, max_length=migration_named_max)] | None = None
+    executions: Annotated[list[_Execution], Meta(min_length=1, max_length=migration_named_max)] | None = None
     resend_unknown: bool = False
     wait_s: Annotated[float, Meta(ge=1, le=86_400)] = 600.0
     reason: ReasonText = ""
@@ -112,7 +115,7 @@ class MigrationResponse(Struct, frozen=True, kw_only=True):
 )
 async def dry_run_migration(call: Call, body: MigrationBody) -> MigrationResponse:
     """Preview a migration: count the executions that could move, and group the others by reason and step."""
-    return _response(await call.call_leader(q.DryRunMigration(_request(call, body))))
+    return _response(await call.call_leader(q.DryRunMigration(await _request(call, body))))
 
 
 @Route(
@@ -129,7 +132,7 @@ async def start_migration(call: Call, body: MigrationBody) -> MigrationResponse:
     Returns 409 while another migration of the workflow is running. Repeating the request with the same Idempotency-Key
     returns the same migration.
     """
-    request = _request(call, body)
+    request = await _request(call, body)
     key = idempotency_key_of(call, None) or secrets.token_hex(16)
     id = "mg-" + sha256(as_json([key, request])).hexdigest()[:12]
     return _response(await call.call_leader(q.StartMigration(id, request)))
@@ -180,7 +183,7 @@ async def stop_migration(call: Call) -> MigrationResponse:
     return _response(view)
 
 
-def _request(call: Call, body: MigrationBody) -> q.MigrationRequest:
+async def _request(call: Call, body: MigrationBody) -> q.MigrationRequest:
     if body.from_ is None and body.executions is None:
         message = "specify the executions to migrate: a version in `from`, or their ids in `executions`"
         raise ApiError("missing_field", message, problems=[Problem("from", message)])
@@ -188,8 +191,9 @@ def _request(call: Call, body: MigrationBody) -> q.MigrationRequest:
         to = parse_pin(body.to) if isinstance(body.to, str) else body.to
     except ValueError as error:
         raise invalid_value("to", str(error)) from None
+    ids = body.executions and [await execution_named(call, id) if "/" in id else id for id in body.executions]
     return q.MigrationRequest(
-        call.parameters["id"], to, body.from_, body.executions, body.resend_unknown, body.wait_s, body.reason
+        call.parameters["id"], to, body.from_, ids, body.resend_unknown, body.wait_s, body.reason
     )
 
 

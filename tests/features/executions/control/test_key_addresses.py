@@ -1,0 +1,135 @@
+"""`WORKFLOW/KEY` in place of an execution ID, on a node that is not the leader and with all values encrypted."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+from urllib.parse import quote
+
+import pytest
+
+from tests.features.triggers.test_webhook_resource import JSON, workflow
+from tests.features.triggers.test_webhooks import TENANT, Response, admin_json, admin_request, send
+from tests.features.triggers.test_webhooks import cluster as cluster
+from tests.features.triggers.test_webhooks import collector as collector
+from tests.support.nodes.cluster_process import Cluster
+from tests.support.nodes.login import headers as login
+from tests.waiting import eventually
+
+pytestmark = pytest.mark.timeout(300)
+
+PAID = {"type": "wait_signal", "data": {"name": "paid"}}
+KEY = "ada/1 ?#%é@example.org"
+
+
+def keyed(cluster: Cluster, *steps: dict[str, Any], **more: Any) -> str:
+    return workflow(cluster, *(steps or [PAID]), **{"policy": {"key": "inputs.order"}, **more})
+
+
+def start(cluster: Cluster, flow: str, key: str = KEY, **more: Any) -> str:
+    body = {"workflow_id": flow, "inputs": {"order": key}, **more}
+    return str(admin_json(cluster, "POST", "/v1/executions", body)["id"])
+
+
+def path(flow: str, key: str = KEY) -> str:
+    return f"/v1/executions/{quote(f'{flow}/{key}', safe='')}"
+
+
+def at_leader(cluster: Cluster, method: str, url: str, body: Any = None, token: str = "") -> Response:
+    """Send a request with a token, or as an admin. Only a voter accepts changes to access."""
+    leader = cluster.leader().address
+    who = {"Authorization": f"Bearer {token}"} if token else {**login(leader), "X-Thaiyyal-Tenant": TENANT}
+    return send(leader + url, None if body is None else json.dumps(body).encode(), who | JSON, method)
+
+
+def restricted_token(cluster: Cluster, rule: str, role: str = "operator") -> str:
+    """Create a token, and make `rule` the tenant's only rule. `WHO` stands for the token."""
+    token = at_leader(cluster, "POST", "/v1/access/tokens", {"name": role, "role": role}).json()
+    text = '@id("r") ' + rule.replace("WHO", f'principal == Token::"{token["id"]}"')
+    assert at_leader(cluster, "PUT", "/v1/access/rules", {"text": text}).status == 200
+    return str(token["text"])
+
+
+def test_a_key_names_its_holder_then_the_next_one_and_then_the_latest_to_end(cluster: Cluster) -> None:
+    flow = keyed(cluster)
+    first, second = start(cluster, flow), start(cluster, flow, on_conflict="queue")
+    third, other = start(cluster, flow, on_conflict="queue"), start(cluster, flow, "4711")
+    admin_json(cluster, "POST", f"/v1/executions/{third}/terminate")
+    assert admin_json(cluster, "POST", f"{path(flow)}/terminate")["id"] == first
+    assert admin_json(cluster, "POST", f"{path(flow)}/terminate")["id"] == second
+    assert admin_json(cluster, "GET", path(flow))["id"] == second
+    stores = cluster.leader().peer._running.node.voter.coordinator.stores
+    eventually(lambda: stores.ended_in_memory(second) is None)
+    assert admin_json(cluster, "GET", path(flow))["id"] == second
+    listed = admin_json(cluster, "GET", f"/v1/executions?workflow={flow}&business_key={quote(KEY)}")
+    assert [(each["id"], each["tags"]) for each in listed["executions"]] == [
+        (id, {}) for id in (third, second, first)
+    ]
+    assert admin_json(cluster, "GET", f"/v1/executions/{flow}/4711/why")["execution_id"] == other
+
+
+def test_queries_bodies_and_graphql_accept_a_key(cluster: Cluster) -> None:
+    flow = keyed(cluster)
+    id, address = start(cluster, flow), f"{flow}/{KEY}"
+    query = {"query": "query($id: ID!) { execution(id: $id) { id } }", "variables": {"id": address}}
+    assert admin_json(cluster, "POST", "/v1/graphql", query)["data"] == {"execution": {"id": id}}
+    statuses = [
+        admin_request(cluster, "GET", f"/v1/dead-letters?execution={quote(each)}").status
+        for each in (address, f"{flow}/other")
+    ]
+    assert statuses == [200, 404]
+    definition = {
+        "language": 2,
+        "nodes": [{"id": "s0", **PAID}],
+        "policy": {"key": "inputs.order"},
+        "name": "2",
+    }
+    definition["nodes"].append({"id": "more", "type": "number", "data": {"value": 1}})
+    admin_json(cluster, "POST", "/v1/workflows", {"id": flow, "workflow": definition})
+    body = {"to": 2, "executions": [address]}
+    assert admin_json(cluster, "POST", f"/v1/workflows/{flow}/migrations:dry-run", body)["moved"] == 1
+
+
+def test_a_hidden_workflow_looks_like_an_unknown_key_and_no_key_is_audited(cluster: Cluster) -> None:
+    flow = keyed(cluster)
+    id = start(cluster, flow, "secret-key")
+    token = restricted_token(cluster, f'forbid (WHO, action, resource == Workflow::"{flow}");')
+    for method, suffix in (("GET", ""), ("POST", "/cancel"), ("GET", "/questions/s0")):
+        answers = [
+            at_leader(cluster, method, path(flow, key) + suffix, token=token)
+            for key in ("secret-key", "secret-other")
+        ]
+        assert {(each.status, each.json()["detail"]) for each in answers} == {
+            (404, f"no execution of workflow {flow!r} has this business key")
+        }
+    viewer = at_leader(cluster, "POST", "/v1/access/tokens", {"name": "v", "role": "viewer"}).json()["text"]
+    for who, status in (("wrong", 401), (viewer, 403)):
+        assert at_leader(cluster, "POST", path(flow, "secret-key") + "/pause", token=who).status == status
+    eventually(lambda: id in admin_request(cluster, "GET", "/v1/audit?action=pauseExecution").body.decode())
+    assert b"secret-" not in admin_request(cluster, "GET", "/v1/audit?limit=200").body
+
+
+def test_a_change_request_has_the_id_instead_of_the_key(cluster: Cluster) -> None:
+    flow = keyed(cluster)
+    id = start(cluster, flow, "secret-key")
+    token = restricted_token(
+        cluster, '@agree("1 of role:admin") forbid (WHO, action == Action::"executions:operate", resource);'
+    )
+    answer = at_leader(cluster, "POST", path(flow, "secret-key") + "/cancel", token=token)
+    assert (
+        f"/v1/executions/{id}/cancel" in at_leader(cluster, "GET", answer.headers["Location"]).body.decode()
+    )
+    body = {"to": 1, "executions": [f"{flow}/secret-key"]}
+    answer = at_leader(cluster, "POST", f"/v1/workflows/{flow}/migrations", body, token)
+    shown = at_leader(cluster, "GET", answer.headers["Location"]).body.decode()
+    assert (id in shown, "secret-key" in shown) == (True, False)
+
+
+def test_a_trace_has_no_key(cluster: Cluster, collector: Any) -> None:
+    flow, leader = keyed(cluster), cluster.leader().address
+    id = start(cluster, flow, "secret-key")
+    headers = {**login(leader), "X-Thaiyyal-Tenant": TENANT, "traceparent": f"00-{'1' * 32}-{'2' * 16}-01"}
+    for url in ("/v1/executions?business_key=secret-key", path(flow, "secret-key")):
+        assert send(leader + url, None, headers, "GET").status == 200
+    eventually(lambda: f"/v1/executions/{id}" in repr(collector.spans))
+    assert "secret-key" not in repr(collector.spans)
