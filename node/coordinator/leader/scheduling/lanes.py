@@ -307,7 +307,7 @@ class PriorityLevel:
                 del line.account.lines[self]
                 if self.lines.get(line.account.key) is line:
                     del self.lines[line.account.key]
-            elif line.account.virtual_time > virtual_time or first.number != number:
+            elif len(heap) > 1 and (line.account.virtual_time > virtual_time or first.number != number):
                 line.listing = (line.account.virtual_time, first.number, line)
                 heapq.heapreplace(heap, line.listing)
             else:

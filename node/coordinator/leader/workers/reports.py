@@ -252,24 +252,8 @@ class ReportHandler:
         if result.error is not None and details is not None:
             heartbeat = details
             size += len(details)
-        if result.retry_after_s and self._replica.state.level < EXTENDED_FIELDS_LEVEL:
-            result = msgspec.structs.replace(result, retry_after_s=0)
-        if (
-            result.spawn is not None
-            and result.spawn.digest
-            and self._replica.state.level < EXTENDED_FIELDS_LEVEL
-        ):
-            result = msgspec.structs.replace(result, spawn=msgspec.structs.replace(result.spawn, digest=b""))
-        if (
-            result.error is not None
-            and result.error.item
-            and self._replica.state.level < EXTENDED_FIELDS_LEVEL
-        ):
-            result = msgspec.structs.replace(result, error=msgspec.structs.replace(result.error, item=""))
-        if result.error is not None and self._replica.state.level < LEVEL_0_23:
-            result = msgspec.structs.replace(
-                result, error=msgspec.structs.replace(result.error, in_doubt=None), error_response=None
-            )
+        if self._replica.state.level < LEVEL_0_23:
+            result = _without_newer_fields(result, self._replica.state.level)
         if self._placement.observes_tasks and ready is not None and worker is not None:
             idle_s = time - ready.attempt.since - duration_s(result)
             result = self._placement.metered(result, ready, worker, idle_s)
@@ -385,3 +369,16 @@ class ReportHandler:
         ready.program.record_duration(key[1], None)
         delay = backoff_s(times - 1, self._settings.requeue_delay_s, self._settings.requeue_delay_s_max)
         self._leadership.later(delay, lambda: self._dispatcher.redispatch(ready))
+
+
+def _without_newer_fields(result: SegmentResult, level: int) -> SegmentResult:
+    """Remove the fields that members at a feature level below 20 cannot read."""
+    error, spawn = result.error, result.spawn
+    if error is not None:
+        item = error.item if level >= EXTENDED_FIELDS_LEVEL else ""
+        error = msgspec.structs.replace(error, item=item, in_doubt=None)
+        result = msgspec.structs.replace(result, error=error, error_response=None)
+    if level < EXTENDED_FIELDS_LEVEL:
+        spawn = spawn and msgspec.structs.replace(spawn, digest=b"")
+        result = msgspec.structs.replace(result, retry_after_s=0, spawn=spawn)
+    return result
