@@ -38,6 +38,8 @@ It allows about 0.1 s, and is three times as much as inputs in the log can hold.
 KEY_CHARS_MAX = 200
 ROUTING_KEY_PREFIX: Final = "#"
 """The prefix that distinguishes the input path of a canary release's routing key from policy key expressions."""
+KEY_DIGEST: Final = re.compile(r"~[A-Za-z0-9_-]{24}")
+"""The form of a key that `Encryptor.hash_text` has hashed."""
 BUSINESS_KEY_PREFIX: Final = "="
 """The prefix that marks the expression of `policy.key`, whose value has its own rules for validation and hashing."""
 

@@ -6,7 +6,6 @@ Classified values are decrypted only if the leader permits it, and are masked ot
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Sequence
 from typing import Any, Final, TypeVar
 
@@ -44,10 +43,10 @@ from node.values.encrypted_format import (
     wrap_encrypted_body,
 )
 from node.values.encryption import DecryptionFailed, TenantEncryptor
+from node.values.policy_keys import KEY_DIGEST
 
 T = TypeVar("T")
 
-_KEY_DIGEST: Final = re.compile(r"~[A-Za-z0-9_-]{24}")  # see `Encryptor.hash_text`
 _WITH_TEXTS: Final = (str, Struct, list, dict)  # building a union per field would cost more than the check
 
 
@@ -114,7 +113,7 @@ class ValueCrypto:
 
         A digest stands for itself, so that callers can use a key as the API shows it.
         """
-        if _KEY_DIGEST.fullmatch(key):
+        if KEY_DIGEST.fullmatch(key):
             return (key,)
         forms = [key]
         if (class_key := self._vault.class_key(tenant)) is not None:

@@ -16,6 +16,7 @@ from node.coordinator.state.executions.journal import (
     steps_of,
     timings_of,
 )
+from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.migration_history import migrations_of
 from node.coordinator.state.executions.program import (
     UNKNOWN_COST_S,
@@ -27,4 +28,9 @@ from node.coordinator.state.executions.program import (
 from node.coordinator.state.executions.retry_state import ChildLink, RetryState, place_key
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.flow_control.breakers import CLOSED, HALF_OPEN
-from node.coordinator.state.flow_control.slots import TURN, execution_limit_key, workflow_slot_key
+from node.coordinator.state.flow_control.slots import (
+    TURN,
+    execution_limit_key,
+    workflow_name,
+    workflow_slot_key,
+)

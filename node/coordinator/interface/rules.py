@@ -38,6 +38,7 @@ from node.coordinator.run.lifecycle.attempts import (
     record_end,
     unpark,
 )
+from node.coordinator.run.lifecycle.business_keys import uncombined_inputs
 from node.coordinator.run.lifecycle.children import outcome_of, resume_with_child_outcome
 from node.coordinator.run.lifecycle.limits import admit_waiters, give_slot, reject_at_limit
 from node.coordinator.run.lifecycle.loop_summaries import PROGRESS, add_journal_entry

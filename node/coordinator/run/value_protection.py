@@ -39,6 +39,14 @@ class ValueProtection(Extension):
         """Store the key of a new execution. `origin` is the id of the key that a fork inherits from."""
         raise NotImplementedError(UNSUPPORTED)
 
+    def join_keys(self, t: Transition, x: Execution, key: NewDataKey) -> None:
+        """Store the key of a start that is combined into an execution."""
+        raise NotImplementedError(UNSUPPORTED)
+
+    def discard_key(self, t: Transition, x: Execution, id: bytes) -> None:
+        """Delete a key from `join_keys`, because a later start has replaced the inputs that it encrypts."""
+        raise NotImplementedError(UNSUPPORTED)
+
     def count_users(self, t: Transition, x: Execution, change: int) -> None:
         """Handle an execution with keys that becomes live again (1) or ends (-1)."""
 

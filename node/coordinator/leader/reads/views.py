@@ -126,7 +126,7 @@ def view_of(
 
 def starts_at(x: Execution) -> float | None:
     """Return the time that a delayed, debounced or batched execution waits for, or None."""
-    if x.pending_start is None or x.status:
+    if x.pending_start is None:
         return None
     return max(x.gate_due, x.pending_start.start_at) or None
 

@@ -321,7 +321,6 @@ class Fork(Command, frozen=True, tag=36):
             return response
         if closed := state.extensions.only(ValueProtection).why_unusable(state, x.key_rows or ()):
             return CommandRefused("conflict", f"execution {x.origin} cannot be forked: {closed}")
-        x.business_key = x.business_key or definition.program.business_key_in(x.keys)
         if in_use := why_key_in_use(state, business_key_of(x)):
             return CommandRefused(KEY_IN_USE, f"execution {x.origin} cannot be forked while {in_use}")
         remember_key(state, self)

@@ -199,17 +199,19 @@ class Start(Command, frozen=True, tag=1, gc=False):
                 return claimed
             rows.joined(t, x, claimed)
         remember_joined(t.state, self, x.id)
-        if x.gate != Gate.WINDOW:
+        if x.gate != Gate.WINDOW or (pending := x.pending_start) is None:
             return StartAccepted(x.id, x, True)
         t.touch(x)
         program = t.state.definitions[x.plan].program
         is_batch = program.plan.window is not None and program.plan.window.size > 0
         protection = t.state.extensions.only(ValueProtection)
-        if x.key_rows and not is_batch:
-            protection.count_users(t, x, -1)
-            x.key_rows = None
+        if pending.inputs_key:
+            protection.discard_key(t, x, pending.inputs_key)
+            pending.inputs_key = b""
         if self.row is not None:
-            protection.create_keys(t, x, self.row, origin=x.key_rows[0] if x.key_rows else b"")
+            protection.join_keys(t, x, self.row)
+            if not is_batch and (self.options is None or self.options.signal is None):
+                pending.inputs_key = self.row.id
         x.by_admin |= self.by_admin
         record_initiator(t, x)
         if not is_batch:

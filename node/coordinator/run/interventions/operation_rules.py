@@ -218,8 +218,7 @@ def blank_fork(origin: Execution) -> Execution:
         origin=origin.id,
         started_by=origin.started_by,
         by_admin=origin.by_admin,
-        # A key from `policy.key` is computed again, because the fork may have other inputs.
-        business_key="" if origin.business_key in (origin.keys or ()) else origin.business_key,
+        business_key=origin.business_key,
     )
 
 

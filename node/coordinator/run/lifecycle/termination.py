@@ -204,6 +204,8 @@ def finish(t: Transition, x: Execution, status: str) -> None:
     if x.business_key or x.pending_start is not None:
         state.business_keys.remove(x)
         t.freed_keys += (business_key_of(x),)
+        x.held -= x.pending_start.batch_bytes if x.pending_start is not None else 0
+        x.pending_start = None
     if x.starter is not None:
         state.drop_trigger_run(x)
     for observer in state.extensions[EndObserver]:

@@ -95,6 +95,7 @@ class PendingStart(Struct, array_like=True):
     starts: int = 1  # the number of starts that it combines
     batch: list[bytes] = []  # the inputs of each start of an open batch
     batch_bytes: int = 0
+    inputs_key: bytes = b""  # the key row that only the current inputs of a debounced execution need
 
 
 class LoopState(Struct, array_like=True):

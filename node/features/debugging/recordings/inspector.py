@@ -117,6 +117,8 @@ class ExecutionInspector:
             why = f"from event {wrong} on, the state that this version computes does not match the history"
         elif last:
             why = f"its recording ends with event {last}"
+        elif timeline.record.pending_start is not None:
+            why = "it is still combining starts, and its recording begins after that"
         else:
             why = "it was not recorded, or its recording is no longer stored"
         what = "no event" if at is None or not last else f"event {at}"

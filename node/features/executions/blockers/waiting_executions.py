@@ -10,7 +10,7 @@ from collections.abc import Hashable
 from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
-from node.coordinator.interface.executions import Program, workflow_slot_key
+from node.coordinator.interface.executions import Program, business_key_of, workflow_slot_key
 from node.coordinator.interface.leader_extensions import WaitExplainer
 from node.coordinator.interface.rules import trigger_rows_of
 from node.coordinator.interface.runtime import scan_in_chunks
@@ -31,6 +31,9 @@ _GATE_CODES: Final[dict[int, str]] = {
     Gate.AFTER: "trigger_dependency",
     Gate.SLOT: "workflow_limit",
     Gate.RATE: "workflow_rate",
+    Gate.WINDOW: "combining_starts",
+    Gate.KEY: "business_key",
+    Gate.DELAY: "delayed_start",
 }
 _STEPS_EXPLAINED_MAX: Final = 400
 """Distinct steps that one request explains. Each explanation scans a queue, and inline workflows can all differ."""
@@ -61,6 +64,9 @@ class _Scan:
         self._state = leader.state
         self._view = LeaderView(leader)
         self._is_stalled = cache(partial(is_stalled, leader.state))
+        self._is_holder_stalled = cache(
+            lambda key: bool(stall_of(self._state, self._state.business_keys.claimants(key)[0]))
+        )
         self._explained: set[Hashable] = set()
         self.steps_explained = 0
 
@@ -103,6 +109,8 @@ class _Scan:
                 stalled = trigger_rows_of(self._state, x.starter).wait_needs_action(self._state, x, x.starter)
         elif x.gate == Gate.SLOT and (key := workflow_slot_key(x, program)):
             stalled = self._is_stalled(*key)
+        elif x.gate == Gate.KEY:
+            stalled = self._is_holder_stalled(business_key_of(x))
         cause = ("gate", x.gate, x.tenant, x.workflow_id, trigger, stalled)
         if self._is_new(cause):
             text, advice = explain_whole(self._state, x, program, self._view, [])

@@ -19,7 +19,7 @@ from node.coordinator.interface.authorization import may_create_tokens
 from node.coordinator.interface.commands import CHANGED, as_intervention
 from node.coordinator.interface.commands import commands as c
 from node.coordinator.interface.definitions import CompiledDefinition
-from node.coordinator.interface.executions import Program
+from node.coordinator.interface.executions import Program, workflow_name
 from node.coordinator.interface.leader import check_not_refused
 from node.coordinator.interface.leader_extensions import (
     ForkPlanner,
@@ -29,7 +29,7 @@ from node.coordinator.interface.leader_extensions import (
 )
 from node.coordinator.interface.recordings import InheritedValues
 from node.coordinator.interface.registry import check_analytics_access, check_feature_levels
-from node.coordinator.interface.rules import build_fork, handler_refusal
+from node.coordinator.interface.rules import build_fork, handler_refusal, uncombined_inputs
 from node.coordinator.interface.state import (
     Execution,
     StartAccepted,
@@ -249,7 +249,9 @@ async def _prepare(
     x.trace = normalize_trace(operation.trace, with_state=coordinator.state.level >= EXTENDED_FIELDS_LEVEL)
     x.by_admin = x.by_admin or may_create_tokens(coordinator.state, coordinator.authorizer, current_caller())
     x.keys = _policy_keys(origin, own, x, program, operation)
+    x.context = uncombined_inputs(program, x.context)
     key = classified_data(state).fork_key(state, origin, plan, x, operation)
+    _set_business_key(coordinator, origin, own, x, program, is_classified=key is not None)
     return _Prepared(x, program.plan, key, made, target.compiled)
 
 
@@ -341,6 +343,28 @@ def _policy_keys(
             )
         return [known[text] for text in program.keys] or None
     return compute_keys_or_shared(program.keys, x.context, x.tenant, x.id) if program.keys else None
+
+
+def _set_business_key(
+    coordinator: Coordinator,
+    origin: Execution,
+    own: Program,
+    x: Execution,
+    program: Program,
+    *,
+    is_classified: bool,
+) -> None:
+    """Give the fork the key that its origin was started with, or else the value of `policy.key` for its inputs."""
+    is_inherited = bool(origin.business_key) and not own.business_key_in(origin.keys)
+    key = origin.business_key if is_inherited else program.business_key_in(x.keys)
+    if program.plan.key is not None and not key and origin.business_key:
+        raise RequestInvalid(f"the inputs give no valid value for policy.key ({program.plan.key})")
+    workflow = workflow_name(x.workflow_id, program.plan.hash)
+    x.business_key = coordinator.starts.options.stored_key(
+        x.tenant, workflow, key, is_classified=is_classified
+    )
+    if program.plan.key is not None and x.keys:
+        x.keys = [*x.keys[:-1], "" if is_inherited else x.business_key]
 
 
 # ---- Results -----------------------------------------------------------------------------------------------

@@ -34,6 +34,7 @@ from node.features.executions.explanations.cleanup import (
 )
 from node.features.executions.explanations.leader_view import LeaderView
 from node.features.executions.explanations.slot_holders import explain_turn, held_up_text, holders_text
+from node.features.executions.explanations.start_waits import explain_pending_start
 from node.features.executions.explanations.step_waits import explain_attempt
 from node.features.executions.explanations.wording import format_count
 from node.features.executions.explanations.write_report import report_writes, with_writes
@@ -131,6 +132,8 @@ def explain_whole(
     for explainer in state.extensions[WaitExplainer]:
         if (explained := explainer.explain_gate(state, x, view.now)) is not None:
             return explained
+    if x.pending_start is not None:
+        return explain_pending_start(state, x, program, view.now)
     if x.gate == Gate.RATE:
         text = (
             f"rate limited by its workflow's policy until {format_utc(x.gate_due)}, in "

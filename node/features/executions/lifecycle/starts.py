@@ -31,6 +31,7 @@ from node.errors import Forbidden, NotFound, Problem, ThaiyyalError
 from node.feature_levels import LEVEL_0_23
 from node.request_times import parse_absolute_time
 from node.telemetry.trace_ids import current_trace
+from node.values.classified_inputs import classes_in
 from node.values.policy_keys import KEY_CHARS_MAX
 from thaiyyal.api.workflows.names import split_name
 
@@ -180,7 +181,7 @@ async def without_hidden_data(call: Call, view: ExecutionView) -> ExecutionView:
 async def classify_start_body(call: Call, body: bytes) -> BodyClassification:
     """Return the data classification of a start request's body. See `Route.classify_body`."""
     fields = decode_if_classifiable(call, body)
-    if fields is None or fields.inputs is UNSET:
+    if fields is None or (fields.inputs is UNSET and fields.business_key is None):
         return BodyClassification()
     fields = split_workflow_version(call, fields)
     inline_workflow, id = (
@@ -195,7 +196,10 @@ async def classify_start_body(call: Call, body: bytes) -> BodyClassification:
         if call.node.opening.may_have_marks(call.caller.tenant):  # It may be meant for a classified workflow.
             raise
         return BodyClassification()
-    return await classify_body_inputs(call, classification, fields.inputs)
+    found = await classify_body_inputs(call, classification, fields.inputs)
+    if fields.business_key is None:
+        return found
+    return found._replace(places={**found.places, ("business_key",): classes_in(classification)})
 
 
 def has_cached_start_permission(call: Call, fields: StartBody | BatchItem) -> bool:

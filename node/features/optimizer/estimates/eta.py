@@ -11,13 +11,14 @@ import math
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
-from node.coordinator.interface.executions import EntryKind, Program
+from node.coordinator.interface.executions import EntryKind, Program, business_key_of
 from node.coordinator.interface.leader import DurationDetail, DurationStats, input_size_of
 from node.coordinator.interface.leader_extensions import FETCH_AGE_MIN_S, EtaRange, EtaSource
 from node.coordinator.interface.state import (
     PHASE_MASK,
     Attempt,
     Execution,
+    Gate,
     ReadyAttempt,
     Scope,
     SegmentPhase,
@@ -76,7 +77,9 @@ class EtaEstimator(EtaSource):
 
     def end_of(self, x: Execution, wall: float) -> EtaRange | None:
         leader = self._leader
-        if x.status or not leader.is_leading or _is_stopped(x) or (x.saga is not None and x.saga.outcome):
+        starts_at = _known_start(leader.state, x)
+        is_unpredictable = (_is_stopped(x) and not starts_at) or (x.saga is not None and x.saga.outcome)
+        if x.status or not leader.is_leading or is_unpredictable:
             return None
         now, state = leader.cluster_time, leader.state
         usual = self._durations.get(x, fetch=now - x.created_at >= FETCH_AGE_MIN_S)
@@ -85,9 +88,13 @@ class EtaEstimator(EtaSource):
 
         def compute() -> EtaRange | None:
             program = state.definitions[x.plan].program
+            if starts_at:
+                first = [OpenStep(program.last_steps[segment], 0.0) for segment in program.roots[0]]
+                left = time_left(usual.runs, starts_at - x.created_at, first, [])
+                return left and (starts_at + left.low_s, starts_at + left.high_s)
             return None if is_blocked(state, x) else expected_end(x, program, usual, now=now, wall=wall)
 
-        fingerprint = x.number, len(x.journal), len(state.paused_queues)
+        fingerprint = x.number, len(x.journal), len(state.paused_queues), starts_at
         return self._cached_or_compute(x.id, fingerprint, compute, age_s=now - x.created_at)
 
     def longer_than(
@@ -175,6 +182,15 @@ def _or_none(compute: Callable[[], _T | None]) -> _T | None:
         about = {"event": "coordinator.end_unknown"}
         log.exception("an ETA could not be computed because of an internal error", extra=about)
         return None
+
+
+def _known_start(state: State, x: Execution) -> float:
+    """Return when a delayed, debounced or batched execution starts, or 0 if it may wait for more than a time."""
+    if x.pending_start is None or not x.gate_due or x.paused is not None:
+        return 0.0
+    if x.gate == Gate.WINDOW and state.business_keys.claimants(business_key_of(x)):
+        return 0.0
+    return max(x.gate_due, x.pending_start.start_at)
 
 
 def _is_stopped(x: Execution) -> bool:

@@ -32,7 +32,7 @@ from node.language.messages import StepError
 from node.language.v2.expressions.grammar import fields_read_in
 from node.values.classified_format import DataClasses, KeyScope, merge_classes
 from node.values.classified_inputs import classes_of_input, hash_classified_keys
-from node.values.policy_keys import masked_item_keys
+from node.values.policy_keys import KEY_DIGEST, masked_item_keys
 from node.values.references import array_of, fields_of, items_of, object_of, text_of_element
 
 _BY: Final = codec.encode("by")
@@ -149,6 +149,8 @@ class RecordReencryptor:
             (_HASHED_KEY_PREFIX, f"{starter.table}/{starter.name}")
         ):
             x.starter = replace(starter, key=self._hasher.hash_text("key", starter.key))
+        if x.business_key and not KEY_DIGEST.fullmatch(x.business_key):
+            x.business_key = self._hasher.hash_text("key", x.business_key)
         if x.keys:
             keys = dict(zip(recipe.keys, x.keys, strict=True))
             plain = {

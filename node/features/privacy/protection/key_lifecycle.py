@@ -70,6 +70,22 @@ class KeyRowLifecycle(ValueProtection):
     def create_keys(self, t: Transition, x: Execution, key: NewDataKey, *, origin: bytes = b"") -> None:
         create_key_row(t, x, key, enclosing_row=origin)
 
+    def join_keys(self, t: Transition, x: Execution, key: NewDataKey) -> None:
+        """Add a row that has only the start's own data subjects, and that feeds the execution's row."""
+        earlier = x.key_rows
+        create_key_row(t, x, key)
+        if earlier:
+            rows = key_rows_of(t.state)
+            row = rows.get(key.id)
+            assert row is not None
+            rows.add(key.id, replace(row, feeds=(earlier[0],)))
+            x.key_rows = [*earlier, key.id]
+
+    def discard_key(self, t: Transition, x: Execution, id: bytes) -> None:
+        if x.key_rows and id in x.key_rows[1:]:  # The execution's own row also encrypts signals and results.
+            x.key_rows.remove(id)
+            key_rows_of(t.state).forget(id)
+
     def count_users(self, t: Transition, x: Execution, change: int) -> None:
         """Update the use counts of an execution's key rows when it becomes live again (1) or ends (-1)."""
         rows = key_rows_of(t.state)

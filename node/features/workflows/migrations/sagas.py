@@ -115,7 +115,7 @@ def check_deadline(x: Execution, versions: VersionPair, now: float) -> float | N
     limit_s = versions.new.program.plan.max_execution_time_s or 0.0
     if versions.new.program.level == 1 or limit_s == x.timeout_s:
         return None
-    if not limit_s or x.gate in _BEFORE_DEADLINE:
+    if not limit_s or x.gate in _BEFORE_DEADLINE or x.pending_start is not None:
         return 0.0
     left_s = x.deadline - now if x.deadline else x.deadline_left
     used_s = x.timeout_s - left_s if x.timeout_s else now - x.created_at

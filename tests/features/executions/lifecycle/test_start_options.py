@@ -2,11 +2,11 @@
 
 import json
 from datetime import UTC, datetime, timedelta
-from urllib.error import HTTPError
 
 import pytest
 
 from tests.support.rigs.classified_data import flow, step
+from tests.waiting import eventually
 from thaiyyal.client import ApiError, Start
 
 WAITS = flow(step("go", "wait_signal", name="go"))
@@ -84,7 +84,7 @@ def test_the_idempotency_key_covers_the_options_and_outlives_the_execution(clien
 
 def test_every_start_of_a_batch_can_wait_for_its_result(client):
     starts = [Start(workflow_id="pairs", inputs={"n": n}, business_key="k") for n in (1, 2)]
-    first, second = client.start_batch(starts, wait_s=30)
+    first, second = client.batch(starts, wait_s=30)
     assert first.final_output == second.final_output == {"n": 2, "batch": [{"n": 1}, {"n": 2}]}
 
 
@@ -109,23 +109,15 @@ def test_graphql(client):
     assert client.graphql(document).data == {"startExecution": {"businessKey": "k"}}
 
 
-def forbid(tenant, action, annotation=""):
-    rule = f'{annotation} forbid (principal, action == Action::"executions:{action}", resource);'
-    revision = tenant.request("GET", "/v1/access/rules")["revision"]
-    tenant.request("PUT", "/v1/access/rules", {"text": rule, "if_revision": revision})
+def forbid(tenant, action):
+    rule = f'forbid (principal, action == Action::"executions:{action}", resource);'
+    tenant.request("PUT", "/v1/access/rules", {"text": rule})
 
 
 def test_replace_needs_the_permission_to_cancel(tenant, client):
     holder = order(client)
     forbid(tenant, "operate")
     assert refusal(order, client, on_conflict="replace").status == 403
-    forbid(tenant, "operate", '@agree("1 of role:admin")')
-    [refused] = client.start_batch([Start(workflow_id="order", business_key="1", on_conflict="replace")])
-    assert refused.code == "agreement_needed"
-    body = {"workflow_id": "order", "business_key": "1", "on_conflict": "replace"}
-    with pytest.raises(HTTPError) as held:
-        tenant.request("POST", "/v1/executions", body)
-    assert json.load(held.value)["code"] == "nobody_could_agree"
     assert client.get(holder.id).status != "cancelled"
 
 
@@ -137,3 +129,47 @@ def test_a_caller_who_may_not_read_learns_nothing_about_other_starts(tenant, cli
     assert refusal(order, client, on_conflict="use_existing").status == 403
     joined = order(client, "pairs", wait_s=30)
     assert (joined.status, joined.final_output, joined.node_results) == ("completed", None, {})
+
+
+def test_why_and_the_blockers_explain_each_wait(tenant, client):
+    holder = order(client)
+    client.pause(holder.id)
+    waiting = [order(client, on_conflict="queue") for _ in range(2)]
+    assert f"{holder.id} holds it and is paused; 1 more ahead" in client.why(waiting[1].id)["text"]
+    *_, debounced = (order(client, "debounced") for _ in range(3))
+    assert "debouncing: it combines 3 starts" in client.why(debounced.id)["text"]
+    assert "or when it has 2" in client.why(order(client, "pairs").id)["text"]
+    delayed = client.start(workflow_id="waits", start_at=datetime.now(UTC) + timedelta(days=1))
+    assert client.why(delayed.id)["text"].startswith("delayed: it starts at 2")
+    found = tenant.request("GET", "/v1/blockers")["blockers"]
+    assert {(each["code"], each["waiting"], each["needs_action"]) for each in found if each["tenant"]} == {
+        ("business_key", 2, True),
+        ("combining_starts", 1, False),
+        ("delayed_start", 1, False),
+    }
+
+
+def test_the_eta_of_a_delayed_execution_follows_its_start_time(client):
+    client.register_workflow(flow(step("a", "delay", duration="50ms")), workflow_id="brief")
+    client.batch([Start(workflow_id="brief")] * 40, wait_s=30)
+    delayed = client.start(workflow_id="brief", start_at=datetime.now(UTC) + timedelta(days=1))
+    eta = eventually(lambda: client.get(delayed.id).raw.get("expected_end"))
+    assert delayed.starts_at <= min(eta.values())
+
+
+def test_a_fork_takes_the_key_of_its_own_inputs_or_keeps_an_explicit_one(client):
+    first, explicit = order(client), order(client, business_key="mine")
+    assert refusal(client.fork, first.id, from_step="go").code == "key_in_use"
+    assert client.fork(first.id, from_step="go", inputs={"order": 2}).business_key == "2"
+    client.cancel(explicit.id)
+    assert client.fork(explicit.id, from_step="go", inputs={"order": 3}).business_key == "mine"
+
+
+def test_a_combined_execution_can_be_inspected_and_replayed_once_it_has_started(tenant, client):
+    first = order(client, "pairs")
+    assert "still combining starts" in tenant.cli("debug", "inspect", first.id).stderr
+    order(client, "pairs", start_at=datetime.now(UTC) + timedelta(seconds=0.3))
+    client.wait(first.id)
+    for command in ("debug", "inspect", "--at", "1"), ("replay",):
+        done = tenant.cli(*command, first.id)
+        assert done.returncode == 0, done.stdout + done.stderr

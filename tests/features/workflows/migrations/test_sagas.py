@@ -212,3 +212,17 @@ def test_a_deadline_can_be_removed(driver):
     assert migrate(driver, workflow([GO])) == []
     driver.wait(600)
     assert driver.root.status == ""
+
+
+@pytest.mark.parametrize("policy", [{"key": "inputs.missing", "deadline": "1s"}, {}])
+def test_an_execution_keeps_its_business_key_and_its_open_batch(driver, policy):
+    nodes = [step("load", send="{{ inputs }}")]
+    driver.start(workflow(nodes, key="inputs.order", batch={"size": 3, "wait": "10s"}), {"order": 1})
+    driver.wait(5)
+    assert not migrate(driver, workflow(nodes, **policy))
+    driver.wait(5)
+    driver.run()
+    assert (driver.root.business_key, driver.effects) == (
+        "1",
+        [("load", {"order": 1, "batch": [{"order": 1}]})],
+    )

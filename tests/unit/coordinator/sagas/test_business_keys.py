@@ -141,3 +141,21 @@ def test_a_batch_closes_by_size_or_time_and_counts_a_start_that_is_forwarded_twi
     driver.wait(10)
     driver.run()
     assert driver.effects[1:] == [("load", [3])]
+
+
+def test_an_execution_that_was_rejected_when_its_window_closed_can_be_retried(driver):
+    definition = debounced(key="inputs.order")
+    for id in (A, B):
+        start(driver, id, definition=definition, inputs={"n": id}, on_conflict="reject")
+        driver.wait(5)
+    driver.run()
+    driver.apply(c.Revive(B, encode_execution(driver.executions[B]), "ann", "", ""))
+    driver.run()
+    assert driver.effects == [("sync", A), ("sync", B)]
+
+
+def test_a_child_needs_a_valid_key(driver):
+    driver.register("order", ORDER)
+    driver.start(workflow([step("one", "sub_workflow", workflow_id="order", inputs={"order": ""})]))
+    driver.run()
+    assert driver.root.error.code == "inputs_invalid"

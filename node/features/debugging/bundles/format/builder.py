@@ -235,7 +235,9 @@ def _strip_environment(
 
 def _not_recorded(record: Execution) -> NotRecorded:
     if not record.recording:
-        why = "it started before the cluster recorded executions, or before a restore"
+        why = (
+            "it has not started yet, or it started before the cluster recorded executions or before a restore"
+        )
     else:
         why = (
             "the recording is no longer stored (recordings_keep_s, recordings_bytes_max, a restore or a "
