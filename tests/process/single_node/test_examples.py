@@ -102,8 +102,7 @@ def test_a_failed_webhook_is_delivered_once_its_receiver_is_back(
 def test_an_order_that_cannot_be_shipped_is_refunded_once(client: SyncClient, services: Services) -> None:
     inputs = {"order": "B-7", "items": ["rice", "truffles"]}
     ended = [end(client, id) for id in [start(client, "payment", **inputs) for _ in range(2)]]
-    expected = {"order": "B-7", "status": "refunded", "missing": ["truffles"]}
-    assert [execution.final_output for execution in ended] == [expected, expected]
+    assert [execution.error and execution.error.code for execution in ended] == ["out_of_stock"] * 2
     refunds = {call.key for call in services.calls if call.path == "payments/refunds"}
     assert refunds == {"refund B-7"}
 

@@ -40,7 +40,7 @@ def an_order_is_shipped_or_declined_or_refunded(used):
     check_example_output(used)
     order = {"email": "di@example.com", "amount": 5, "items": ["truffles"]}
     assert used.run(order="A-2", card="declined", **order)["status"] == "declined"
-    assert used.run(order="A-3", card="visa", **order)["status"] == "refunded"
+    assert used.end(used.start(order="A-3", card="visa", **order)).error.code == "out_of_stock"
     assert [parcel["order"] for parcel in used.services.bodies("warehouse/parcels", "A-")] == [
         "A-1001",
         "A-3",
