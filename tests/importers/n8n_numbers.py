@@ -49,7 +49,17 @@ TABLE = [
     ),
     Row("A missing trigger, dropped connections", "different", "Named in the report"),
     Row("Loop Over Items", "different", "`for_each`, which continues after a batch that returns nothing"),
-    Row("Respond to Webhook", "different", "The workflow's result, sent when it ends, with status 200"),
+    Row(
+        "Respond to Webhook",
+        "different",
+        "`respond`, without forbidden headers; nothing is sent from inside a loop",
+    ),
+    Row(
+        "Error Trigger, the error workflow",
+        "different",
+        "`on_failure`, also for manual starts; fewer fields in the item",
+    ),
+    Row("The workflow's timeout", "different", "`deadline`, which includes waits and fails the execution"),
     Row(
         "Postgres and MySQL queries, Send Email, Slack text messages",
         "different",
@@ -62,7 +72,11 @@ TABLE = [
         "different",
         "One run with all items; *same* for nodes that process items individually",
     ),
-    Row("Sticky notes, nodes unreachable from a trigger, settings", "different", "Stored under `_source`"),
+    Row(
+        "Sticky notes, nodes unreachable from a trigger, other settings",
+        "different",
+        "Stored under `_source`",
+    ),
     Row("`$env`, `$vars`, other methods of n8n and Luxon", "not_carried_over"),
     Row("Other node types and options, newer major versions, other backward edges", "not_carried_over"),
 ]

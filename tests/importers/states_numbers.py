@@ -13,7 +13,7 @@ _TABLE = [
     Row(
         "Parallel, Map, the state machine's `TimeoutSeconds`",
         "same",
-        "Edges, `for_each`, a one-item `for_each` with a time limit",
+        "Edges, `for_each`, the workflow's `deadline`",
     ),
     Row("Backward transitions in any graph", "same", "A `while_loop` of up to 25,000 iterations"),
     Row("Retry, Catch", "same", "A `switch` on the error name, and a loop with a counter for each retrier"),
@@ -30,7 +30,11 @@ _TABLE = [
     ),
     Row("JSONata", "same", "`jsonata.run`, with `$partition`, `$range` and `$uuid`"),
     Row("`http:invoke`", "different", "`http` with a connection; no `StatusText` in the result"),
-    Row("`states:startExecution`", "different", "`sub_workflow`, which always waits; fewer result fields"),
+    Row(
+        "`states:startExecution`",
+        "different",
+        "`sub_workflow`, with `wait: false` unless it is `.sync`; fewer result fields",
+    ),
     Row("The context object", "different", "Thaiyyal Node IDs instead of ARNs"),
     Row(
         "Distributed Map, tolerated failures, batching by bytes, jitter, random seeds",

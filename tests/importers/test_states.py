@@ -280,6 +280,19 @@ def test_a_nested_state_machine_is_a_sub_workflow() -> None:
     ]
 
 
+def test_a_state_machine_that_is_started_without_sync_is_not_waited_for() -> None:
+    arn = "arn:aws:states:eu-west-1:1:stateMachine:SlowOne"
+    call = {
+        "Type": "Task",
+        "Resource": "arn:aws:states:::states:startExecution",
+        "Parameters": {"StateMachineArn": arn},
+    }
+    made = imported(machine(call))
+    made.workflows |= imported(machine({"Type": "Wait", "Seconds": 600}), "SlowOne").workflows
+    ran = run_machine(made, {})
+    assert (list(ran.output), ran.waited_s) == (["ExecutionArn", "StartDate"], 0)
+
+
 class _Service(BaseHTTPRequestHandler):
     """Echoes the request, with the status code given in its path."""
 

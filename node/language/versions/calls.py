@@ -6,10 +6,26 @@ The functions take parsed definitions and skip invalid parts, which the loader r
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from node.language.inputs import is_input_declaration
 from thaiyyal.api.workflows.names import VersionPin, split_name
+
+FAILURE_HANDLER_INPUTS: Final = frozenset(
+    {
+        "execution_id",
+        "workflow",
+        "version",
+        "business_key",
+        "error",
+        "compensation",
+        "what",
+        "reason",
+        "schedule",
+        "time",
+    }
+)
+"""The names of the inputs that an `on_failure` workflow receives."""
 
 
 class SubWorkflowCall(NamedTuple):
@@ -38,7 +54,7 @@ def find_sub_workflow_calls(tree: Any) -> list[SubWorkflowCall]:
     edge_targets |= {first for _, first in find_handlers(tree)}
     if type(handler := _policy(tree).get("on_failure")) is str and str(tree.get("language")) == "2":
         with suppress(ValueError):
-            calls.append(SubWorkflowCall("", *split_name(handler), None))
+            calls.append(SubWorkflowCall("", *split_name(handler), FAILURE_HANDLER_INPUTS))
     for step in _objects(tree, "nodes"):
         data, id = step.get("data"), str(step.get("id"))
         if step.get("type") != "sub_workflow" or not isinstance(data, dict):

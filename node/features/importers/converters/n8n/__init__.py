@@ -7,11 +7,13 @@ JavaScript stays JavaScript, supported by the functions in `runtime.js`.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import math
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from node.features.importers.converters.builder import FlowBuilder, ImportBuilder
 from node.features.importers.converters.n8n.assembler import N8nWorkflowAssembler
+from node.features.importers.converters.n8n.control import workflow_id_for
 from node.features.importers.converters.n8n.exports import (
     N8nConnection,
     N8nExport,
@@ -26,16 +28,18 @@ from node.features.importers.converters.n8n.node_types import N8nConverters, bui
 from node.features.importers.converters.n8n.placeholders import connection_name
 from node.features.importers.converters.n8n.triggers import is_trigger
 from node.features.importers.converters.report import SOURCE_BYTES_MAX, ImportResult, NotImportable
+from node.language.policies.policy import seconds_max
 
 WORK_MAX: Final = 2 * SOURCE_BYTES_MAX
 """The maximum total size of node parameters, in characters. A node counts once for each trigger that reaches it."""
 _NOTE: Final = "stickyNote"
 _SUB_WORKFLOW_TRIGGERS: Final = ("executeWorkflowTrigger", "start")
+_ERROR_TRIGGERS: Final = ("errorTrigger",)
 _SETTINGS: Final = {
     "executionOrder": "Branches run in n8n's v1 execution order: each runs to its end before the one below "
     "it starts.",
-    "errorWorkflow": "A failure does not start an error workflow: set one as `tell` in the schedule.",
-    "executionTimeout": "A workflow has no time limit of its own: set one when you start it.",
+    "errorWorkflow": "It is the workflow's `on_failure`, which also applies to executions that you start manually.",
+    "executionTimeout": "It is the workflow's `deadline`: time in Wait nodes counts, and a late execution fails.",
     "callerPolicy": "The tenant's access policies determine who may start a workflow.",
     "callerIds": "The tenant's access policies determine who may start a workflow.",
 }
@@ -60,13 +64,20 @@ def imported(parsed: Any, name: str) -> ImportResult:
     """Convert a parsed n8n export. Raises `NotImportable`."""
     builder, exports = ImportBuilder("n8n"), parse_exports(parsed)
     starts = [_starts(builder, export, export.name or name) for export in exports]
+    pairs = list(zip(exports, starts, strict=True))
     ids = {
-        str(export.id): _entry_workflow_id(export, each) for export, each in zip(exports, starts, strict=True)
+        str(export.id): _triggered_by(export, each, _SUB_WORKFLOW_TRIGGERS) or each[0][0].id
+        for export, each in pairs
+    }
+    handlers = {
+        str(export.id): _triggered_by(export, each, _ERROR_TRIGGERS) or each[0][0].id
+        for export, each in pairs
     }
     converters = build_converters(ids)
     budget = WORK_MAX
-    for export, each in zip(exports, starts, strict=True):
+    for export, each in pairs:
         budget = _import(export, each, converters, budget)
+        _add_policy(export, each, handlers)
     return builder.imported
 
 
@@ -107,10 +118,31 @@ def _starts(builder: ImportBuilder, export: N8nExport, name: str) -> list[_Start
     return [(builder.workflow(name, name=name), [each for each in names if each not in fed] or names[:1])]
 
 
-def _entry_workflow_id(export: N8nExport, starts: Sequence[_Start]) -> str:
-    """Return the id of the workflow to start when another workflow calls this export."""
-    triggers = {node.name for node in export.nodes if node.kind in _SUB_WORKFLOW_TRIGGERS}
-    return next((flow for flow, names in starts if triggers.intersection(names)), starts[0][0]).id
+def _triggered_by(export: N8nExport, starts: Sequence[_Start], kinds: Sequence[str]) -> str:
+    """Return the id of the first workflow that starts at a trigger of these kinds, or ""."""
+    triggers = {node.name for node in export.nodes if node.kind in kinds}
+    return next((flow.id for flow, names in starts if triggers.intersection(names)), "")
+
+
+def _add_policy(export: N8nExport, starts: Sequence[_Start], handlers: Mapping[str, str]) -> None:
+    """Convert the timeout and the error workflow. An export with an Error Trigger is its own error workflow."""
+    settings, handler = export.settings or {}, _triggered_by(export, starts, _ERROR_TRIGGERS)
+    if _is_set(settings, "errorWorkflow"):
+        handler = workflow_id_for(starts[0][0], str(settings["errorWorkflow"]), None, handlers)
+    for flow, _ in starts:
+        if handler not in ("", flow.id):
+            flow.tree["policy"] = {"on_failure": handler}
+        if _is_set(settings, "executionTimeout"):
+            seconds = math.ceil(min(settings["executionTimeout"], seconds_max))
+            flow.tree.setdefault("policy", {})["deadline"] = f"{seconds}s"
+
+
+def _is_set(settings: Mapping[str, Any], name: str) -> bool:
+    """Return whether a setting is switched on. n8n writes -1 for no timeout."""
+    value = settings.get(name)
+    if name == "executionTimeout":
+        return type(value) in (int, float) and settings[name] > 0
+    return type(value) in (str, int) and value not in ("", "DEFAULT")
 
 
 def _import(export: N8nExport, starts: Sequence[_Start], converters: N8nConverters, budget: int) -> int:
@@ -191,7 +223,8 @@ def _report_connections(flow: FlowBuilder, export: N8nExport) -> None:
 def _report_settings(flow: FlowBuilder, export: N8nExport) -> None:
     settings = {"executionOrder": "v0", **export.settings} if export.settings is not None else {}
     for name, value in settings.items():
-        if name == "timezone" or (name, value) == ("executionOrder", "v1"):
+        is_off = name in ("errorWorkflow", "executionTimeout") and not _is_set(settings, name)
+        if is_off or name == "timezone" or (name, value) == ("executionOrder", "v1"):
             flow.report(name, "setting", "same")
         else:
             flow.report(name, "setting", "different", _SETTINGS.get(name, _OTHER_SETTING))

@@ -121,6 +121,7 @@ class N8nWorkflowAssembler:
             self._flow, node, self._ids[node.name], inputs, partial(self._find, node.name)
         )
         builder.attached = self._attached.get(node.name, ())
+        builder.is_in_loop = node.name in self._loop_of
         if node.execute_once and not node.disabled:
             builder.inputs = [ItemList(f"slice({each.value}, 0, 1)", each.ends) for each in inputs]
             builder.items, builder.reads_all_items, builder.may_drop = builder.inputs[0].value, True, True

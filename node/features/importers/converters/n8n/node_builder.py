@@ -79,6 +79,7 @@ class N8nNodeBuilder:
         self.differences: list[str] = []
         self.has_effect = self.reads_all_items = self.may_drop = self.handles_errors = False
         self.response = ""
+        self.is_in_loop = False
         self.inputs_count = 1
         self.reads_time = False
         self.attached: Sequence[N8nNode] = ()  # The node's models, tools and memory.

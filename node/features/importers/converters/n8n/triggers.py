@@ -90,6 +90,21 @@ def webhook(builder: N8nNodeBuilder) -> list[ItemList]:
     return [builder.add_expression(f"[{{json: {json_of_item} }}]")]
 
 
+def error_trigger(builder: N8nNodeBuilder) -> list[ItemList]:
+    """Convert an Error Trigger, which reads the inputs that `on_failure` passes."""
+    builder.report_difference(
+        "the item has only the execution's id, error.message and lastNodeExecuted (a step ID), and the workflow's id "
+        "and name (both its Thaiyyal ID)"
+    )
+    builder.flow.tree["inputs"] = {
+        **{name: {"type": "string", "default": ""} for name in ("execution_id", "workflow")},
+        "error": {"type": "object", "default": {"message": "Example Error Message", "step": None}},
+    }
+    execution = "{id: inputs.execution_id, error: {message: inputs.error.message}, lastNodeExecuted: inputs.error.step}"
+    workflow = "{id: inputs.workflow, name: inputs.workflow}"
+    return [builder.add_expression(f"[{{json: {{execution: {execution}, workflow: {workflow} }} }}]")]
+
+
 def schedule(builder: N8nNodeBuilder) -> list[ItemList]:
     times = [_when(builder, row) for row in parameter_rows(builder.parameters, "rule", "interval") or [{}]]
     for when in times:
@@ -151,6 +166,7 @@ TRIGGERS: Final[dict[str, tuple[float, Callable[[N8nNodeBuilder], Any]]]] = {
     "manualTrigger": (1, manual),
     "start": (1, manual),
     "executeWorkflowTrigger": (1.1, sub_workflow_trigger),
+    "errorTrigger": (1, error_trigger),
     "webhook": (2.1, webhook),
     "scheduleTrigger": (1.3, schedule),
 }

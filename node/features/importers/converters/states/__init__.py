@@ -6,12 +6,11 @@ Each state becomes a few steps (`chain.py`), and data passes between states as s
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Any, Final
 
-from node.features.importers.converters.builder import FlowBuilder, ImportBuilder
+from node.features.importers.converters.builder import ImportBuilder
 from node.features.importers.converters.jumps import StateExit
-from node.features.importers.converters.report import ImportResult, NotImportable, Tree
+from node.features.importers.converters.report import ImportResult, NotImportable
 from node.features.importers.converters.states import fields
 from node.features.importers.converters.states.machine import StateMachineConverter, has_variables
 from node.features.importers.converters.states.tasks import EXECUTION_S_MAX
@@ -43,12 +42,11 @@ def imported(parsed: Any, name: str) -> ImportResult:
     )
     first = StateExit(START, None, value="{data: input, variables: {}}" if machine.has_variables else "input")
     if "TimeoutSeconds" in parsed:
-        first, machine = (
-            replace(first, step=_time_limit(flow, parsed), port="item"),
-            replace(machine, depth=1),
-        )
+        seconds = fields.field(_WHERE, parsed, "TimeoutSeconds", int)
+        flow.tree["policy"] = {"deadline": f"{min(max(seconds, 1), EXECUTION_S_MAX)}s"}
+        flow.report("TimeoutSeconds", "setting", "same")
     try:
-        machine.add(_WHERE, parsed, first, "end" if machine.depth else "output")
+        machine.add(_WHERE, parsed, first, "output")
     except RecursionError:
         raise NotImportable(
             "its states or values nest too deeply: move inner states into a state machine of their own"
@@ -58,13 +56,3 @@ def imported(parsed: Any, name: str) -> ImportResult:
     for key in sorted(parsed.keys() - _KNOWN):
         flow.report(key, "setting", "not_carried_over", "It is not a field of the States Language.")
     return builder.imported
-
-
-def _time_limit(flow: FlowBuilder, parsed: Tree) -> str:
-    """Add a single-item loop to wrap the states, because a step can have a timeout but a workflow cannot."""
-    seconds = fields.field(_WHERE, parsed, "TimeoutSeconds", int)
-    policy = {"timeout_s": min(max(seconds, 1), EXECUTION_S_MAX)}
-    loop = flow.step("time_limit", "for_each", {"items": ["{{ input }}"]}, after=START, policy=policy)
-    flow.step("output", "expression", {"expression": "input.results[0]"}, after=loop, port="done")
-    flow.report("TimeoutSeconds", "setting", "same", steps=[loop])
-    return loop

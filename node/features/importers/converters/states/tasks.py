@@ -171,20 +171,21 @@ def _child(values: StateDataFlow, service: str, arguments: Tree, timeout: Any) -
     given = chain.materialize("arguments", chain.value("arguments", arguments.get("Input", {})))
     given = chain.materialize("parsed", f'type({given}) == "text" ? parseJson({given}) : {given}')
     inputs = TemplatedExpression(f'type({given}) == "object" ? {given} : {{"$": {given}}}')
-    step = chain.add(
-        "call", "sub_workflow", {"workflow_id": workflow_id, "inputs": inputs}, **_policy(timeout)
-    )
+    waits = service != _CHILDREN[0]
+    data = {"workflow_id": workflow_id, "inputs": inputs, **({} if waits else {"wait": False})}
+    step = chain.add("call", "sub_workflow", data, **_policy(timeout))
     preserved_codes = literal([NOT_CARRIED_OVER, "timeout"])
     code = TemplatedExpression(
         f'input.error.code in {preserved_codes} ? input.error.code : "States.TaskFailed"'
     )
     chain.fail("call_failed", (step, "error"), code, TemplatedExpression("input.error.message"))
-    if service == _CHILDREN[0]:
-        chain.report_difference("It waits for the other workflow, and fails if that workflow fails.")
     if version:
         chain.report_difference("The live version of the other workflow runs.")
     if isinstance(timeout, TemplatedExpression):
         chain.report_difference("Its computed timeout is not enforced.")
+    if not waits:
+        chain.report_difference("The result has only ExecutionArn (a Thaiyyal execution id) and StartDate.")
+        return f"{{ExecutionArn: node.{step}.execution_id, StartDate: formatDate(now())}}"
     chain.report_difference(
         "The result has only ExecutionArn (a Thaiyyal execution id), Status, Input and Output; a Cause is "
         "plain text."
