@@ -1,4 +1,4 @@
-"""The `starts` check of `doctor`, which names everything that rejects or delays starts."""
+"""The `starts` and `cleanup` checks of `doctor`: everything that rejects or delays starts, or blocks a cleanup."""
 
 from __future__ import annotations
 
@@ -75,4 +75,5 @@ def _finding(blocker: Mapping[str, Any]) -> HealthFinding:
     advice = blocker["to_change"]
     if tenant not in (None, "default") and blocker["code"] not in _ADVICE_NAMES_TENANT:
         advice = advice.replace("thaiyyal-node ", f"THAIYYAL_TENANT={tenant} thaiyyal-node ")
-    return HealthFinding(_CHECK, verdict, one_line(text), one_line(advice))
+    check = "cleanup" if blocker["code"].startswith("cleanup_") else _CHECK
+    return HealthFinding(check, verdict, one_line(text), one_line(advice))

@@ -45,7 +45,7 @@ def command(execution_id: str, addresses: list[str], as_json: bool) -> None:
             continue
         step = reason["step"] + "".join(f"[{index}]" for index in reason["path"])
         click.echo(f"{step}: {strip_control_chars(reason['text'])} ({reason['code']})")
-        if reason["to_change"]:
+        if reason["to_change"] and (reason["code"] != "in_doubt" or reason["to_change"] != why["to_change"]):
             click.echo(f"  to change it: {with_node(reason['to_change'])}")
         if dead_letter_id := reason["detail"].get("dead_letter"):
             click.echo(

@@ -332,6 +332,7 @@ def _read_operation(
     elif about["event"] == "write_resolved" and about["step"] in numbers:
         state = found.setdefault((numbers[about["step"]], entry.path), _StepDraft())
         state.status, state.finished_at = "completed" if about["took_effect"] else "failed", entry.at
+        state.error = None if about["took_effect"] else state.error
 
 
 def _failed_step(plan: ControlPlan, steps: tuple[int, ...], error: StepError) -> int:

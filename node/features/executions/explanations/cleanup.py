@@ -99,7 +99,7 @@ def _ended_clauses(cleanup: CleanupView) -> Iterator[str]:
     if cleanup.failures:
         yield f"the cleanup of {_names(cleanup.failures)} failed and was given up, so it must be done manually"
     if cleanup.skipped:
-        yield f"the compensation of {_names(cleanup.skipped)} was skipped, so those writes remain in effect"
+        yield f"the compensation of {_names(cleanup.skipped)} was skipped, so those writes may still be in effect"
     if cleanup.finally_status == "skipped":
         yield "its finally steps were skipped"
 

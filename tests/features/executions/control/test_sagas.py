@@ -136,8 +136,11 @@ def test_resolve_needs_an_explicit_finding_about_a_blocking_write(node, client, 
 def test_a_rule_for_interventions_requires_a_second_person_to_resolve_a_write(node, shop):
     tenant = node.new_tenant()
     rule = """@id("interventions") @agree("1 of role:admin")
-        forbid (principal, action == Action::"executions:operate", resource) when { context.intervention };"""
-    token = tenant.request("POST", "/v1/access/tokens", {"name": "otto", "role": "operator"})["token"]
+        forbid (principal, action == Action::"executions:operate", resource) when { context.intervention }
+        unless { principal in Role::"admin" };"""
+    token = node.request(
+        "POST", "/v1/access/tokens", {"name": "otto", "role": "operator", "tenant": tenant.name}
+    )["text"]
     tenant.request("PUT", "/v1/access/rules", {"text": rule})
     shop.statuses["pay"] = 504
     with tenant.client() as admin, replace(tenant, token=token).client() as operator:
@@ -295,11 +298,12 @@ def test_a_completed_child_is_compensated_after_its_retention_has_ended(shop, tm
         client.register_workflow(child | {"workflow_id": "child"})
         id = client.start(workflow(nodes, "call go"), inputs={"big": big}).id
         eventually(lambda: client.get(id).cleanup, what="the completed child")
-        other = client.run(COUNT_DOWN, inputs={"n": 3}).restarted_from
+        other = client.run(COUNT_DOWN, inputs={"n": 0}).id
+        client.run(COUNT_DOWN, inputs={"n": 3})
         eventually(lambda: other not in [each.id for each in client.list().executions], what="retention")
         node.stop()
         node.start()
-        [row] = COMPENSABLE_CHILDREN.of(node.peer.coordinator.state).values()
+        [row] = COMPENSABLE_CHILDREN.of(node.parts.voter.coordinator.state).values()
         assert row.payloads
         client.cancel(id)
         assert client.wait(id).cleanup.compensation == "completed"
