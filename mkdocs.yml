@@ -44,6 +44,7 @@ nav: # An entry without a title uses the first heading of its page.
           - guides/approval-reminders.md
           - guides/signals.md
           - guides/races.md
+          - guides/business-keys.md
           - guides/signed-links.md
       - Triggers:
           - guides/schedules.md
@@ -196,6 +197,7 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/language/error-handling.md
           - reference/language/compensation.md
           - reference/language/race-and-restart.md
+          - reference/language/business-keys.md
           - reference/language/loops.md
           - reference/language/waits.md
           - reference/language/shared-state.md

@@ -381,6 +381,16 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
             "dry_runs_max": "Concurrent trigger dry runs per node"
         },
     },
+    "business_keys": {
+        "node.coordinator.run.lifecycle.business_keys": {
+            "key_waiters_max": "Executions that wait for one key. Further starts get 429 `overloaded`",
+            "batch_bytes_max": "Size of the inputs at which a batch starts early. Payloads do not count",
+        },
+        "node.language.policies.policy": {"batch_size_max": "Largest `batch.size`"},
+        "node.coordinator.leader.admission.start_options": {
+            "start_delay_s_max": "Longest time until `start_at`"
+        },
+    },
     "drafts": {
         "node.features.editor.drafts.api": {
             "draft_bytes_max": "Size of a saved draft, including its undo and redo history"

@@ -79,6 +79,21 @@ def test_every_kind_of_call_with_values_is_encrypted_while_it_waits(cluster, adm
     assert files_with(cluster, "plugh-agreements") == []
 
 
+def test_replacing_the_holder_of_a_key_needs_the_approval_to_cancel(cluster, admin):
+    admin = admin.but(X_Thaiyyal_Tenant="replace")
+    author, approver = admin.with_role("author"), admin.with_role("operator")
+    admin.register("waits", WAITS)
+    admin.send("PUT", "/v1/access/rules", {"text": RULE.replace('Action::"executions:start", ', "")})
+    holder = author.start("waits", {"email": ANN}, business_key=ANN)
+    held = author.start("waits", {"email": ANN}, business_key=ANN, on_conflict="replace")
+    path = f"/v1/decisions/{held['request']}"
+    assert ANN not in json.dumps([held, approver.get(path)])
+    assert admin.get(f"/v1/executions/{holder['id']}")["finished_at"] is None
+    approver.post(f"{path}/agree")
+    assert admin.ended(holder)["status"] == "cancelled"
+    assert files_with(cluster, "plugh-agreements") == []
+
+
 def test_a_change_request_about_an_erased_subject_is_void(admin, support, second):
     path = "/v1/decisions/" + support.start("waits", {"email": "bob@example.org"})["request"]
     erase(admin, "bob@example.org")
