@@ -113,5 +113,7 @@ async def start_problem(client: Client, definition: Mapping[str, Any], inputs: I
         workflow = await client.get_workflow(id, version=version)
     except ApiError as refusal:
         return refusal.detail if refusal.code == "not_found" else ""
+    if "signal" in definition and not definition["signal"].get("start"):
+        return ""
     missing = missing_inputs(workflow.payload, inputs) if inputs is not None else []
     return f"{id} is missing required inputs: {', '.join(missing)}" if missing else ""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
+from typing import Any
 
 from rich.text import Text
 
@@ -54,6 +55,11 @@ def _clock_change(before: str, after: str) -> str:
     return f"clocks moved {'forward' if minutes > 0 else 'back'} {size}"
 
 
+def action_text(definition: Mapping[str, Any]) -> str:
+    """Return the verb for what a trigger does with its workflow."""
+    return f"sends the signal {definition['signal']['name']} to" if "signal" in definition else "starts"
+
+
 def decision_rows(decisions: Iterable[ScheduleLogEntry]) -> list[tuple[str, Text, str]]:
     """Return rows of (scheduled time, outcome, reason). A repeated decision shows its last time and a count."""
     rows = []
@@ -63,7 +69,8 @@ def decision_rows(decisions: Iterable[ScheduleLogEntry]) -> list[tuple[str, Text
             what += f" ×{line.count}"
             texts = [f"since {clock_text(line.time)}: {line.reason}"]
         if line.execution_id is not None:
-            texts = [f"{line.status or 'running'} {line.execution_id}", line.reason]
+            status = "execution" if what in ("joined", "signalled") else line.status or "running"
+            texts = [f"{status} {line.execution_id}", line.reason]
             texts += [f"by {line.by}"] if line.by and line.backfill is None else []
             texts += ["a backfill"] if line.backfill is not None else []
         elif line.delivery is not None:

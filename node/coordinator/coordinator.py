@@ -163,6 +163,7 @@ class Coordinator:
             self.replica, self.authorizer, leader.dispatcher.sandbox_rules
         )
         self.starts = StartHandler(
+            signal_steps=self.signal_steps,
             replica=self.replica,
             stores=self.stores,
             settings=self.settings,

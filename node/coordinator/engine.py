@@ -19,6 +19,7 @@ from msgspec import Struct
 
 from node.caller import Caller
 from node.coordinator.operations import Status as Status
+from node.coordinator.state.executions.start_options import KeyedSignal as KeyedSignal
 from node.coordinator.state.executions.start_options import StartOptions as StartOptions
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.errors import ThaiyyalError
@@ -111,6 +112,16 @@ class StartRequest(Struct, frozen=True, kw_only=True, array_like=True):
     passes_budgets: bool = False
     owner: str = ""  # The user on whose behalf an alert starts (leader/admission/deferred_starts.py).
     options: StartOptions | None = None  # From feature level 20. Its business key is plain text.
+
+    @property
+    def signal(self) -> KeyedSignal | None:
+        """The signal that the request sends by key."""
+        return None if self.options is None else self.options.signal
+
+    @property
+    def only_signals(self) -> bool:
+        """Whether the request starts nothing, even if its signal has no receiver. It then has no inputs."""
+        return self.options is not None and self.options.signal is not None and not self.options.signal.starts
 
 
 def usage_object(usage: Usage) -> dict[str, Any]:

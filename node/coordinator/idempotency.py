@@ -36,7 +36,10 @@ def digest_by_name(request: StartRequest, inputs: bytes | None) -> bytes:
 
 
 def encoded_options(request: StartRequest) -> bytes:
-    """Return the part of a request's digest that covers its options. It is empty if the request has none."""
-    options = request.options
+    """Return the part of a request's digest that covers its options. It is empty if the request has none.
+
+    A trigger's options are omitted, because they come from its settings and not from the sender.
+    """
+    options = request.options if request.starter is None else None
     given = (options.business_key, options.on_conflict, options.start_at) if options is not None else ()
     return msgspec.msgpack.encode(given) if any(given) else b""

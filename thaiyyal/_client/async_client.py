@@ -610,6 +610,7 @@ class Client:
         step: str | None = None,
         path: Sequence[int] = (),
         require_path: bool = False,
+        start: Mapping[str, Any] | None = None,
     ) -> Execution:
         """Send a signal to the step that waits for it now or later.
 
@@ -622,11 +623,17 @@ class Client:
         `step` and `path` send the signal to one iteration of a step in a loop, which must be waiting. Pass them, or a
         `key`, when you decide an approval in a loop. With `require_path`, such an approval rejects a signal without
         `path`, unless only its first iteration is waiting.
+
+        `execution_id` can be `WORKFLOW/KEY`. With `start`, such as `{"inputs": {…}}`, the workflow is started if no
+        execution with that business key can receive the signal. `start` can also have `version`, `priority` and `tags`.
         """
         url = f"/v1/executions/{_quote_segment(execution_id)}/signals/{_quote_segment(name)}"
         payload = await upload_if_large(self._connection, payload)
         key = key or new_idempotency_key()
         body = {"payload": payload, "key": key}
+        if start is not None:
+            inputs = await upload_large_fields(self._connection, start.get("inputs", {}), {})
+            body["start"] = {**start, "inputs": inputs}
         if step or path:
             body |= {"step": step, "path": list(path)}
         elif require_path:

@@ -1,6 +1,6 @@
 """Send a signal to the step that waits for it.
 
-The signal is durable when the command returns.
+The signal is durable when the command returns. In place of an ID, WORKFLOW/KEY names an execution by its business key.
 
 For an approval, send '{"approved": true}' or '{"approved": false}', or '{"choice": "voucher"}' if it has choices. Add
 its form fields and an optional "comment" to the same object. The answer is recorded under your login, as with
@@ -10,8 +10,9 @@ An approval in a loop needs --path unless only its first iteration is waiting, s
 next item. `thaiyyal-node why ID` shows the command for each waiting iteration.
 
 \b
-Example:
+Examples:
   thaiyyal-node executions signal ID paid --payload '{"amount": 20}'
+  thaiyyal-node executions signal order/4711 paid --start -i customer=ada
 """
 
 from __future__ import annotations
@@ -21,10 +22,11 @@ import click
 from cli.common.approval_options import change_request_options
 from cli.common.files import json_value
 from cli.common.node_calls import call_node
-from cli.common.options import json_option, node_option
+from cli.common.options import InputPairs, apply_registered_types, json_option, node_option, parse_pairs
 from cli.common.read_options import why_option
 from cli.executions.forks import iteration_option
 from cli.ui.output import note, out_console, print_json, status_text
+from thaiyyal.client import Client, Execution
 
 PARENT = "executions"
 
@@ -38,6 +40,20 @@ PARENT = "executions"
 @click.option(
     "--step", metavar="STEP", help="The step that receives the signal. With --path, approval:STEP implies it."
 )
+@click.option(
+    "--start",
+    is_flag=True,
+    help="With WORKFLOW/KEY, start the workflow if no execution can receive the signal.",
+)
+@click.option(
+    "--input",
+    "-i",
+    "pairs",
+    metavar="NAME=VALUE",
+    multiple=True,
+    callback=parse_pairs,
+    help="A workflow input for --start, as for `run`.",
+)
 @change_request_options
 @why_option
 @node_option
@@ -49,6 +65,8 @@ def command(
     key: str | None,
     path: tuple[int, ...] | None,
     step: str | None,
+    start: bool,
+    pairs: InputPairs | None,
     addresses: list[str],
     as_json: bool,
 ) -> None:
@@ -57,18 +75,32 @@ def command(
         if not name.startswith("approval:"):
             raise click.UsageError("--path needs --step, unless the signal is named approval:STEP")
         step = name.removeprefix("approval:")
-    execution = call_node(
-        addresses,
-        lambda client: client.signal(
-            execution_id, name, value, key=key, step=step, path=path or (), require_path=True
-        ),
-    )
+    if pairs and not start:
+        raise click.UsageError("--input needs --start")
+    if start and "/" not in execution_id:
+        raise click.UsageError("--start needs WORKFLOW/KEY in place of an ID")
+
+    async def request(client: Client) -> Execution:
+        workflow = execution_id.partition("/")[0]
+        inputs = await apply_registered_types(client, workflow, None, pairs) if pairs else {}
+        return await client.signal(
+            execution_id,
+            name,
+            value,
+            key=key,
+            step=step,
+            path=path or (),
+            require_path=True,
+            start={"inputs": inputs} if start else None,
+        )
+
+    execution = call_node(addresses, request)
     if as_json:
         print_json(execution.raw)
         return
     out_console().print(execution.id, status_text(execution.status))
     signal = execution.raw.get("signal")
-    if signal is None:  # Older nodes do not send this field.
+    if signal is None:  # Older nodes, --start and a repeated signal by key omit this field.
         return
     waits = f"; the execution now waits for {', '.join(signal['waits'])}" if signal["waits"] else ""
     note(

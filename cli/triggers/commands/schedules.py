@@ -44,6 +44,7 @@ from cli.triggers.message_triggers import (
     wait_for_trigger,
 )
 from cli.triggers.schedule_output import (
+    action_text,
     backlog_text,
     decision_rows,
     last_text,
@@ -224,7 +225,7 @@ def _read(name: str, file: str) -> WorkflowSource:
 
 
 def _sentence(schedule: Schedule) -> str:
-    return f"{schedule.name} starts {_workflow_ref(schedule)} {schedule.in_words}"
+    return f"{schedule.name} {action_text(schedule.definition)} {_workflow_ref(schedule)} {schedule.in_words}"
 
 
 def _workflow_ref(schedule: Schedule) -> str:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable
-from typing import Any
+from typing import Any, get_args
 
 import click
 
@@ -35,10 +35,11 @@ from cli.triggers.arguments import (
     start_problem,
     webhook_argument,
 )
-from cli.triggers.schedule_output import pause_text
+from cli.triggers.schedule_output import action_text, pause_text
 from cli.ui.hints import repeat_command_with
 from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result, status_text
 from node.features.triggers.webhooks.settings import METHODS, with_default_secret
+from thaiyyal.api.executions.starts import ConflictRule
 from thaiyyal.api.triggers.webhooks import Webhook, WebhookDelivery
 from thaiyyal.api.workflows.names import format_pinned_name
 from thaiyyal.client import ApiError, Client
@@ -97,6 +98,19 @@ command = CommandGroup()
 )
 @click.option("--wait-for-result", is_flag=True, help="Respond with the workflow's result.")
 @click.option(
+    "--on-conflict",
+    type=click.Choice(get_args(ConflictRule)),
+    help="What to do if the workflow's business key is in use.  [default: queue]",
+)
+@click.option("--signal", metavar="NAME", help="Send this signal instead of starting the workflow.")
+@click.option(
+    "--signal-key", metavar="EXPRESSION", help="The receiver's business key, such as request.body.order_id."
+)
+@click.option("--signal-payload", metavar="EXPRESSION", help="The signal's value.  [default: request.body]")
+@click.option(
+    "--signal-start", is_flag=True, help="Start the workflow if no execution can receive the signal."
+)
+@click.option(
     "--if-revision",
     type=int,
     help="Update only if the webhook is at this revision. With 0, only create a new one.",
@@ -124,6 +138,11 @@ def set_command(
       thaiyyal-node webhooks set paid paid.json
     """
     definition: dict[str, Any] = {key: value for key, value in options.items() if value or type(value) is int}
+    fields = {"signal": "name", "signal_key": "key", "signal_payload": "payload", "signal_start": "start"}
+    if signal := {field: definition.pop(option) for option, field in fields.items() if option in definition}:
+        if not {"name", "key"} <= signal.keys():
+            raise click.UsageError("to send a signal, give both --signal NAME and --signal-key EXPRESSION")
+        definition["signal"] = signal
     if _SECRET_VALUE.fullmatch(definition.get("secret", "")):
         raise click.UsageError(
             "--secret takes the name of a secret, not its value. Store the value with "
@@ -208,9 +227,8 @@ def _methods_of(webhook: Webhook) -> str:
 
 
 def _print_status(webhook: Webhook, problem: str) -> None:
-    note(
-        f"{webhook.name} starts {_workflow_of(webhook)} on {_methods_of(webhook)} (revision {webhook.revision})"
-    )
+    action = f"{action_text(webhook.definition)} {_workflow_of(webhook)}"
+    note(f"{webhook.name} {action} on {_methods_of(webhook)} (revision {webhook.revision})")
     if webhook.paused is not None:
         note(f"{pause_text(webhook.paused)}; deliveries in the backlog: {webhook.backlog}")
     if problem:

@@ -205,6 +205,23 @@ class SendSignalToStep(SendSignal, frozen=True, tag=8):
         return (self.step, self.path) if self.step else None
 
 
+class SendSignalByKey(SendSignalToStep, frozen=True, tag=510):
+    """Sends a signal to the execution that a business key names now. See `commands.SignalByKey`."""
+
+    require_path: bool = False
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> ExecutionView:
+        return await leader.signals.send(
+            self.execution_id,
+            self.name,
+            self.payload,
+            key=self.key,
+            at=self.at,
+            require_path=self.require_path,
+            by_key=True,
+        )
+
+
 class GetHistory(Query[list[ExecutionEvent]], frozen=True):
     """Lists an execution's events with `seq > after`. Raises NotFound."""
 

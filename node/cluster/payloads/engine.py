@@ -18,6 +18,7 @@ import msgspec
 from node.caller import NODE_SUBJECT, Caller, acting_as, current_caller
 from node.cluster.payloads.masking import recorded_reads
 from node.cluster.payloads.offload import offload_if_large
+from node.cluster.payloads.queries import GetSignalClassification
 from node.cluster.payloads.service import PayloadService
 from node.cluster.payloads.value_crypto import ValueCrypto, callers_tenant
 from node.cluster.payloads.value_transform import ValueTransform
@@ -37,6 +38,8 @@ from node.language.v2.steps.approval_forms import (
     form_fields_max,
     name_chars_max,
 )
+from node.values.class_keys import class_encryptor_for
+from node.values.classified_format import KeyScope, merge_classes
 from node.values.classified_inputs import CLASSIFICATION_NEEDED, hash_classified_keys, merge_classifications
 from node.values.encrypted_format import (
     ENCRYPTED_MARKER,
@@ -147,6 +150,7 @@ class PayloadEngine(ClusterEngine):
                     refused[request.tenant] = error
                     continue
             is_plain = is_plain and encryptors[request.tenant] is None and _is_plain(request.inputs)
+            is_plain = is_plain and (request.options is None or request.options.signal is None)
         if has_slots:
             requests = [_with_slot(request, encryptors.get(request.tenant)) for request in requests]
         if refused:
@@ -229,6 +233,8 @@ class PayloadEngine(ClusterEngine):
         self, request: StartRequest, *, force_refresh: bool = False
     ) -> WorkflowClassification | ThaiyyalError | None:
         is_big = self._may_become_payload(request.inputs)
+        if (signal := request.signal) is not None:
+            is_big = is_big or self._may_become_payload(signal.payload)
         if not (is_big or force_refresh or self._crypto.checks_classification):
             return None
         try:
@@ -321,7 +327,7 @@ class PayloadEngine(ClusterEngine):
     ) -> StartRequest | ThaiyyalError | None:
         """Encrypt a small, unclassified request without remote calls. Returns None for any other request."""
         inputs = request.inputs
-        if encryptor is None or request.marks is not None or not _is_plain(inputs):
+        if encryptor is None or request.marks is not None or request.signal or not _is_plain(inputs):
             return None
         try:
             digest = request.digest
@@ -341,7 +347,7 @@ class PayloadEngine(ClusterEngine):
         self, request: StartRequest, encryptor: TenantEncryptor | None, defaults: bytes | None = None
     ) -> StartRequest | ThaiyyalError:
         given = request.inputs
-        if encryptor is None and request.marks is None and _is_plain(given):
+        if encryptor is None and request.marks is None and request.signal is None and _is_plain(given):
             return request
         try:
             is_named = given is not None and not request.is_literal and not _is_plain(given)
@@ -349,11 +355,12 @@ class PayloadEngine(ClusterEngine):
                 await self._resolve_uploads(given, request.tenant) if given is not None and is_named else None
             )
             inputs = given if inputs is None else inputs
-            if request.marks is not None:
+            if request.marks is not None and not request.only_signals:
                 inputs, row = await self._transform.encrypt_inputs(
                     inputs, request.marks, request.tenant, request.execution_id
                 )
                 request = msgspec.structs.replace(request, row=row)
+            request = await self._prepare_signal(request)
             hasher = encryptor or (request.marks and await self._transform.hasher(request.tenant))
             if hasher:
                 request = msgspec.structs.replace(
@@ -381,6 +388,38 @@ class PayloadEngine(ClusterEngine):
         except ThaiyyalError as error:
             return error
         return msgspec.structs.replace(request, inputs=inputs)
+
+    async def _prepare_signal(self, request: StartRequest) -> StartRequest:
+        """Encrypt and offload the payload of a request's signal, with the keys of the execution that would get it."""
+        if (options := request.options) is None or (signal := options.signal) is None:
+            return request
+        tenant, row, marks, entry, steps = request.tenant, request.row, request.marks, None, None
+        if marks is not None or self._crypto.may_have_marks(tenant):
+            query = GetSignalClassification(
+                tenant, request.workflow_id or "", request.version, options.business_key, signal.name
+            )
+            with acting_as(None):
+                entry, steps = await super().call_leader(query)
+        encryptor, row_id = None, b""
+        if entry is not None:
+            encryptor, row_id = entry.encryptor(await self._crypto.class_key(tenant)), entry.lock.row
+        elif steps is not None and row is not None and marks is not None:
+            row_id = row.id
+            if classes := merge_classes(*[marks.steps.get(step, ()) for step in steps]):
+                tenant_key = await self._crypto.class_key(tenant)
+                encryptor = class_encryptor_for(tenant_key, KeyScope(row.id, classes), row.seed)
+                if not request.is_literal:
+                    row = msgspec.structs.replace(
+                        row, uploads=(*row.uploads, *find_json_references(signal.payload))
+                    )
+        # Without a role, apparent payload references are plain data.
+        with acting_as(Caller(NODE_SUBJECT, tenant, "", "none") if request.is_literal else request.by):
+            payload = await self._prepare_value(signal.payload, tenant, class_encryptor=encryptor)
+            await self._transform.register_values(entry, [signal.payload])
+        signal = msgspec.structs.replace(signal, payload=payload, row=row_id)
+        return msgspec.structs.replace(
+            request, row=row, options=msgspec.structs.replace(options, signal=signal)
+        )
 
     def _remember_keys(self, request: StartRequest, expressions: list[str]) -> None:
         if len(self._key_expressions) >= _KEYED_MAX:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from node.cluster.classified_data import InboundEncryption, classified_data
 from node.cluster.rpc.queries import Query
-from node.coordinator.leader.reads.key_lookup import find_by_key
+from node.coordinator.leader.reads.key_lookup import find_by_key, find_receiver
 from node.language.messages import WorkflowClassification
 from node.values.fields import Plain
 from thaiyyal.api.workflows.names import VersionPin
@@ -82,3 +82,27 @@ class FindExecutionByKey(Query[str], frozen=True):
 
     async def execute(self, leader: Coordinator) -> str:
         return await find_by_key(leader, self.tenant, self.workflow_id, self.key, self.signal)
+
+
+class GetSignalClassification(Query[tuple[InboundEncryption | None, list[str] | None]], frozen=True, tag=510):
+    """Returns how to encrypt a signal by key. It needs feature level 20, and raises `NotFound`.
+
+    The response has the keys of the receiver, or if there is none, the steps that would receive the signal in a new
+    execution.
+    """
+
+    method = "engine.marked"
+    allowed_callers = "any node"
+    tenant: str
+    workflow_id: str
+    version: VersionPin
+    key: str
+    signal: str
+
+    async def execute(self, leader: Coordinator) -> tuple[InboundEncryption | None, list[str] | None]:
+        if (x := find_receiver(leader, self.tenant, self.workflow_id, self.key, self.signal)) is not None:
+            return await GetValueClassification(x.id, "", self.signal).execute(leader), None
+        plan = leader.workflows.version_for_start(self.tenant, self.workflow_id, self.version).plan
+        return None, [
+            each.step for each in leader.signal_steps.awaited(plan) or () if each.may_wait_for(self.signal)
+        ]

@@ -26,6 +26,7 @@ from node.coordinator.state.executions.program import (
     key_expressions,
 )
 from node.coordinator.state.executions.retry_state import ChildLink, RetryState, place_key
+from node.coordinator.state.executions.scopes import decided_status
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.flow_control.breakers import CLOSED, HALF_OPEN
 from node.coordinator.state.flow_control.slots import (

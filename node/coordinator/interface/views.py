@@ -14,6 +14,7 @@ from node.coordinator.engine import (
     ExecutionSummary,
     ExecutionView,
     ForwardingEngine,
+    KeyedSignal,
     RegistrationOptions,
     ReplicaFreshness,
     StartOptions,

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from node.caller import Caller
 from node.coordinator.run.lifecycle.business_keys import KEY_IN_USE
+from node.coordinator.run.lifecycle.keyed_signals import NO_RECEIVER, RECEIVER_CHANGED
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
 from node.errors import (
     Conflict,
@@ -19,6 +20,7 @@ from node.errors import (
     TooLarge,
     Unavailable,
 )
+from node.values.classified_inputs import CLASSIFICATION_NEEDED
 
 _JOIN_STATUS: Final = {  # Maps the code of a rejected membership change to an HTTP status.
     "token_unknown": 403,
@@ -102,7 +104,9 @@ def refusal_error(result: Any, by: Caller | None = None) -> ThaiyyalError:
         return Overloaded(result.message, limit=result.limit, retry_after_s=result.retry_after_s)
     if result.code == "payload_unknown":
         return RequestInvalid(result.message, code=result.code)
-    if result.code == KEY_IN_USE:
+    if result.code == RECEIVER_CHANGED:
+        return RequestInvalid(result.message, code=CLASSIFICATION_NEEDED, status=409)
+    if result.code in (KEY_IN_USE, NO_RECEIVER):
         return RequestInvalid(result.message, code=result.code, status=409)
     if result.code == "too_large":
         return TooLarge(result.message)

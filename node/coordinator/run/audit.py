@@ -15,6 +15,7 @@ from struct import Struct
 from typing import Any, Final
 
 from node.caller import LoggedCaller
+from node.coordinator.run.commands.starts import Start
 from node.coordinator.run.commands.tenants import ReportCalls
 from node.coordinator.state.audit.audit_chain import AuditChain, AuditRow
 from node.coordinator.state.audit.audit_records import CLUSTER, DONE, REPEATED, AuditRecord, clean
@@ -55,6 +56,8 @@ def record_calls(
     for position, caller in batch.callers:
         command, response = batch.commands[position], responses[position]
         description = command.audit_description() if type(response) is not CommandRefused else None
+        if type(command) is Start and command.options is not None and type(response) is StartAccepted:
+            description = command.audit_outcome(response.id)
         if description is not None:
             tenant = CLUSTER if description.of_cluster else caller.tenant
             outcome = REPEATED if type(response) is StartAccepted and response.deduplicated else DONE

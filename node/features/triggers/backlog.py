@@ -21,6 +21,7 @@ from node.features.triggers.rows import NAME, Key
 
 BACKLOG_BYTES_MAX: Final = 64 * 1024 * 1024
 """A backlog is full at this size, so that one paused schedule cannot use up the memory of its tenant."""
+_BEFORE_TURN: Final = (Gate.WINDOW, Gate.KEY, Gate.TURN)
 
 
 def backlog_of(state: State, key: Key) -> list[Execution]:
@@ -36,7 +37,7 @@ def is_too_large(state: State, key: Key) -> bool:
 def add_to_backlog(t: Transition, x: Execution) -> None:
     """Pause a run that waits for its turn, unless an operator requested the run."""
     starter = x.starter
-    if starter is None or x.gate != Gate.TURN or starter.by or starter.batch or x.paused is not None:
+    if starter is None or x.gate not in _BEFORE_TURN or starter.by or starter.batch or x.paused is not None:
         return
     t.touch(x)
     x.starter = replace(starter, on_full="queue", is_backlog=True)

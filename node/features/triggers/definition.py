@@ -22,6 +22,7 @@ from node.features.triggers.webhooks.settings import WebhookSettings, parse_webh
 from node.language.durations import DurationInvalid, parse_duration_or_days
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError
+from node.language.v2.steps.approval_decisions import signal_chars_max
 from thaiyyal.api.workflows.names import format_pinned_name, split_name
 
 AFTER_MAX: Final = 10
@@ -40,6 +41,7 @@ Tags = Annotated[
     dict[Annotated[str, Meta(max_length=100)], Annotated[str, Meta(max_length=500)]], Meta(max_length=32)
 ]
 OnFull = Literal["queue", "reject", "cancel_oldest"]
+OnConflict = Literal["queue", "reject", "use_existing", "replace"]
 
 
 class Turns(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -50,12 +52,28 @@ class Turns(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True)
     key: ShortText | None = None
 
 
+class TriggerSignal(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """A signal that each delivery, event or message sends to the execution with a business key.
+
+    `key` and `payload` are expressions, such as `request.body.order_id`. The default payload is the body of a webhook
+    delivery, or the whole event or message. With `start`, the workflow is started if no execution can receive the
+    signal.
+    """
+
+    name: Annotated[str, Meta(min_length=1, max_length=signal_chars_max)]
+    key: ShortText
+    payload: Annotated[str, Meta(min_length=1, max_length=2000)] | None = None
+    start: bool = False
+
+
 class ScheduleBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The body of `PUT /v1/schedules/{name}`.
 
     `when` has exactly one of `cron`, `every` (with `from`), `at`, `event`, `hook` or the name of a message trigger, and
     optionally a `zone`. Strings in `inputs` can use `{{ schedule.time }}`, `{{ schedule.since }}` and
     `{{ schedule.event }}`. For a webhook, `{{ request }}` is the same as `{{ schedule.event }}`.
+
+    `on_conflict` applies if the workflow's business key is in use. With `signal`, the trigger sends a signal by key.
     """
 
     workflow: WorkflowName
@@ -74,6 +92,13 @@ class ScheduleBody(Struct, frozen=True, forbid_unknown_fields=True, omit_default
     priority: Annotated[int, Meta(ge=0, le=9)] = 5
     tags: Tags = {}
     description: Annotated[str, Meta(max_length=1000)] = ""
+    on_conflict: OnConflict = "queue"
+    signal: TriggerSignal | None = None
+
+    @property
+    def operates(self) -> bool:
+        """Whether the trigger changes running executions, which its owner must be allowed to do."""
+        return self.signal is not None or self.on_conflict == "replace"
 
     def __post_init__(self) -> None:
         """Split the version off `workflow`, because access policies refer to the bare workflow ID."""
@@ -81,6 +106,8 @@ class ScheduleBody(Struct, frozen=True, forbid_unknown_fields=True, omit_default
         force_setattr(self, "workflow", workflow)
         force_setattr(self, "version", version)
         force_setattr(self, "tell", self.tell and format_pinned_name(*split_name(self.tell)))
+        if self.signal is not None and self.concurrency == Turns():
+            force_setattr(self, "concurrency", Turns(UNLIMITED))
 
 
 class ScheduleInvalid(ValueError):
@@ -144,6 +171,8 @@ def build_definition(body: ScheduleBody) -> ScheduleDefinition:
         for name in ("calendar", "start_within", "spread", "after"):
             if getattr(body, name):
                 raise ScheduleInvalid(name, f"applies only to time-based schedules, not to `when.{given[0]}`")
+    if body.signal is not None:
+        _check_signal(body, body.signal, rule, webhook)
     if len(set(body.after)) < len(body.after):
         raise ScheduleInvalid("after", "lists a schedule twice")
     if body.concurrency.key is not None:
@@ -167,6 +196,32 @@ def build_definition(body: ScheduleBody) -> ScheduleDefinition:
         subscription,
         webhook,
     )
+
+
+def _check_signal(
+    body: ScheduleBody, signal: TriggerSignal, rule: RecurrenceRule | None, webhook: WebhookSettings | None
+) -> None:
+    if rule is not None:
+        raise ScheduleInvalid("signal", "applies only to webhooks, events and message triggers")
+    others = {
+        # A full queue would block the signals that its executions wait for.
+        "concurrency": body.concurrency != Turns(UNLIMITED),
+        "on_conflict": body.on_conflict != "queue",
+        "when.answer": webhook is not None and webhook.answer,
+        "when.retry_failed": webhook is not None and webhook.retry_failed,
+    }
+    for path in filter(others.get, others):
+        raise ScheduleInvalid(path, "cannot be combined with `signal`")
+    known = {"schedule", "request"} if webhook is not None else {"schedule"}
+    for path, text in (("signal.key", signal.key), ("signal.payload", signal.payload or "null")):
+        try:
+            expression = compile_expression(text)
+        except ExpressionError as error:
+            raise ScheduleInvalid(path, str(error)) from None
+        calls = {each.name for each in expression.calls} & {"link", "now"}
+        if expression.names - known or expression.nodes or expression.secrets or calls:
+            source = "request.body" if webhook is not None else "schedule.event"
+            raise ScheduleInvalid(path, f"can use only the delivery's own data, as in `{source}.id`")
 
 
 def _check_event(when: Mapping[str, Any]) -> None:

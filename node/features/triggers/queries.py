@@ -352,6 +352,11 @@ class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):
         for workflow in filter(None, (body.workflow, handler)):  # The schedule starts both.
             leader.authorizer.check_workflow(workflow)
             leader.authorizer.check_workflow(workflow, also=Permission.START)
+        if body.operates:
+            leader.authorizer.check_workflow(body.workflow, also=Permission.OPERATE)
+        if body.signal is not None:
+            version = leader.workflows.version_for_start(self.tenant, body.workflow, body.version)
+            leader.signal_steps.readers([version.plan], body.signal.name, required=version.plan)
         if isinstance(body.version, str) or handler_pin is not None:
             leader.commands.check_level(LABELS_LEVEL)
         if isinstance(body.version, str):

@@ -75,7 +75,12 @@ class LoggedRun(Struct, frozen=True):
 class LogEntryResponse(Struct, frozen=True):
     """An entry of a schedule's log."""
 
-    what: Literal["started", "skipped", "missed", "refused"]
+    what: Annotated[
+        Literal["started", "skipped", "missed", "refused", "joined", "signalled"],
+        Doc(
+            "With `joined` and `signalled`, `execution_id` is an existing execution, and `status` stays null."
+        ),
+    ]
     time: Annotated[TimeText, Doc("The scheduled time.")]
     until: Annotated[
         OmitIfNone[TimeText],

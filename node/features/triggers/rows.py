@@ -55,7 +55,7 @@ class ScheduleLogEntry(Struct, array_like=True, frozen=True, gc=False):
     Entries are retained in history.db for as long as executions.
     """
 
-    what: str  # started, skipped or missed; refused for a rejected delivery or message
+    what: str  # started, skipped or missed; refused for a rejected delivery or message; see `TriggerStart.joins`
     time: float  # The scheduled time.
     until: float  # The last scheduled time of a merged entry.
     count: int = 1

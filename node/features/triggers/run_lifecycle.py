@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from node.cluster.classified_data import classified_data
 from node.coordinator.interface.commands import MESSAGE_REFUSED
-from node.coordinator.interface.executions import TURN, EntryKind, JournalEntry, TriggerOrigin
+from node.coordinator.interface.executions import TURN, EntryKind, JournalEntry, TriggerOrigin, decided_status
 from node.coordinator.interface.members import PauseInfo
 from node.coordinator.interface.resources import draw_of, resolve
 from node.coordinator.interface.rules import (
@@ -60,7 +60,7 @@ from node.features.triggers.rows import (
     log_owner_of,
     timer_of,
 )
-from node.features.triggers.stored_deliveries import record_resend, store_delivery
+from node.features.triggers.stored_deliveries import move_deliveries, record_resend, store_delivery
 from node.features.triggers.time_format import time_text
 from node.language import codec
 from node.language.messages import StepError
@@ -73,7 +73,15 @@ from thaiyyal.api.workflows.names import VersionPin, split_name
 
 PAUSED_PREFIX: Final = "paused by "
 """Every refusal that is caused by a pause starts with this text, also on a leader of release 0.22.0."""
+NO_BACKLOG: Final = "schedules.paused"
+"""The limit in the refusal of a delivery that a paused schedule cannot store."""
 _DURATIONS_MAX: Final = 5
+_KEY_GATES: Final = (Gate.WINDOW, Gate.KEY)
+_GATE_TEXTS: Final = {
+    Gate.BUDGET: "a budget holds it",
+    Gate.WINDOW: "it still collects starts",
+    Gate.KEY: "another execution holds its business key",
+}
 _decode_claim: Final = msgspec.msgpack.Decoder(RunClaim).decode
 
 
@@ -218,11 +226,18 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
         if starter.batch and (backfill is None or backfill.status != "running"):
             return CommandRefused("conflict", f"the backfill {starter.batch} does not go on")
         is_delivery = claim.before is None and not claim.by and t.state.level >= LEVEL_0_23
+        if is_delivery and progress.paused is not None and start.acts_now:
+            return CommandRefused("overloaded", paused_text(progress.paused), limit=NO_BACKLOG)
+        if start.obstacle is not None:
+            if claim.before is None:
+                return start.obstacle
+            full = start.obstacle.message  # A scheduled time is skipped.
         if is_delivery and starter.on_full != "queue" and (progress.paused or backlog_of(t.state, key)):
             starter = replace(starter, on_full="queue")  # An overlap that a pause has caused drops nothing.
         if (
             is_delivery
             and progress.paused is None
+            and not start.joins
             and starter.on_full == "reject"
             and self[key].is_webhook
             and (reason := _waiting_limit_reason(t.state, key, starter))
@@ -241,7 +256,8 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
             return CommandRefused("conflict", rejection)
         if rejection and claim.before is None and starter.on_full != "reject" and progress.paused is None:
             return CommandRefused("overloaded", rejection, limit="schedules.waiting_max")
-        what, id = ("skipped", "") if rejection else ("started", start.id)
+        what, id = ("skipped", "") if rejection else (start.joins or "started", start.id)
+        is_run = what == "started"
         line = ScheduleLogEntry(
             what,
             starter.time,
@@ -270,10 +286,10 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
                 backfill,
                 mark=position.mark,
                 since=starter.time,
-                started=backfill.started + bool(id),
-                left_out=backfill.left_out + (not id),
+                started=backfill.started + is_run,
+                left_out=backfill.left_out + (not is_run),
             )
-        elif id and starter.since <= progress.since < starter.time:
+        elif is_run and starter.since <= progress.since < starter.time:
             # Advance `since` only if this leaves no gap. Otherwise the next run covers the gap.
             progress = replace(progress, since=starter.time, last=line)
         save_progress(t, key, progress if backfill is not None else advance_progress(progress, claim.moved))
@@ -286,6 +302,21 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
         """Add a new run to the backlog if its schedule is paused."""
         if SCHEDULE_PROGRESS.of(t.state)[x.tenant, starter.name].paused is not None:
             add_to_backlog(t, x)
+
+    def joined(self, t: Transition, x: Execution, starter: TriggerOrigin) -> None:
+        """Unblock the runs that have waited for a scheduled time, which now gets no run of its own."""
+        unblock_dependents(t, (x.tenant, starter.name))
+
+    def restarted(self, t: Transition, x: Execution, successor: Execution, starter: TriggerOrigin) -> None:
+        """Point the log, the latest run and the stored deliveries at the successor."""
+        key = x.tenant, starter.name
+        _record_run(t, key, successor, starter)
+        progress = SCHEDULE_PROGRESS.of(t.state).get(key)
+        if progress is not None and progress.last is not None and progress.last.execution_id == x.id:
+            save_progress(t, key, replace(progress, last=replace(progress.last, execution_id=successor.id)))
+        # A delivery stays with the execution from which its response can be built again.
+        if not any(step in x.outputs for step in t.state.definitions[x.plan].plan.responders):
+            move_deliveries(t, key, x.id, successor.id)
 
     def waits_for(self, state: State, x: Execution, starter: TriggerOrigin) -> str:
         """Describe the paused backfill or the dependency that the run waits for, or return "" if there is none."""
@@ -329,8 +360,8 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
             reason = f"it has not ended by {time_text(starter.late)}"
         else:
             waits = self.waits_for(t.state, x, starter) if x.gate == Gate.AFTER else "it waits for its turn"
-            if x.gate == Gate.BUDGET:
-                waits = "a budget holds it"
+            if x.gate in _GATE_TEXTS:
+                waits = _GATE_TEXTS[x.gate]
             elif starter.is_backlog and x.paused is not None:
                 waits = "it is paused"
             reason = f"it has not begun by {time_text(starter.late)}: {waits}"
@@ -339,7 +370,7 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
     def ended(self, t: Transition, x: Execution, starter: TriggerOrigin) -> None:
         """Record the outcome of a run, handle a failure, and unblock dependent runs."""
         key = x.tenant, starter.name
-        _record_end(t, key, x, starter)
+        _record_run(t, key, x, starter)
         progress = SCHEDULE_PROGRESS.of(t.state).get(key)
         if progress is None:
             return  # The schedule was deleted. A later one with the same name inherits its log.
@@ -392,11 +423,18 @@ def paused_text(paused: PauseInfo) -> str:
 
 def _rejection_reason(t: Transition, start: TriggerStart, starter: TriggerOrigin) -> str:
     """Return why a run can neither start nor be queued, or "" if it can."""
+    if start.joins:
+        return ""
     if starter.on_full == "reject":
         count, oldest = unavailable_slots(t, (start.tenant, starter.key), TURN)
-        if count < starter.most:
+        early = [  # These runs have not asked for their slots yet.
+            x.id
+            for x in t.state.waiting_runs_of(NAME, start.tenant, starter.name)
+            if x.gate in _KEY_GATES and x.starter is not None and x.starter.key == starter.key
+        ]
+        if count + len(early) < starter.most:
             return ""
-        x = t.state.executions[oldest]
+        x = t.state.executions[oldest or min(early)]
         due = f", due at {time_text(x.starter.time)}," if x.starter is not None else ""
         return f"execution {x.id}{due} is still under way (concurrency.max: {starter.most})"
     return _waiting_limit_reason(t.state, (start.tenant, starter.name), starter)
@@ -407,7 +445,8 @@ def _waiting_limit_reason(state: State, key: Key, starter: TriggerOrigin) -> str
     limit = state.limits.schedules.waiting_max
     if len(state.runs_of(NAME, *key)) < limit:
         return ""
-    runs = state.waiting_runs_of(NAME, *key)
+    # A business key has its own limit, so that one busy key does not block the others.
+    runs = [x for x in state.waiting_runs_of(NAME, *key) if x.gate not in _KEY_GATES or x.paused is not None]
     if starter.most >= UNLIMITED:
         # The runs of this batch get their turn at its end. If no other run waits, they are only a burst.
         waiting = len(runs) if any(x.gate != Gate.TURN or x.paused is not None for x in runs) else 0
@@ -445,8 +484,12 @@ def _claim_messages(
     key = start.tenant, starter.name
     if progress.paused is not None or not is_next_step(t.state, key, step):
         return CommandRefused("conflict", "it is not the next step of the partition's holder")
+    if start.obstacle is not None:
+        return start.obstacle
     if start.refused:
         what, reason = "refused", start.refused
+    elif start.joins:
+        what, reason = start.joins, ""
     elif starter.on_full == "reject":
         reason = full or _rejection_reason(t, start, starter)
         what = "skipped" if reason else "started"
@@ -466,7 +509,9 @@ def _claim_messages(
         return CommandRefused("skipped", reason)
     line = ScheduleLogEntry(what, starter.time, starter.time, 1, reason, start.id, starter.since)
     progress = append_log_entry(t, key, progress, line)
-    SCHEDULE_PROGRESS.of(t.state)[key] = replace(progress, since=starter.time, last=line)
+    SCHEDULE_PROGRESS.of(t.state)[key] = (
+        progress if start.joins else replace(progress, since=starter.time, last=line)
+    )
     return replace(starter, line=progress.number)
 
 
@@ -534,7 +579,7 @@ def cancel_waiting(t: Transition, key: Key, why: str, backfill_id: str = "") -> 
     for x in list(t.state.runs_of(NAME, *key).values()):
         if (
             x.gate == Gate.OPEN
-            or x.ending
+            or decided_status(x)
             or x.starter is None
             or (backfill_id and x.starter.batch != backfill_id)
         ):
@@ -616,8 +661,8 @@ def close_log(t: Transition, key: Key, progress: ScheduleProgress) -> None:
         _record(t, key, progress.number, progress.open)
 
 
-def _record_end(t: Transition, key: Key, x: Execution, starter: TriggerOrigin) -> None:
-    """Update a run's log entry with its final status."""
+def _record_run(t: Transition, key: Key, x: Execution, starter: TriggerOrigin) -> None:
+    """Update a run's log entry with its current execution and, once that has ended, its final status."""
     error = x.error
     refused = error.message if error is not None and error.code == MESSAGE_REFUSED and not error.node else ""
     line = ScheduleLogEntry(

@@ -11,7 +11,7 @@ import msgspec
 from node.api.ids import new_execution_id
 from node.caller import Caller
 from node.coordinator.interface.executions import TriggerOrigin
-from node.coordinator.interface.views import StartRequest
+from node.coordinator.interface.views import KeyedSignal, StartOptions, StartRequest
 from node.errors import RequestInvalid
 from node.features.triggers.definition import ScheduleDefinition
 from node.features.triggers.rows import NAME, RunClaim
@@ -21,7 +21,7 @@ from node.language.v2.expressions.grammar import CompiledExpression, compile_exp
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.v2.expressions.templates import compile_template
 from node.language.v2.expressions.time_zones import with_offset, zone_of
-from node.values.policy_keys import KEY_CHARS_MAX
+from node.values.policy_keys import KEY_CHARS_MAX, why_invalid_business_key
 
 WORK_MAX: Final = 100_000
 """The evaluation budget (`ExpressionScope.work_left`) for all inputs of a run: about 0.1 s on the leader."""
@@ -78,7 +78,7 @@ def run_request(
         backfill_id,
         by=claim.by,
     )
-    given = render_inputs(inputs, schedule)
+    given = render_inputs(inputs, schedule) if body.signal is None or body.signal.start else None
     return StartRequest(
         execution_id=id or new_execution_id(),
         workflow_id=body.workflow,
@@ -95,7 +95,29 @@ def run_request(
         by=by or Caller(f"schedule:{name}", tenant, "", "schedule"),
         starter=starter,
         claim=_encode_claim(claim),
+        options=start_options(definition, schedule),
     )
+
+
+def start_options(definition: ScheduleDefinition, schedule: dict[str, Any]) -> StartOptions | None:
+    """Return the conflict rule of a run, or the signal that it sends and its key. Raises `RequestInvalid`."""
+    body = definition.body
+    if (signal := body.signal) is None:
+        return None if body.on_conflict == "queue" else StartOptions(on_conflict=body.on_conflict)
+    if "event" not in schedule:
+        raise RequestInvalid("signal: only a delivery can send one; use `schedules run NAME --delivery ID`")
+    scope, field = ExpressionScope(_names(schedule)), "key"
+    scope.work_left = WORK_MAX
+    try:
+        value = compile_expression(signal.key).evaluate(scope)
+        key, field = "" if value is None or isinstance(value, dict | list) else text_of(value), "payload"
+        default = "request.body" if definition.webhook is not None else "schedule.event"
+        payload = codec.encode(compile_expression(signal.payload or default).evaluate(scope))
+    except (ExpressionError, codec.CodecError) as error:
+        raise RequestInvalid(f"signal.{field} cannot be evaluated: {error}") from None
+    if problem := why_invalid_business_key(key):
+        raise RequestInvalid(f"signal.key: {problem}")
+    return StartOptions(key, signal=KeyedSignal(signal.name, payload, starts=signal.start))
 
 
 def schedule_variables(

@@ -19,6 +19,8 @@ _QUOTING_ERROR_PREFIXES: Final = (
     "the input mapping",
     "deduplicate_by",
     "policy key",
+    "policy.key",
+    "signal.",
     "the body",
     "the query",
 )
@@ -32,6 +34,14 @@ def store_delivery(t: Transition, key: Key, id: str, delivery: WebhookDelivery) 
     ids = rows.keys_for(key)
     for old in ids[: max(len(ids) - t.state.limits.schedules.deliveries_kept, 0)]:
         del rows[(*key, old)]
+
+
+def move_deliveries(t: Transition, key: Key, execution_id: str, successor_id: str) -> None:
+    """Assign the deliveries of an execution that restarts to its successor."""
+    rows = DELIVERIES.of(t.state)
+    for id in rows.keys_for(key):
+        if (row := rows[(*key, id)]).execution_id == execution_id:
+            rows[(*key, id)] = replace(row, execution_id=successor_id)
 
 
 def without_request(row: WebhookDelivery) -> WebhookDelivery:

@@ -60,6 +60,8 @@ async def validate_schedule(call: Call, name: str, fields: ScheduleBody) -> tupl
     reads_request = any("request" in each.names for each in expressions)
     if definition.webhook is not None and (reads_request or not is_released_webhook(fields.when)):
         call.check_level(LEVEL_0_23, "these webhook settings")
+    if fields.signal is not None or fields.on_conflict != "queue":
+        call.check_level(LEVEL_0_23, "the settings `signal` and `on_conflict`")
     if fields.concurrency.max > RELEASED_CONCURRENCY_MAX:
         call.check_level(LEVEL_0_23, f"concurrency limits above {RELEASED_CONCURRENCY_MAX}")
     await check_secrets(call, fields.when)

@@ -53,8 +53,9 @@ class ScheduledTime:
 class ScheduleLogEntry:
     """The outcome of a scheduled time, or the shared outcome of `count` consecutive ones up to `until`.
 
-    `what` is `started`, `skipped` or `missed`, or `refused` for a rejected webhook delivery. A run covers the interval
-    from `since` to `time`, and `status` is its final status.
+    `what` is `started`, `skipped` or `missed`, or `refused` for a rejected webhook delivery. It is `joined` or
+    `signalled` if an existing execution received the start or the signal. A run covers the interval from `since`
+    to `time`, and `status` is its final status.
     """
 
     what: str

@@ -85,10 +85,23 @@ class DeferredStarts:
         self._submit(c.StorePrincipal(*key, row))
 
     def check_request(self, request: StartRequest, workflow_id: str) -> None:
-        """Raise Forbidden if the owner of a trigger or alert may no longer start its workflow."""
-        if (request.by is not None and request.by.role) or not self._has_rules(request.tenant):
+        """Raise Forbidden if the owner of a trigger or alert may no longer do what the request does."""
+        if not self._has_rules(request.tenant):
             return
         owner = request.owner or self._owner(request.tenant, request.starter)
+        if request.signal is not None or (
+            request.options is not None and request.options.on_conflict == "replace"
+        ):
+            verdict = self._denial(
+                request.tenant, owner, workflow_of(workflow_id), permission=Permission.OPERATE
+            )
+            if verdict is not None and verdict.answer == "no":
+                text = f"an access rule forbids {owner} to signal or replace executions of workflow {workflow_id}"
+                raise Forbidden(
+                    f"{text}. Change the rule, or have a user who may do that save the trigger again"
+                )
+        if (request.by is not None and request.by.role) or request.only_signals:
+            return
         if reason := self.why_no_start(request.tenant, owner, workflow_id):
             advice = "Change the rule, or have a user who may start the workflow save the trigger again"
             raise Forbidden(f"{reason}. {advice}")
@@ -112,7 +125,12 @@ class DeferredStarts:
     def _is_restricted(self, tenant: str, subject: str) -> bool:
         found = self._principal(tenant, subject) if self._has_rules(tenant) else None
         things = self._rights.context_for(found).workflows(Permission.START) if found is not None else []
-        return any(self._denial(tenant, subject, thing) is not None for thing in things)
+        needed = (Permission.START, Permission.OPERATE)
+        return any(
+            self._denial(tenant, subject, thing, permission=each) is not None
+            for thing in things
+            for each in needed
+        )
 
     def step_error(self, execution_id: str, wait: Wait) -> StepError | None:
         """Return the error of a `sub_workflow` step that may not start the child that it requests, or None."""
@@ -158,27 +176,34 @@ class DeferredStarts:
         return trigger_rows_of(self._state(), starter).owner(tenant, starter.name)
 
     def _denial(
-        self, tenant: str, subject: str, thing: PolicyResource, parent: str = ""
+        self,
+        tenant: str,
+        subject: str,
+        thing: PolicyResource,
+        parent: str = "",
+        permission: Permission = Permission.START,
     ) -> AuthorizationDecision | None:
         """Return the verdict that bars the user from starting the workflow, or None if no rule does."""
         caller = self._principal(tenant, subject)
         if caller is None:
             return None
         caller = replace(caller, parent=parent)
-        verdict = self._verdict(caller, thing)
+        verdict = self._verdict(caller, thing, permission)
         if not is_barred(verdict):
             return None
         for variant in self._variants(caller, verdict.rules):
-            other = self._verdict(variant, thing)
+            other = self._verdict(variant, thing, permission)
             if not is_barred(other):
                 return None
             if other.answer == "held":
                 verdict = other
         return verdict
 
-    def _verdict(self, caller: Caller, thing: PolicyResource) -> AuthorizationDecision:
+    def _verdict(
+        self, caller: Caller, thing: PolicyResource, permission: Permission
+    ) -> AuthorizationDecision:
         """Evaluate the rules. A deferred start needs no `permit`, so a user without one needs approvals too."""
-        verdict = self._rights.verdict(caller, Permission.START, thing)
+        verdict = self._rights.verdict(caller, permission, thing)
         return AuthorizationDecision("held", verdict.approval_rules) if verdict.approval_rules else verdict
 
     def _principal(self, tenant: str, subject: str) -> Caller | None:

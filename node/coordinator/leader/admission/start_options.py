@@ -15,6 +15,7 @@ from node.authorization.permissions import Permission
 from node.coordinator.clock import Clock, ClusterClock
 from node.coordinator.engine import StartRequest, is_test_run
 from node.coordinator.leader.operations.signal_cipher import SignalCipher
+from node.coordinator.leader.operations.signal_steps import SignalSteps
 from node.coordinator.leader.security.authorization_context import raise_denied
 from node.coordinator.leader.security.authorizer import Authorizer, workflow_of
 from node.coordinator.leader.versions.definition_checks import check_requirement
@@ -41,12 +42,14 @@ class StartOptionResolver:
         state: Callable[[], State],
         authorizer: Authorizer,
         cipher: SignalCipher,
+        signal_steps: SignalSteps,
         clock: Clock,
         cluster_clock: ClusterClock,
     ) -> None:
         self._state = state
         self._authorizer = authorizer
         self._cipher = cipher
+        self._signal_steps = signal_steps
         self._clock = clock
         self._cluster_clock = cluster_clock
 
@@ -75,11 +78,17 @@ class StartOptionResolver:
         if options.business_key and (problem := why_invalid_business_key(options.business_key)):
             raise _invalid("business_key", problem)
         key = options.business_key or policy_key
-        if options.on_conflict and not key:
+        if options.on_conflict and not key and request.starter is None:
             raise _invalid(
                 "on_conflict", "needs a key: send `business_key`, or add `policy.key` to the workflow"
             )
-        if by is not None and by.asks and (permission := _PERMISSIONS.get(options.on_conflict)):
+        # For a trigger, `DeferredStarts` checks the owner instead.
+        if (
+            by
+            and by.asks
+            and request.starter is None
+            and (permission := _PERMISSIONS.get(options.on_conflict))
+        ):
             thing = workflow_of(workflow_id)
             if (verdict := self._authorizer.verdict(by, permission, thing)).answer != "yes":
                 raise_denied(by, permission, thing, verdict)
@@ -94,9 +103,26 @@ class StartOptionResolver:
             start_at=self._cluster_clock.now() + delay_s if delay_s > 0 else 0.0,
         )
 
+    def with_readers(self, request: StartRequest, options: StartOptions, plan: bytes) -> StartOptions:
+        """Validate the signal of resolved options, and add its sender and its readers. Raises RequestInvalid.
+
+        The receiver is chosen when the command is applied, so that the signals of one batch need no second try.
+        """
+        if (signal := options.signal) is None:
+            return options
+        live = self._state().business_keys.get(
+            (request.tenant, request.workflow_id or "", options.business_key), ()
+        )
+        plans = dict.fromkeys([plan, *[x.plan for x in live]])
+        readers = self._signal_steps.readers(plans, signal.name, required=plan if signal.starts else b"")
+        by = request.by.subject if request.by is not None else ""
+        return replace(options, signal=replace(signal, by=by, readers=readers))
+
     def conflict_text(self, request: StartRequest, reason: str) -> str:
         """Return the message for a start whose key is in use. It names the holder only to callers who may read it."""
         by, thing = request.by, workflow_of(request.workflow_id or "")
+        if request.starter is not None:
+            return "another execution holds the business key, and the trigger's `on_conflict` is `reject`"
         if (
             by is not None
             and by.asks

@@ -22,6 +22,7 @@ from node.coordinator.leader.admission.waiting_clients import WaitingClients
 from node.coordinator.leader.command_log import CommandLog
 from node.coordinator.leader.leadership import Leadership
 from node.coordinator.leader.operations.signal_cipher import SignalCipher
+from node.coordinator.leader.operations.signal_steps import SignalSteps
 from node.coordinator.leader.pending_call import PendingCall, refusal_error
 from node.coordinator.leader.proposer import Proposer
 from node.coordinator.leader.reads.execution_reads import ExecutionReader
@@ -103,6 +104,7 @@ class StartHandler:
         workflows: WorkflowRegistry,
         inline_workflows: InlineWorkflows,
         signal_cipher: SignalCipher,
+        signal_steps: SignalSteps,
     ) -> None:
         self._replica = replica
         self._guard = replica.state.extensions.only(ValueGuard)
@@ -125,7 +127,7 @@ class StartHandler:
         self._inline_workflows = inline_workflows
         self._signal_cipher = signal_cipher
         self.options = StartOptionResolver(
-            lambda: replica.state, authorizer, signal_cipher, clock, cluster_clock
+            lambda: replica.state, authorizer, signal_cipher, signal_steps, clock, cluster_clock
         )
         self._loop = asyncio.get_running_loop()
         self.counts = {"accepted": 0, "deduplicated": 0, "refused": 0}
@@ -275,7 +277,10 @@ class StartHandler:
             raise RequestInvalid("a start needs a workflow or a workflow_id", status=400)
         if compiled.needs:
             check_feature_levels(self._replica.state, compiled)
-        if self._guard.concerns_start(self._replica.state, request, compiled.control, draw != NO_DRAW):
+        if (
+            self._guard.concerns_start(self._replica.state, request, compiled.control, draw != NO_DRAW)
+            and not request.only_signals
+        ):
             request = await self._guard.prepare_start(
                 self._replica.state, self._signal_cipher.encryption, request, compiled, label
             )
@@ -290,9 +295,12 @@ class StartHandler:
             policy_key = keys[-1] if keys and plan.key else ""
             name = workflow_name(workflow_id, compiled.plan)
             options = self.options.resolve(request, workflow_id, name, policy_key)
+            options = self.options.with_readers(request, options, compiled.plan)
             if keys and policy_key:
                 keys[-1] = options.business_key
         size = len(request.claim) + (len(inputs) if inputs is not None else 0)
+        if options is not None and options.signal is not None:
+            size += len(options.signal.payload)
         first = self._definitions.command_to_put(compiled, anyway=put)
         if first is not None:
             size += len(first.payload) + len(first.control)
@@ -340,7 +348,7 @@ class StartHandler:
         The value of `policy.key` is "" if the start does not use it.
         """
         inputs = request.inputs
-        if request.refused:  # A start with rejected inputs competes for nothing.
+        if request.refused or request.only_signals:  # Such a request competes for nothing.
             return inputs, [""] * len(key_expressions(compiled.control)) or None
         keys: list[str] | None = None
         if compiled.bind is not None:

@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from node.coordinator.replica import Replica
-from node.coordinator.run.approvals.decisions import SignalStep, current_approvers, signal_steps_in
+from node.coordinator.run.approvals.decisions import (
+    APPROVAL,
+    SignalStep,
+    current_approvers,
+    format_names,
+    signal_steps_in,
+)
+from node.coordinator.run.lifecycle.keyed_signals import readers_of
 from node.coordinator.state.executions.execution import Attempt, Execution
 from node.coordinator.state.executions.program import Program
+from node.errors import RequestInvalid
 from node.language.messages import ControlPlan
 
 cached_definitions_max: Final = 10_000
@@ -43,6 +51,32 @@ class SignalSteps:
         return (
             plan.step_ids if awaited is None else [each.step for each in awaited if each.may_wait_for(name)]
         )
+
+    def readers(
+        self, plans: Collection[bytes], name: str, *, required: bytes = b""
+    ) -> dict[bytes, list[int]]:
+        """Return the segments of each plan that could wait for a signal by key.
+
+        Raises RequestInvalid for an approval, or if the `required` plan (by default, every plan) never waits for it.
+        """
+        steps = {plan: self.awaited(plan) or () for plan in plans}
+        if any(
+            each.type == APPROVAL and each.may_wait_for(name) for found in steps.values() for each in found
+        ):
+            text = f"signal {name} decides an approval, so it can neither start an execution nor come from a trigger"
+            raise RequestInvalid(text, code="signal_unknown")
+        readers = {plan: readers_of(found, name) for plan, found in steps.items()}
+        if not (readers[required] if required else any(readers.values())):
+            known = {
+                each.display_name() for each in steps[required or next(iter(steps))] if each.type != APPROVAL
+            }
+            others = (
+                f"it waits for {format_names(sorted(known))}" if known else "it has no `wait_signal` step"
+            )
+            raise RequestInvalid(
+                f"the workflow never waits for signal {name}; {others}", code="signal_unknown"
+            )
+        return readers
 
     def approvers(self, x: Execution, attempt: Attempt) -> list[str]:
         """Return a waiting step's approvers, which may be encrypted. If empty, anyone who may send signals

@@ -52,8 +52,10 @@ from node.coordinator.run.approvals.decisions import (
     with_decider,
 )
 from node.coordinator.run.interventions.operation_rules import ended_text
+from node.coordinator.run.lifecycle.idempotency_keys import first_receiver
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope
 from node.coordinator.state.executions.journal import EntryKind, operation_of
+from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import times_migrated
 from node.errors import Conflict, NotFound, RequestInvalid, ThaiyyalError
@@ -106,12 +108,14 @@ class SignalHandler:
         key: str | None = None,
         at: StepLocation | None = None,
         require_path: bool = False,
+        by_key: bool = False,
     ) -> ExecutionView:
         """Send an encoded value to the step that waits for signal `name`. The signal is durable on return.
 
         It is buffered until a step waits, and repeating it with the same key has no effect. With `at`, it is only for
         that step and loop path, and is not buffered. With `require_path` and no `at`, an approval in a loop accepts the
-        signal only in its first round, and only while no other round is waiting.
+        signal only in its first round, and only while no other round is waiting. With `by_key`, the idempotency key
+        applies to all executions that have the same business key.
 
         Raises NotFound, Overloaded, or Conflict if the execution has ended or is ending. Raises RequestInvalid if no
         step will wait for the signal, or if it is an invalid or unauthorized decision.
@@ -126,6 +130,8 @@ class SignalHandler:
         is_current = False
         rounds: Collection[StepLocation] | None = () if require_path and at is None else None
         for _ in range(TRIES_MAX):
+            if by_key and (repeated := await self._repeated_by_key(id, key)) is not None:
+                return repeated
             x = self._executions.live(id)
             if x is not None and key is not None and key in (x.signal_ids or {}):
                 return self._view_with_signal(x, name)
@@ -142,7 +148,7 @@ class SignalHandler:
                 is_current = True
                 continue
             by = resolve_actor()[0] if self._replica.state.level >= EXTENDED_FIELDS_LEVEL else ""
-            command = c.Signal(
+            command = (c.SignalByKey if by_key else c.Signal)(
                 id, name, validated.payload, key, by, validated.to, validated.segments, migrations
             )
             try:
@@ -154,6 +160,17 @@ class SignalHandler:
                 continue
             return self._view_with_signal(x, name)
         raise refusal
+
+    async def _repeated_by_key(self, id: str, key: str | None) -> ExecutionView | None:
+        """Return the view of the execution that has already received this signal by key, or None."""
+        business_key = business_key_of(await self._executions.find(id))
+        if not (first := first_receiver(self._replica.state, business_key, key)):
+            return None
+        try:
+            view = await self._executions.view_by_id(first)
+        except NotFound:  # It is no longer retained.
+            view = await self._executions.view_by_id(id)
+        return replace(view, deduplicated=True)
 
     def _waiting_rounds(self, x: Execution, name: str) -> set[StepLocation]:
         program = self._replica.state.definitions[x.plan].program

@@ -26,6 +26,7 @@ from node.coordinator.run.commands.executions import (
     GrantWrites,
     Lost,
     Signal,
+    SignalByKey,
     TimerFired,
     Withdrawn,
 )
@@ -146,6 +147,7 @@ __all__ = [
     "SetQuota",
     "SetTrust",
     "Signal",
+    "SignalByKey",
     "SkipStep",
     "Start",
     "StorePrincipal",

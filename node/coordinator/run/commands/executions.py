@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import astuple
+
 from node.coordinator.run.accounting import record_usage
 from node.coordinator.run.approvals.approval_quorum import (
     does_not_count,
@@ -19,6 +21,7 @@ from node.coordinator.run.lifecycle.admission import (
     admit_after_rate,
 )
 from node.coordinator.run.lifecycle.business_keys import gate_time_reached
+from node.coordinator.run.lifecycle.idempotency_keys import first_receiver, remember_signal
 from node.coordinator.run.lifecycle.resolution import withdraw
 from node.coordinator.run.lifecycle.results import apply_result
 from node.coordinator.run.lifecycle.termination import end_execution, expire_execution
@@ -32,6 +35,7 @@ from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE, STAGE_QUEUED
 from node.coordinator.state.executions.execution import Attempt, AttemptKey, Execution, Gate, Scope, Stage
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
+from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import decided_status, times_migrated
 from node.coordinator.state.timers import GATE_TIMER, LATE_TIMER
@@ -240,6 +244,21 @@ class Signal(Command, frozen=True, tag=8):
     migrations: int = 0  # `times_migrated` when it was validated; from feature level 10 on
 
     def apply(self, t: Transition) -> CommandResponse:
+        if (refused := self.refusal(t)) is not None:
+            return refused
+        x = t.state.executions[self.id]
+        if self.key not in (x.signal_ids or ()):
+            program, to = t.state.definitions[x.plan].program, self._target(x)
+            t.touch(x, self)
+            accept_signal(t, x, program, self.name, self.payload, key=self.key, by=self.by, to=to)
+        return x
+
+    def _target(self, x: Execution) -> tuple[Scope, Attempt] | None:
+        places = () if self.to is None else waiting_for(x, self.name)
+        return next((each for each in places if waiting_attempt_key(*each) == self.to), None)
+
+    def refusal(self, t: Transition) -> CommandRefused | None:
+        """Return why the execution does not accept the signal, or None if it does or has already done so."""
         x = t.state.executions.get(self.id)
         if x is None or x.ending:
             return CommandRefused("conflict", f"execution {self.id} accepts no more signals")
@@ -248,7 +267,7 @@ class Signal(Command, frozen=True, tag=8):
         if missing:
             return CommandRefused("payload_unknown", missing)
         if self.key is not None and x.signal_ids is not None and self.key in x.signal_ids:
-            return x
+            return None
         if self.migrations != times_migrated(x):
             return CommandRefused(
                 "conflict", f"execution {x.id} was migrated in the meantime; send the signal again"
@@ -265,10 +284,7 @@ class Signal(Command, frozen=True, tag=8):
                 text = f"execution {x.id} has {stored_bytes} bytes of unread signals"
                 return CommandRefused("overloaded", text, limit="signal_bytes_max")
         program = t.state.definitions[x.plan].program
-        to = None
-        if self.to is not None:
-            places = waiting_for(x, self.name)
-            to = next((each for each in places if waiting_attempt_key(*each) == self.to), None)
+        to = self._target(x)
         if to is None and not _is_awaited(x, program, self):
             return CommandRefused(
                 "conflict", f"the step that waited for signal {self.name} has already continued"
@@ -277,17 +293,25 @@ class Signal(Command, frozen=True, tag=8):
             problem = why_not_buffered(x, program, self.name, self.segments or (), self.by)
             if problem is not None:
                 return CommandRefused("conflict", problem)
-        refused = (
-            _vote_refusal(x, program, self, to, limits.signal_bytes_max) if program.plan.deciders else None
-        )
-        if refused is not None:
-            return refused
-        t.touch(x, self)
-        accept_signal(t, x, program, self.name, self.payload, key=self.key, by=self.by, to=to)
-        return x
+        return _vote_refusal(x, program, self, to, limits.signal_bytes_max) if program.plan.deciders else None
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("signalExecution", self.id, self.name)
+
+
+class SignalByKey(Signal, frozen=True, tag=510):
+    """Deliver a signal that was sent to a business key. Its idempotency key applies to all executions of that key."""
+
+    feature_level = LEVEL_0_23
+
+    def apply(self, t: Transition) -> CommandResponse:
+        x = t.state.executions.get(self.id)
+        if x is not None and first_receiver(t.state, business_key_of(x), self.key):
+            return CommandRefused("conflict", f"signal {self.name} has already been received")
+        response = Signal(*astuple(self)).apply(t)  # A recording stores it as a plain signal.
+        if isinstance(response, Execution):
+            remember_signal(t.state, business_key_of(response), self.key, response.id)
+        return response
 
 
 def _vote_refusal(

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from node.coordinator.run.approvals.initiators import record_initiator
+from node.coordinator.run.commands.executions import Signal
 from node.coordinator.run.extension_points import StartAdmission
 from node.coordinator.run.lifecycle.activation import accept
 from node.coordinator.run.lifecycle.admission import (
@@ -22,12 +25,15 @@ from node.coordinator.run.lifecycle.business_keys import (
     uncombined_inputs,
 )
 from node.coordinator.run.lifecycle.idempotency_keys import (
+    first_receiver,
     key_limit_refusal,
     remember_joined,
     remember_key,
+    remember_signal,
     response_if_joined,
     response_if_repeated,
 )
+from node.coordinator.run.lifecycle.keyed_signals import choose_receiver
 from node.coordinator.run.lifecycle.termination import end_execution
 from node.coordinator.run.lifecycle.triggers import TriggerStart, trigger_rows_of
 from node.coordinator.run.lifecycle.version_routing import record_routing
@@ -39,6 +45,8 @@ from node.coordinator.state.effects import CommandRefused, CommandResponse, Star
 from node.coordinator.state.executions.execution import Execution, Gate
 from node.coordinator.state.executions.key_index import BusinessKey
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import times_migrated
+from node.coordinator.state.executions.start_options import KeyedSignal
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.flow_control.slots import workflow_name
 from node.coordinator.state.resources.workflows import NO_DRAW
@@ -99,30 +107,33 @@ class Start(Command, frozen=True, tag=1, gc=False):
         refused = key_limit_refusal(state, self) if self.key is not None else None
         if refused is not None:
             return refused
-        key, conflict, context = None, "", self.context
+        key, context, options = None, self.context, NO_OPTIONS
+        obstacle: CommandRefused | None = None
         if self.options is not None and self.options.is_test:
             context = uncombined_inputs(definition.program, context)
         elif (self.options is not None or definition.program.is_keyed) and not self.refused:
-            key, options = self._business_key(definition.program), self.options or NO_OPTIONS
+            key, options = self._business_key(definition.program), self._options()
+            found = None
             if (earlier := response_if_joined(state, self)) is not None:
                 return earlier
-            if options.signal and (
-                missing := state.payloads.reference_problem(self.tenant, options.signal.payload)
-            ):
-                return CommandRefused("payload_unknown", missing)
-            if (existing := execution_to_join(state, definition.program, key, options)) is not None:
+            if options.signal is not None:
+                found = self._route_signal(t, key, options.signal)
+            elif (existing := execution_to_join(state, definition.program, key, options)) is not None:
                 return self._join(t, existing)
-            if (refused := key_refusal(state, definition.program, key, options)) is not None:
-                if self.starter is None or options.signal is not None:
-                    return refused
-                conflict = refused.message
+            if isinstance(found, StartAccepted):
+                return found
+            obstacle = found or key_refusal(state, definition.program, key, options)
+            if obstacle is not None and self.starter is None:
+                return obstacle
         starter, is_unchecked = self.starter, True
         for admission in state.extensions[StartAdmission]:
             is_unchecked &= admission.is_idle(state)
         is_admitted = is_unchecked or self.passes_budgets
         if starter is not None:
-            start = TriggerStart(self.id, self.tenant, self.claim, self.refused)
-            claimed = trigger_rows_of(state, starter).claim(t, start, starter, full or conflict)
+            is_in_use = key is not None and key in state.business_keys
+            acts_now = options.signal is not None or (options.on_conflict == "replace" and is_in_use)
+            start = TriggerStart(self.id, self.tenant, self.claim, self.refused, "", obstacle, acts_now)
+            claimed = trigger_rows_of(state, starter).claim(t, start, starter, full)
             if isinstance(claimed, CommandRefused):
                 return claimed
             starter = claimed
@@ -170,8 +181,10 @@ class Start(Command, frozen=True, tag=1, gc=False):
             record_routing(t, x, self.label, self.draw)
         program = definition.program
         if key is not None:
-            self._buffer_signal(t, x, program)
-            begin_keyed(t, x, program, key[2], self.options or NO_OPTIONS)
+            if (signal := options.signal) is not None:
+                accept_signal(t, x, program, signal.name, signal.payload, key=signal.key, by=signal.by)
+                remember_signal(state, key, signal.key, x.id)
+            begin_keyed(t, x, program, key[2], options)
         else:
             is_unlimited = program.workflow_concurrency is None and program.workflow_rate is None
             is_plain = (
@@ -192,15 +205,10 @@ class Start(Command, frozen=True, tag=1, gc=False):
 
     def _join(self, t: Transition, x: Execution) -> CommandResponse:
         """Answer with an existing execution. If that still collects starts, it receives these inputs."""
-        if self.starter is not None:
-            rows = trigger_rows_of(t.state, self.starter)
-            claimed = rows.claim(t, TriggerStart(x.id, self.tenant, self.claim, ""), self.starter, "")
-            if isinstance(claimed, CommandRefused):
-                return claimed
-            rows.joined(t, x, claimed)
-        remember_joined(t.state, self, x.id)
+        if (refused := self._claim_existing(t, x, "joined")) is not None:
+            return refused
         if x.gate != Gate.WINDOW or (pending := x.pending_start) is None:
-            return StartAccepted(x.id, x, True)
+            return StartAccepted(x.id, x, self.starter is None)  # A trigger's delivery is no duplicate.
         t.touch(x)
         program = t.state.definitions[x.plan].program
         is_batch = program.plan.window is not None and program.plan.window.size > 0
@@ -210,7 +218,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
             pending.inputs_key = b""
         if self.row is not None:
             protection.join_keys(t, x, self.row)
-            if not is_batch and (self.options is None or self.options.signal is None):
+            if not is_batch:
                 pending.inputs_key = self.row.id
         x.by_admin |= self.by_admin
         record_initiator(t, x)
@@ -218,13 +226,54 @@ class Start(Command, frozen=True, tag=1, gc=False):
             x.tags, x.priority = self.tags, self.priority
         if self.plan == x.plan and self.keys is not None:
             x.keys = self.keys
-        self._buffer_signal(t, x, program)
-        join_window(t, x, self.context, self.options or NO_OPTIONS)
+        join_window(t, x, self.context, self._options())
         return StartAccepted(x.id, x)
 
-    def _buffer_signal(self, t: Transition, x: Execution, program: Program) -> None:
-        if self.options is not None and (signal := self.options.signal) is not None:
-            accept_signal(t, x, program, signal.name, signal.payload, key=signal.key, by=signal.by)
+    def _route_signal(
+        self, t: Transition, key: BusinessKey, signal: KeyedSignal
+    ) -> StartAccepted | CommandRefused | None:
+        """Deliver the signal to a live execution of the key. Return None if it needs a new execution."""
+        if earlier := first_receiver(t.state, key, signal.key):
+            return StartAccepted(earlier, t.state.executions.get(earlier), True)
+        if missing := t.state.payloads.reference_problem(self.tenant, signal.payload):
+            return CommandRefused("payload_unknown", missing)
+        x = choose_receiver(t.state, key, signal, self.row.id if self.row is not None else b"")
+        if not isinstance(x, Execution):
+            return x
+        readers = signal.readers[x.plan]
+        command = Signal(
+            x.id, signal.name, signal.payload, signal.key, signal.by, None, readers, times_migrated(x)
+        )
+        if (refused := command.refusal(t) or self._claim_existing(t, x, "signalled")) is not None:
+            return refused
+        command.apply(t)
+        remember_signal(t.state, key, signal.key, x.id)
+        return StartAccepted(x.id, x)
+
+    def _claim_existing(self, t: Transition, x: Execution, how: str) -> CommandRefused | None:
+        """Record that an existing execution takes the place of a new one, unless the trigger refuses that."""
+        if self.starter is not None:
+            rows = trigger_rows_of(t.state, self.starter)
+            start = TriggerStart(x.id, self.tenant, self.claim, "", how, acts_now=how == "signalled")
+            claimed = rows.claim(t, start, self.starter, "")
+            if isinstance(claimed, CommandRefused):
+                return claimed
+            rows.joined(t, x, claimed)
+        remember_joined(t.state, self, x.id)
+        return None
+
+    def _options(self) -> StartOptions:
+        """Return the options. A trigger's start queues by default, because nobody would repeat it."""
+        options = self.options or NO_OPTIONS
+        return (
+            options if options.on_conflict or self.starter is None else replace(options, on_conflict="queue")
+        )
+
+    def audit_outcome(self, execution_id: str) -> AuditDescription:
+        """Describe an accepted start with options, which may have reached an existing execution."""
+        if self.options is not None and self.options.signal is not None and execution_id != self.id:
+            return AuditDescription("signalExecution", execution_id, self.options.signal.name)
+        return self.audit_description()._replace(target=execution_id)
 
     def audit_description(self) -> AuditDescription:
         by = (

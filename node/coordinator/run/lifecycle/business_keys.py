@@ -22,7 +22,6 @@ from node.coordinator.state.executions.journal import EntryKind, JournalEntry, o
 from node.coordinator.state.executions.key_index import BusinessKey, business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import decided_status
-from node.coordinator.state.executions.start_options import FirstSignal as FirstSignal
 from node.coordinator.state.executions.start_options import StartOptions as StartOptions
 from node.coordinator.state.state import State
 from node.coordinator.state.timers import GATE_TIMER, TimerKey, TimerSet
@@ -61,8 +60,6 @@ def key_refusal(
 ) -> CommandRefused | None:
     """Return the refusal of a start that joins no execution, or None if its key allows it."""
     users = state.business_keys.get(key, ())
-    if options.signal is not None and users and users[-1].id != options.signal.after:
-        return CommandRefused(KEY_IN_USE, f"execution {users[-1].id} has just taken the business key")
     rule = options.conflict_rule(program)
     if len(users) > key_waiters_max and rule != "replace":
         text = f"{len(users) - 1} executions already wait for the business key"
@@ -210,6 +207,7 @@ def gate_time_reached(t: Transition, x: Execution, program: Program) -> None:
 def _wait(t: Transition, x: Execution, gate: Gate, until: float = 0.0) -> None:
     leave_gate(t, x)
     x.gate, x.gate_due = gate, until
+    t.state.add_waiting_run(x)
     x.parked += 1
     update_stopwatch(x, t.now)
     if until:

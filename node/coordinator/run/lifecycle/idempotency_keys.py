@@ -8,9 +8,11 @@ rejection, and they must not use up the keys of the tenant's own clients.
 from __future__ import annotations
 
 from collections import deque
+from hashlib import sha256
 from typing import Protocol
 
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
+from node.coordinator.state.executions.key_index import BusinessKey
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.state import SENDER_KEY_SUFFIX, DedupeRecord, State
 from node.feature_levels import LEVEL_0_23
@@ -83,6 +85,23 @@ def response_if_joined(state: State, command: KeyedRequest) -> StartAccepted | N
     """Return the response for a start that has already joined another execution, or None."""
     earlier = state.dedupe.get(_joined_key(command))
     return earlier and StartAccepted(earlier.execution_id, state.executions.get(earlier.execution_id), True)
+
+
+def remember_signal(state: State, business_key: BusinessKey, key: str | None, execution_id: str) -> None:
+    """Store which execution has received a signal by key, so that a repetition does not reach the next one."""
+    if key is not None:
+        _remember(state, _signal_key(business_key, key), execution_id, b"")
+
+
+def first_receiver(state: State, business_key: BusinessKey, key: str | None) -> str:
+    """Return the ID of the execution that has received the signal with this idempotency key, or ""."""
+    earlier = None if key is None else state.dedupe.get(_signal_key(business_key, key))
+    return "" if earlier is None else earlier.execution_id
+
+
+def _signal_key(business_key: BusinessKey, key: str) -> tuple[str, str]:
+    digest = sha256(ascii((*business_key[1:], key)).encode()).hexdigest()[:32]
+    return f"{business_key[0]}\nsignals{SENDER_KEY_SUFFIX}", digest
 
 
 def _joined_key(command: KeyedRequest) -> tuple[str, str]:

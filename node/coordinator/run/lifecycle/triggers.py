@@ -29,6 +29,9 @@ class TriggerStart(Struct, frozen=True):
     tenant: str
     claim: bytes
     refused: str
+    joins: str = ""  # "joined" or "signalled" if it creates no execution. `id` is then the existing one.
+    obstacle: CommandRefused | None = None  # Why its business key does not allow it.
+    acts_now: bool = False  # It signals or replaces an execution, which a paused trigger cannot postpone.
 
 
 class TriggerText(NamedTuple):
@@ -85,6 +88,9 @@ class TriggerRows(Rows[K, R]):
 
     def joined(self, t: Transition, x: Execution, starter: TriggerOrigin) -> None:
         """Handle a start that has joined the execution `x` after a successful `claim`. No `ended` follows for it."""
+
+    def restarted(self, t: Transition, x: Execution, successor: Execution, starter: TriggerOrigin) -> None:
+        """Handle an execution that continues as `successor`. Only the last one of such a chain reaches `ended`."""
 
     def waits_for(self, state: State, x: Execution, starter: TriggerOrigin) -> str:
         """Describe what an execution that has its turn still waits for, or return "" if it can start."""

@@ -9,6 +9,7 @@ from node.coordinator.run.lifecycle.admission import open_roots
 from node.coordinator.run.lifecycle.children import derived_id
 from node.coordinator.run.lifecycle.termination import finish
 from node.coordinator.run.lifecycle.timeouts import start_timeout
+from node.coordinator.run.lifecycle.triggers import trigger_rows_of
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.executions.active_time import own_active_us
@@ -21,6 +22,8 @@ from node.coordinator.state.executions.scopes import scope_at
 def restart(t: Transition, x: Execution, program: Program) -> None:
     """End `x` and start its successor, which takes over its parent, trigger, slots and unread signals."""
     successor = _accept_successor(t, x, program)
+    if x.starter is not None:
+        trigger_rows_of(t.state, x.starter).restarted(t, x, successor, x.starter)
     end_before_restart(t, x)
     open_roots(t, successor, program)
 

@@ -10,18 +10,16 @@ if TYPE_CHECKING:
     from node.coordinator.state.executions.program import Program
 
 
-class FirstSignal(Struct, frozen=True, array_like=True):
-    """A signal that starts its execution.
-
-    `after` is the key's newest live execution when the leader found no receiver, or "". The start is refused if another
-    one has appeared since then, and the leader sends the signal to that one instead.
-    """
+class KeyedSignal(Struct, frozen=True, array_like=True):
+    """A signal for the first execution of a business key that can receive it (run/lifecycle/keyed_signals.py)."""
 
     name: str
     payload: bytes
     key: str | None = None  # idempotency key
     by: str = ""
-    after: str = ""
+    starts: bool = True  # Whether an execution is started if there is no receiver.
+    row: bytes = b""  # The key row of the execution for which the payload was encrypted, if it is classified.
+    readers: dict[bytes, list[int]] = {}  # From the leader: the segments that could wait for it, by plan.
 
 
 class StartOptions(Struct, frozen=True, array_like=True):
@@ -30,7 +28,7 @@ class StartOptions(Struct, frozen=True, array_like=True):
     business_key: str = ""  # It overrides `policy.key`.
     on_conflict: str = ""  # reject, use_existing, replace, queue, or "" for the default
     start_at: float = 0.0  # Wall time in a request, and cluster time in a command.
-    signal: FirstSignal | None = None
+    signal: KeyedSignal | None = None
     is_test: bool = False  # A test or local run takes no key, and is not combined with other starts.
 
     def conflict_rule(self, program: Program) -> str:

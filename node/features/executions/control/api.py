@@ -40,7 +40,8 @@ from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
-from node.api.shared.queries import SendSignal, SendSignalToStep
+from node.api.shared.key_addresses import KeyAddressedParameters
+from node.api.shared.queries import SendSignal, SendSignalByKey, SendSignalToStep
 from node.api.shared.step_refusals import StepRefusal, StepRefusalSource
 from node.authorization.permissions import Permission
 from node.caller import DRY_RUN, acting_as
@@ -48,6 +49,7 @@ from node.coordinator.interface.views import (
     ExecutionExplanation,
     ForkOperation,
     ForkPreview,
+    KeyedSignal,
     Operation,
     PauseOperation,
     ResolveOperation,
@@ -58,6 +60,7 @@ from node.coordinator.interface.views import (
 )
 from node.errors import Conflict, Problem, ThaiyyalError
 from node.feature_levels import LEVEL_0_23, RECORDING_LEVEL, STEP_ADDRESSING_LEVEL
+from node.features.executions.control.keyed_signals import SignalStart, signal_by_key, signal_or_start
 from node.features.executions.control.queries import (
     CancelExecution,
     ExplainExecution,
@@ -90,6 +93,9 @@ class SignalBody(Struct, frozen=True, forbid_unknown_fields=True):
     To decide an approval in a loop, send `step` and `path`, or a `key`, so that a repeated request cannot decide the
     next round. With `require_path`, such an approval rejects a signal without `path`, unless only its first round is
     waiting.
+
+    With `start`, the execution must be named as `WORKFLOW/KEY`. If no execution with that business key can receive the
+    signal, one is started for it. That also needs the permission to start the workflow.
     """
 
     payload: Annotated[Raw, Meta(description="Any JSON value. Defaults to null.")] | UnsetType = UNSET
@@ -97,6 +103,7 @@ class SignalBody(Struct, frozen=True, forbid_unknown_fields=True):
     step: ShortText | None = None
     path: LoopPath = []
     require_path: bool = False
+    start: SignalStart | None = None
 
 
 class SkipBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -407,7 +414,17 @@ async def signal(call: Call, body: SignalBody) -> AnyReply:
     if body.path and not body.step:
         text = "`path` requires `step`"
         raise ApiError("invalid_value", text, problems=[Problem(path="step", message=text)])
-    key, id = idempotency_key_of(call, body.key) or "", await execution_id_of(call)
+    key = idempotency_key_of(call, body.key) or ""
+    address = call.parameters.address if type(call.parameters) is KeyAddressedParameters else ""
+    if body.start is not None:
+        if not address or body.step:
+            raise invalid_value("start", "needs WORKFLOW/KEY in place of the execution ID, and no `step`")
+        first = KeyedSignal(name, payload, key or None)
+        return execution_reply(await signal_or_start(call, address, first, body.start))
+    id = await execution_id_of(call)
+    if address:
+        by_key = SendSignalByKey(id, name, payload, key, body.step or "", tuple(body.path), body.require_path)
+        return execution_reply(await signal_by_key(call, address, by_key))
     # Older leaders route signals only by name.
     if body.step and (body.path or call.node.level() >= STEP_ADDRESSING_LEVEL):
         return execution_reply(

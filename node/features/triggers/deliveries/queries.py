@@ -69,7 +69,7 @@ class GetWebhook(Query[WebhookView], frozen=True, tag=9):
             raise NotFound(f"{self.name!r} has no webhook")
         progress = SCHEDULE_PROGRESS.of(leader.state)[key]
         now = leader.consensus_wall_time()
-        version = definition_of(schedule.definition).body.version
+        body = definition_of(schedule.definition).body
         return WebhookView(
             schedule.definition,
             schedule.inputs or None,
@@ -78,9 +78,10 @@ class GetWebhook(Query[WebhookView], frozen=True, tag=9):
             now,
             has_personal_data(leader, key),
             progress.paused is not None,
-            any(
+            body.signal is None
+            and any(
                 plan.responders
-                for plan in possible_plans(leader.state, self.tenant, schedule.workflow, version)
+                for plan in possible_plans(leader.state, self.tenant, schedule.workflow, body.version)
             ),
         )
 
@@ -241,6 +242,7 @@ class DeliveryOutcome(Struct, frozen=True, array_like=True):
     response: BigValue | None = None  # The result of the first `respond` step that has succeeded.
     result: BigValue | None = None
     is_pending: bool = False  # Whether further waiting may give a response.
+    restarted_as: str = ""  # The execution to wait for next.
 
 
 class AwaitDeliveryOutcome(Query[DeliveryOutcome], frozen=True, tag=12):
@@ -280,12 +282,15 @@ class AwaitDeliveryOutcome(Query[DeliveryOutcome], frozen=True, tag=12):
         for step, output in x.outputs.items():
             if step in plan.responders and not output.startswith(_ERROR_VALUE_PREFIX):
                 return DeliveryOutcome(x.status, response=output)
+        if x.saga is not None and x.saga.restarted_as:
+            return DeliveryOutcome("running", restarted_as=x.saga.restarted_as)
         if not self.until_end and _has_skipped_all_responses(leader, x, plan):
             return DeliveryOutcome("running")  # The response must not depend on how soon the execution fails.
         if x.status:
             result = next((x.outputs[step] for step in plan.terminals if step in x.outputs), None)
             return DeliveryOutcome(x.status, result=result if self.until_end else None)
-        is_held = x.gate == Gate.BUDGET or x.paused is not None  # That lasts much longer than a sender waits.
+        # These last much longer than a sender waits.
+        is_held = x.gate in (Gate.BUDGET, Gate.DELAY) or x.paused is not None
         return DeliveryOutcome("running", is_pending=not is_held)
 
 
@@ -293,5 +298,7 @@ def _has_skipped_all_responses(leader: Coordinator, x: Execution, plan: ControlP
     """Return whether no `respond` step can run any more, given that none has a result."""
     definition = leader.state.definitions.get(x.plan)
     program = definition.program if definition is not None else Program(plan)
+    if program.restarts and not x.status:
+        return False
     phases = (x.phases[program.local[program.segment_of(step)]] & PHASE_MASK for step in plan.responders)
     return all(phase in (SegmentPhase.DONE, SegmentPhase.SKIPPED) for phase in phases)

@@ -17,7 +17,8 @@ class AcceptedDelivery(Struct, frozen=True):
     execution_id: Annotated[
         str | None,
         Doc(
-            "The execution that was started. Null if the run was skipped; the schedule's log gives the reason."
+            "The execution that was started, joined or signalled. Null if the run was skipped; the "
+            "schedule's log gives the reason."
         ),
     ]
     repeated: Annotated[

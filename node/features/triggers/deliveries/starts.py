@@ -29,7 +29,7 @@ from node.features.triggers.deliveries.queries import (
     WebhookView,
 )
 from node.features.triggers.rows import RunClaim
-from node.features.triggers.run_lifecycle import PAUSED_PREFIX
+from node.features.triggers.run_lifecycle import NO_BACKLOG, PAUSED_PREFIX
 from node.features.triggers.run_requests import run_request
 from node.language import codec
 from node.language.values import Value
@@ -56,7 +56,8 @@ def check_stored(kind: str, result: ExecutionView | ThaiyyalError) -> None:
     if not isinstance(result, Conflict | Overloaded) or not result.message.startswith(PAUSED_PREFIX):
         return
     if isinstance(result, Overloaded):
-        raise paused_error(kind, "its backlog is full")
+        why = "cannot signal or replace an execution" if result.limit == NO_BACKLOG else "its backlog is full"
+        raise paused_error(kind, why)
     # Below feature level 20, the leader skips the delivery and logs that. An ApiError would be logged a second time.
     text = (
         f"the {kind} is paused, and cannot store a backlog until all nodes are upgraded; send it again later"

@@ -19,7 +19,7 @@ from node.api.senders.signatures import SignatureScheme
 from node.api.server import Call
 from node.caller import Caller
 from node.coordinator.interface.leader import LIMIT as CLIENTS_WAITING
-from node.coordinator.interface.views import TERMINAL, StartRequest
+from node.coordinator.interface.views import TERMINAL, ExecutionView, StartRequest
 from node.errors import (
     Conflict,
     NotFound,
@@ -176,25 +176,36 @@ class WebhookRun:
         if isinstance(result, ThaiyyalError):
             raise result
         outcome = DeliveryOutcome(result.status, result=result.final_output)
-        is_retried = result.deduplicated and result.status == "failed" and self._settings.retry_failed
-        first = result.starter.delivery if result.starter is not None else self._delivery_id
-        if is_retried:
-            await self._retry(result.id, first)
-        if self._waits and (is_retried or not waits_in_start):
+        first: str | None = self._delivery_id
+        if result.deduplicated:
+            is_own = result.starter is not None and result.starter.name == self._name
+            first = result.starter.delivery if result.starter and is_own and request.signal is None else None
+        is_retried = False
+        if result.deduplicated and first is not None and self._settings.retry_failed:
+            is_retried = await self._retry_if_failed(result, first)
+        if self._waits and (is_retried or result.restarted_as or not waits_in_start):
             outcome = await self._await_outcome(result.id)
         reply, sent = self._reply_to(outcome, AcceptedDelivery(first, result.id, result.deduplicated))
-        return reply, sent if result.id == self._execution_id else None
+        return reply, sent if result.id == self._execution_id or not result.deduplicated else None
 
-    async def _retry(self, execution_id: str, delivery_id: str) -> None:
+    async def _retry_if_failed(self, view: ExecutionView, delivery_id: str) -> bool:
+        """Retry the delivery's execution, or its last successor, if that has failed."""
+        with contextlib.suppress(NotFound):
+            while view.restarted_as and self._time_left():
+                view = await self._call.node.engine.get(view.restarted_as)
+        if view.status != "failed":
+            return False
         if self._webhook.is_paused:
             raise paused_error("webhook", "does not retry failed executions")
-        await self._call.call_leader(RetryDelivery(self._by.tenant, self._name, execution_id, delivery_id))
+        await self._call.call_leader(RetryDelivery(self._by.tenant, self._name, view.id, delivery_id))
+        return True
 
     async def _await_outcome(self, execution_id: str) -> DeliveryOutcome:
         """Wait for the response or the result. The delivery is already accepted, so an error only ends the wait."""
         outcome = DeliveryOutcome("running", is_pending=True)
         with contextlib.suppress(ThaiyyalError):
-            while outcome.is_pending and (wait_s := self._time_left()):
+            while (outcome.is_pending or outcome.restarted_as) and (wait_s := self._time_left()):
+                execution_id = outcome.restarted_as or execution_id
                 outcome = await self._call.call_leader(
                     AwaitDeliveryOutcome(self._by.tenant, execution_id, wait_s, self._settings.answer)
                 )

@@ -164,6 +164,8 @@ async def _dry_run_item(
         inputs = builder.request("", event, RunClaim(None, None)).inputs
     except RequestInvalid as error:
         return replace(item, refused=error.message)
+    if body.signal is not None and not body.signal.start:
+        return item
     refused = await call.call_leader(
         ValidateTriggerInputs(call.caller.tenant, body.workflow, body.version, inputs)
     )

@@ -200,7 +200,8 @@ class LedgerCommitter:
             if not each.messages or size > _BATCH_BYTES_MAX:
                 break
             requests.append(await self._request(each))
-            size += len(requests[-1].inputs or b"")
+            signal = requests[-1].signal
+            size += len(requests[-1].inputs or b"") + (len(signal.payload) if signal is not None else 0)
             if clock() > until:
                 await asyncio.sleep(0)
                 until = clock() + _TIME_SLICE_S

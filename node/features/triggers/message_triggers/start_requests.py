@@ -13,7 +13,12 @@ from node.coordinator.interface.views import StartRequest
 from node.errors import RequestInvalid
 from node.features.triggers.definition import ScheduleDefinition
 from node.features.triggers.rows import NAME, Key, RunClaim
-from node.features.triggers.run_requests import WORK_MAX, evaluate_concurrency_key, schedule_variables
+from node.features.triggers.run_requests import (
+    WORK_MAX,
+    evaluate_concurrency_key,
+    schedule_variables,
+    start_options,
+)
 from node.language import codec
 from node.language.messages import WorkflowClassification
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
@@ -66,9 +71,17 @@ class MessageStartBuilder:
     def request(self, id: str, event: Value, claim: RunClaim) -> StartRequest:
         """Build the start request for an event. Raises `RequestInvalid`, whose message may quote the event."""
         schedule, key = {**self._variables, "event": event}, self._base_request.slot_of
-        inputs = self._render_inputs(schedule)
+        signal = self._definition.body.signal
+        inputs = self._render_inputs(schedule) if signal is None or signal.start else None
         slot = evaluate_concurrency_key(key, inputs, schedule, self._key[0]) if key else None
-        return replace(self._base_request, execution_id=id, inputs=inputs, slot=slot, claim=encode(claim))
+        return replace(
+            self._base_request,
+            execution_id=id,
+            inputs=inputs,
+            slot=slot,
+            claim=encode(claim),
+            options=start_options(self._definition, schedule),
+        )
 
     def rejection_request(
         self, id: str, event: Value, claim: RunClaim, why: str, classification: WorkflowClassification | None

@@ -24,7 +24,7 @@ def workflow_capacity(
     """
     name = definition.body.workflow
     chosen = resolve(state.workflows.get(key_of(tenant, name)), name, definition.body.version, 0)
-    if definition.on_full == "reject" or isinstance(chosen, str):
+    if definition.on_full == "reject" or definition.body.signal is not None or isinstance(chosen, str):
         return None
     plan = chosen.version.plan
     program = state.definitions[plan].program

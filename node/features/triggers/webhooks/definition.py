@@ -16,7 +16,15 @@ from msgspec.structs import replace
 
 from node.api.requests.bodies import InputsObject
 from node.api.requests.workflow_names import LabelName, WorkflowName
-from node.features.triggers.definition import UNLIMITED, DurationText, ScheduleBody, Tags, Turns
+from node.features.triggers.definition import (
+    UNLIMITED,
+    DurationText,
+    OnConflict,
+    ScheduleBody,
+    Tags,
+    TriggerSignal,
+    Turns,
+)
 from node.features.triggers.webhooks.settings import ACCEPTED
 
 _DEFAULT_INPUTS: Final = {"request": "{{ request }}"}
@@ -54,6 +62,7 @@ class WebhookBody(Struct, frozen=True, forbid_unknown_fields=True):
     - `status` is that of the immediate response: 202 by default, or 200 for Slack. With `wait_for_result`, the response
       is the workflow's result.
     - Without `concurrency`, all deliveries run concurrently.
+    - `on_conflict` applies if the workflow's business key is in use. With `signal`, a delivery sends a signal by key.
     """
 
     workflow: WorkflowName
@@ -76,6 +85,8 @@ class WebhookBody(Struct, frozen=True, forbid_unknown_fields=True):
     tags: Tags = {}
     zone: str | None = None
     description: Annotated[str, Meta(max_length=1000)] = ""
+    on_conflict: OnConflict = "queue"
+    signal: TriggerSignal | None = None
 
 
 def _default_status(signature: object) -> int:
@@ -98,6 +109,8 @@ def to_schedule(body: WebhookBody) -> ScheduleBody:
         priority=body.priority,
         tags=body.tags,
         description=body.description,
+        on_conflict=body.on_conflict,
+        signal=body.signal,
     )
     concurrency = body.concurrency or Turns(UNLIMITED)
     return schedule if concurrency == schedule.concurrency else replace(schedule, concurrency=concurrency)

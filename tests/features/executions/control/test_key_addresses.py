@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 from urllib.parse import quote
 
 import pytest
 
 from tests.features.triggers.test_webhook_resource import JSON, workflow
-from tests.features.triggers.test_webhooks import TENANT, Response, admin_json, admin_request, send
+from tests.features.triggers.test_webhooks import TENANT, Response, admin_json, admin_request, result, send
 from tests.features.triggers.test_webhooks import cluster as cluster
 from tests.features.triggers.test_webhooks import collector as collector
 from tests.support.nodes.cluster_process import Cluster
+from tests.support.nodes.embedded_node import Tenant
 from tests.support.nodes.login import headers as login
 from tests.waiting import eventually
 
@@ -133,3 +135,79 @@ def test_a_trace_has_no_key(cluster: Cluster, collector: Any) -> None:
         assert send(leader + url, None, headers, "GET").status == 200
     eventually(lambda: f"/v1/executions/{id}" in repr(collector.spans))
     assert "secret-key" not in repr(collector.spans)
+
+
+# ---- signals -----------------------------------------------------------------------------------------------
+
+
+def signal(cluster: Cluster, flow: str, name: str = "paid", **body: Any) -> Response:
+    return admin_request(cluster, "POST", f"{path(flow)}/signals/{name}", body)
+
+
+def test_a_repeated_signal_does_not_reach_the_next_holder(cluster: Cluster) -> None:
+    flow = keyed(cluster)
+    first, second = start(cluster, flow), start(cluster, flow, on_conflict="queue")
+    assert signal(cluster, flow, payload=1, key="one").json()["id"] == first
+    assert result(cluster, first)["payload"] == 1
+    assert signal(cluster, flow, payload=1, key="one").json()["id"] == first
+    assert signal(cluster, flow, payload=1, key="one", start={}).json()["id"] == first
+    assert signal(cluster, flow, payload=2, key="two").json()["id"] == second
+    assert result(cluster, second)["payload"] == 2
+    assert [signal(cluster, flow, key=key).status for key in ("two", "three")] == [200, 409]
+
+
+def test_concurrent_signals_follow_the_restarts_of_one_execution(cluster: Cluster) -> None:
+    add = {"type": "restart", "data": {"inputs": {"sum": "{{ inputs.sum + node.s0.payload }}"}}}
+    flow = workflow(cluster, PAID, add)
+    with ThreadPoolExecutor(4) as pool:
+        bodies = [
+            {"payload": 2**n, **({"start": {"inputs": {"sum": 0}}} if n < 4 else {})} for n in range(12)
+        ]
+        for some in (bodies[:4], bodies[4:]):
+            assert {each.status for each in pool.map(lambda body: signal(cluster, flow, **body), some)} <= {
+                200,
+                202,
+            }
+    eventually(lambda: admin_json(cluster, "GET", f"{path(flow)}?inputs=1")["inputs"] == {"sum": 2**12 - 1})
+
+
+@pytest.mark.parametrize("size", [10, 100_000])
+def test_a_signal_that_starts_a_classified_workflow_is_encrypted_for_its_receiver(
+    cluster: Cluster, size: int
+) -> None:
+    personal = {**PAID, "class": "personal"}
+    both = {"type": "expression", "data": {"expression": "[node.s0.payload, node.s1.payload]"}}
+    flow = workflow(cluster, personal, personal, both)
+    texts = ["a" * size, "b" * size]
+    with ThreadPoolExecutor(2) as pool:
+        [id] = set(pool.map(lambda text: signal(cluster, flow, payload=text, start={}).json()["id"], texts))
+    assert sorted(result(cluster, id)) == texts
+    viewer = at_leader(cluster, "POST", "/v1/access/tokens", {"name": "v", "role": "viewer"}).json()["text"]
+    shown = at_leader(cluster, "GET", f"{path(flow)}?steps=1", token=viewer)
+    assert (shown.status, b"aaaaa" in shown.body, b"bbbbb" in shown.body) == (200, False, False)
+
+
+def test_a_signal_starts_nothing_if_its_name_is_wrong_or_a_permission_is_missing(cluster: Cluster) -> None:
+    flow = keyed(cluster, PAID, {"type": "approval", "data": {"title": "Pay?"}})
+    for name, text in (("payed", "it waits for paid"), ("approval:s1", "decides an approval")):
+        answer = signal(cluster, flow, name, start={})
+        assert (answer.status, text in answer.json()["detail"]) == (422, True)
+    for action in ("start", "operate"):
+        token = restricted_token(cluster, f'forbid (WHO, action == Action::"executions:{action}", resource);')
+        assert at_leader(cluster, "POST", f"{path(flow)}/signals/paid", {"start": {}}, token).status == 403
+    assert signal(cluster, flow).status == 404
+
+
+def test_the_commands_accept_a_key(tenant: Tenant) -> None:
+    with tenant.client() as client:
+        client.register_workflow(
+            {"language": 2, "nodes": [{"id": "a", **PAID}], "edges": []}, workflow_id="order"
+        )
+        done = tenant.cli("signal", f"order/{KEY}", "paid", "--payload", "7", "--start", "-i", "n=1")
+        assert done.returncode == 0, done.stderr
+        id = done.stdout.split()[0]
+        assert client.wait(f"order/{KEY}").final_output["payload"] == 7
+    for words in (("executions", "show", f"order/{KEY}"), ("executions", "list", "--business-key", KEY)):
+        assert id in tenant.cli(*words).stdout
+    for words in (("why",), ("executions", "history"), ("executions", "watch"), ("logs",)):
+        assert tenant.cli(*words, f"order/{KEY}").returncode == 0, words

@@ -12,11 +12,13 @@ from collections import Counter
 
 import pytest
 
+from node.coordinator.leader.operations.signal_steps import SignalSteps
+from node.coordinator.run.approvals.decisions import SignalStep
 from node.features.triggers.message_triggers import flow_control
 from node.features.triggers.message_triggers.rows import PARTITIONS
 from node.language import codec
 from tests.features.triggers.message_triggers.rig import world
-from tests.unit.coordinator.dispatch_rig import virtual
+from tests.unit.coordinator.dispatch_rig import stay_running, virtual
 
 SEEDS = range(40 if os.environ.get("THAIYYAL_SOAK") else 2)
 
@@ -46,6 +48,35 @@ async def inject_fault(w, kind):
             await w.schedules.pause()
             await asyncio.sleep(rng.random() / 10)
             await w.schedules.pause(pause=False)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@virtual
+async def test_each_message_is_signalled_once_or_rejected(tmp_path, monkeypatch, seed):
+    waits = (SignalStep(0, "s0", "wait_signal", "go", "", "", ()),)
+    monkeypatch.setattr(SignalSteps, "awaited", lambda self, plan: waits)
+    async with world(tmp_path, seed=seed, voters=3, behave=stay_running) as w:
+        signal = {"name": "go", "key": "schedule.event.key", "payload": "schedule.event.n", "start": True}
+        await w.put("topic", {"begin": "earliest", "prefetch": 8}, signal=signal)
+        w.trouble = 0.2
+        for n in range(90):
+            w.servers.append({"n": n, "key": f"k{n % 3}" if n % 10 else None})
+            if w.rng.random() < 0.2:
+                await inject_fault(w, "positions")
+                await asyncio.sleep(w.rng.random())
+        w.trouble, w.deaf, w.lacking = 0.0, set(), set()
+        await asyncio.sleep(40.0)
+        received = {
+            x.business_key: list(map(codec.decode, x.signals["go"])) for x in w.executions() if x.signals
+        }
+        assert received == {f"k{k}": [n for n in range(k, 90, 3) if n % 10] for k in range(3)}
+        assert (await w.trigger()).refused == 9
+
+        await w.put("topic", {"begin": "earliest", "prefetch": 8}, signal=signal | {"start": False})
+        w.servers.append({"n": 0, "key": "nobody"}, {"n": 100, "key": "k0"})
+        await asyncio.sleep(5.0)
+        assert "can receive the signal go" in w.executions()[-1].error.message
+        assert [codec.decode(x.signals["go"][-1]) for x in w.executions() if x.business_key == "k0"] == [100]
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -3,8 +3,9 @@
 import pytest
 
 from node.coordinator.run import commands as c
-from node.coordinator.run.lifecycle.business_keys import FirstSignal, StartOptions
+from node.coordinator.run.lifecycle.business_keys import StartOptions
 from node.coordinator.state.executions.execution import encode_execution
+from node.coordinator.state.executions.start_options import KeyedSignal
 from tests.support.rigs.saga_rig import step, undoable, value, workflow
 
 A, B, C = (f"{number:026}" for number in (1, 2, 3))
@@ -67,12 +68,34 @@ def test_a_retry_needs_its_key_again(driver):
     )
 
 
-def test_a_signal_starts_an_execution_unless_another_has_just_appeared(driver):
-    signal = FirstSignal("paid", value(12))
-    start(driver, A, signal=signal)
-    assert start(driver, B, signal=signal).code == "key_in_use"
+def paid(driver, amount, definition=ORDER, **fields):
+    plan = driver.define(definition).plan
+    program = driver.state.definitions[plan].program
+    readers = {plan: [program.segment_of(program.plan.step_ids.index("paid"))]}
+    return KeyedSignal("paid", value(amount), readers=readers, **fields)
+
+
+def test_a_signal_starts_an_execution_which_then_receives_the_next_one(driver):
+    assert start(driver, A, signal=paid(driver, 1, starts=False)).code == "not_waiting"
+    assert [start(driver, id, signal=paid(driver, n)).id for n, id in enumerate((A, B))] == [A, A]
     driver.run()
-    assert driver.result("paid", A)["payload"] == 12
+    assert (driver.result("paid", A)["payload"], list(driver.executions)) == (0, [A])
+
+
+def test_a_signal_that_the_holder_can_no_longer_read_queues_a_new_execution_once(driver):
+    start(driver, A, signal=paid(driver, 1, key="first"))
+    driver.run(until=["close"])
+    assert start(driver, B, signal=paid(driver, 2, key="second")).id == B
+    assert statuses(driver)[1] == "queued"
+    driver.run()
+    assert driver.result("paid", B)["payload"] == 2
+    again = start(driver, C, signal=paid(driver, 1, key="first"))
+    assert (again.id, again.deduplicated, statuses(driver)) == (A, True, ["completed"] * 2)
+
+
+def test_a_signal_that_was_encrypted_for_another_execution_is_refused(driver):
+    start(driver, A)
+    assert start(driver, B, signal=paid(driver, 1, row=b"other")).code == "receiver_changed"
 
 
 def test_a_delayed_start_holds_its_key(driver):

@@ -100,6 +100,8 @@ const ORDER: Outcome[] = [
   "running",
   "queued",
   "completed",
+  "joined",
+  "signalled",
   "skipped",
   "due",
   "left_out",

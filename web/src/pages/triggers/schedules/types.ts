@@ -13,7 +13,7 @@ export interface ScheduledTime {
 
 /** The outcome of one scheduled time, or of `count` consecutive times with the same outcome. */
 export interface ScheduleLogEntry {
-  what: "started" | "skipped" | "missed" | "refused"
+  what: "started" | "skipped" | "missed" | "refused" | "joined" | "signalled"
   time: string
   until?: string
   count?: number
@@ -104,6 +104,8 @@ export type Outcome =
   | "skipped"
   | "missed"
   | "refused" // a rejected webhook delivery
+  | "joined" // an existing execution received the start
+  | "signalled"
   | "due" // upcoming
   | "left_out" // upcoming, but will be skipped
 
@@ -116,6 +118,8 @@ export const OUTCOME_LABELS: Record<Outcome, string> = {
   skipped: "skipped",
   missed: "missed",
   refused: "rejected",
+  joined: "joined",
+  signalled: "signalled",
   due: "upcoming",
   left_out: "will be skipped",
 }
