@@ -163,7 +163,8 @@ class InProcessEngine:
             if ended.execution.parent is not None:
                 self._ended_children[ended.execution.id] = ended.execution
         for each in fx.ended_children:
-            if needs_record(self._state, each):
+            # A replay has no children. It applies their recorded ends instead.
+            if each.child_id in self._ended_children and needs_record(self._state, each):
                 self.apply_commands(
                     c.ContinueChild(each, encode_execution(self._ended_children[each.child_id]))
                 )

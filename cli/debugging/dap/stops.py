@@ -109,7 +109,7 @@ class _ExecutionStops:
                     ExecutionPosition(min(run.seq, timeline.last), round, step, run), run, run is runs[-1]
                 )
         self._note_events()
-        for round in ledger.rounds:
+        for round in [each for each in ledger.rounds if not each.is_handler]:
             self.rounds[self._owning_stop(round.outer, round.loop, round.turn)].append(round)
         for (round, step), children in ledger.children.items():
             for seq, child in children:
@@ -122,9 +122,11 @@ class _ExecutionStops:
         result, number = run.result, self._number(position.step, run.turn)
         has_failed = result.error is not None and number not in result.outputs
         has_started = number in result.outputs or has_failed or (result.wait or result.spawn) is not None
-        segment = self._definition(run.turn).program.segments[run.task.segment]
-        # otherwise it is only resuming from a wait
-        if has_started and (run.task.resume is None or segment.steps[0] != number):
+        program, at = self._definition(run.turn).program, run.task.segment
+        # Otherwise it is only resuming from a wait. A race receives its winner in the same way.
+        if has_started and (
+            run.task.resume is None or at in program.races or program.segments[at].steps[0] != number
+        ):
             self._add("before", position, (run.turn, number))
         if has_failed and result.error is not None:
             stop = self._fail(position, run.turn, result.error.message)
@@ -172,7 +174,8 @@ class _ExecutionStops:
         self, kind: StopKind, position: ExecutionPosition, order: StopOrder, turn: int | None = None
     ) -> DebugStop:
         stop = DebugStop(self.id, kind, position, order, self._definition(order[0] if turn is None else turn))
-        self.stops[position.round].append(stop)
+        round = position.round  # No step encloses a handler, so its steps are listed at the top level.
+        self.stops[None if round is not None and round.is_handler else round].append(stop)
         if kind == "before":
             self._attempts[position.round, stop.step].append(stop)
         return stop

@@ -1,6 +1,6 @@
 """An execution's compiled program, journal, dead letters and flow control."""
 
-from node.coordinator.run.encoded_values import NIL, RECEIVED
+from node.coordinator.run.encoded_values import NIL, RECEIVED, STARTED
 from node.coordinator.state.executions.active_time import active_s, update_stopwatch
 from node.coordinator.state.executions.deadletters import BY_POLICY, DeadLetter, letter_id, number_of
 from node.coordinator.state.executions.journal import (

@@ -39,7 +39,12 @@ from node.coordinator.run.lifecycle.attempts import (
     unpark,
 )
 from node.coordinator.run.lifecycle.business_keys import uncombined_inputs
-from node.coordinator.run.lifecycle.children import outcome_of, resume_with_child_outcome
+from node.coordinator.run.lifecycle.children import (
+    has_compensations,
+    may_be_in_doubt,
+    outcome_of,
+    resume_with_child_outcome,
+)
 from node.coordinator.run.lifecycle.limits import admit_waiters, give_slot, reject_at_limit
 from node.coordinator.run.lifecycle.loop_summaries import PROGRESS, add_journal_entry
 from node.coordinator.run.lifecycle.resolution import reopen, scope_done
@@ -80,7 +85,7 @@ from node.coordinator.run.retries.retry_tracking import (
 )
 from node.coordinator.run.retries.revival import loop_has_written, revive, why_writes_would_repeat
 from node.coordinator.run.retries.saved_progress import discard_loop_progress, has_progress, restart_with_edit
-from node.coordinator.run.sagas.child_cleanup import child_settled
+from node.coordinator.run.sagas.child_cleanup import child_settled, reopen_child
 from node.coordinator.run.sagas.compensations import blocking_writes, needs_of
 from node.coordinator.run.sagas.inheritance import compensated_refusal, compensated_steps, handler_refusal
 from node.coordinator.run.sagas.races import decided_races, losers_of

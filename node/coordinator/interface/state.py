@@ -33,6 +33,7 @@ from node.coordinator.state.executions.execution import (
 )
 from node.coordinator.state.executions.saga import PERSON, RESTARTED, Compensation, Saga
 from node.coordinator.state.executions.scopes import (
+    decided_status,
     held_bytes,
     is_compensated,
     partial_body_bytes,

@@ -111,7 +111,11 @@ class BreakpointEvaluator:
         visible.results = {id: value for id, value in visible.results.items() if id not in hidden_ids}
         visible.inputs = {name: value for name, value in state.inputs.items() if name not in hidden.inputs}
         is_input_hidden = bool(sources) and sources[0] in hidden_ids
-        inputs = [] if is_input_hidden else [visible.results[source] for source in sources[:1]]
+        if self._starts_compensation(step):  # Its input combines all of its sources.
+            is_input_hidden = not hidden_ids.isdisjoint(sources)
+            inputs = [] if is_input_hidden else step.inputs_of(step.sources, visible.results) or []
+        else:
+            inputs = [] if is_input_hidden else [visible.results[source] for source in sources[:1]]
         scope = scope_of(inputs, visible, self._services)
         hidden_names = ["variables", "context"] if hidden.state else []
         if is_input_hidden:
@@ -122,6 +126,12 @@ class BreakpointEvaluator:
             del scope.names[name]
         scope.work_left = condition_work_max
         return scope
+
+    def _starts_compensation(self, step: StepPlan) -> bool:
+        firsts = [
+            self._plan.segments[body.segments[0]] for body in self._plan.bodies if body.undoes is not None
+        ]
+        return any(segment.steps[0] == step.index for segment in firsts)
 
     def _sources(self, step: StepPlan, results: Mapping[str, Value]) -> list[str]:
         """Return the IDs of the steps whose results are this step's inputs, in order."""

@@ -184,13 +184,15 @@ class SagaDriver:
         x = self.executions[id]
         return list(expand(x.journal, self.state.definitions[x.plan].plan))
 
+    def source(self, id):
+        x = self.executions[id]
+        definition = self.state.definitions[x.plan]
+        parts = [part for part in parts_of(self._moves) if part.recording == x.recording]
+        return RecordingSource(encode_execution(x), encode(definition.plan), definition.payload, parts)
+
     def check_recordings(self):
         for x in [each for each in self.executions.values() if each.recording]:
-            definition = self.state.definitions[x.plan]
-            parts = [part for part in parts_of(self._moves) if part.recording == x.recording]
-            timeline = Timeline(
-                RecordingSource(encode_execution(x), encode(definition.plan), definition.payload, parts)
-            )
+            timeline = Timeline(self.source(x.id))
             assert timeline.advance(1_000_000)
             assert (timeline.last, timeline.exact_until) == (len(timeline.events), None)
             check_states(timeline, self._recordings.states[x.recording])

@@ -84,7 +84,7 @@ class ContinueChild(InternalCommand, frozen=True, tag=43):
         elif child is None or definition is None:
             t.fx.ended_children.append(self.child)
         elif must_be_reopened(x, child):
-            reopen_child(t, x, child, definition)
+            reopen_child(t, x.id, child, definition)
         else:
             report_child(t, x, child, definition)
 

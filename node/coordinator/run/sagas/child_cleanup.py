@@ -44,15 +44,15 @@ def must_be_reopened(x: Execution, child: Execution) -> bool:
     return x.saga is not None and x.saga.running_key not in x.saga.stopping and has_compensations(child)
 
 
-def reopen_child(t: Transition, x: Execution, child: Execution, definition: StoredDefinition) -> None:
+def reopen_child(t: Transition, parent_id: str, child: Execution, definition: StoredDefinition) -> None:
     """Make a completed child live again, to run its compensations. Its `finally` steps do not run again."""
     assert child.saga is not None
     finally_status = child.saga.finally_status
     if why_key_in_use(t.state, business_key_of(child)):
         child.business_key = ""  # A later execution holds it, and compensation must not wait for that one.
-    revive(t, child, definition, {"parent": x.id}, event="execution_reopened")
+    revive(t, child, definition, {"parent": parent_id}, event="execution_reopened")
     child.saga.finally_status = finally_status
-    text = f"cancelled: execution {x.id}, which started it, is compensating its writes"
+    text = f"cancelled: execution {parent_id}, which started it, is compensating its writes"
     conclude(t, child, definition.program, "cancelled", StepError("cancelled", text, None, retryable=False))
 
 

@@ -432,6 +432,8 @@ class Program:
             and edge.kind == "flow"
             and self.scope_of[edge.source_segment] == plan.scope
         }
+        if not sources and plan.scope in self.undo_of.values():
+            return "it receives the input and the result of the step that it compensates"
         if len(sources) > 1:
             return "several steps lead to it"
         if sources:

@@ -70,4 +70,7 @@ def _build_prefix(x: Execution, plan: ControlPlan, count: int) -> _JournalPrefix
 
 
 def _is_retry(entry: JournalEntry) -> bool:
-    return entry.kind == EntryKind.OPERATION and operation_of(entry)["event"] == "execution_retried"
+    return entry.kind == EntryKind.OPERATION and operation_of(entry)["event"] in (
+        "execution_retried",
+        "execution_reopened",
+    )

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple, cast
 from node.errors import NoSuchEvent, NotRecorded, RequestInvalid
 from node.features.debugging.recordings.jobs import RecordingReader
 from node.features.debugging.recordings.ledger import (
+    UNDO,
     InputEdit,
     LoopRound,
     Path,
@@ -326,15 +327,26 @@ class ExecutionInspector:
         return stored or self.encode_for_response((self.loop(position) or {})["item"])
 
     def sources(self, position: ExecutionPosition) -> list[str]:
-        """Return the steps that supply inputs to the position's step, in edge order. `ITEM` is the loop item."""
+        """Return the steps that supply inputs to the position's step, in edge order. `ITEM` is the loop item.
+
+        For the first step of a compensation, these are the sources of `input.input`.
+        """
         step, results = self.step(position), _Results(self, position)
         if (edit := self.edit(position)) is not None:  # regardless of the port that the value came through
             return [edit.source]
+        if (compensated := self.compensated_step(position)) is not None:
+            return self.sources(position._replace(step=compensated, run=None))
         if step is None or step.inputs_of(step.sources, results) is None:
             return []
         if self.base(position.seq).definition.plan.level == 1:
             return [source for source, _ in step.sources if source in results]
         return [edge[0] for edge in step.sources if step.inputs_of((edge,), results)]
+
+    def compensated_step(self, position: ExecutionPosition) -> str | None:
+        """Return the step whose input and result are the input of the position's step, which starts a compensation."""
+        step, loop = self.step(position), self.loops(position.seq).get(position.step or "", "")
+        owner = loop.removesuffix(UNDO)
+        return owner if step is not None and owner != loop and step.sources[-1:] == ((owner, None),) else None
 
     def inputs(self, position: ExecutionPosition) -> list[Value]:
         """Return the input values of the position's step, in the order of `sources`."""
@@ -425,7 +437,7 @@ class ExecutionInspector:
         inputs = self.inputs(position) if compiled is None or reads_input(compiled, position) else []
         state = self.state(position, None if compiled is None else compiled.names)
         scope = scope_of(inputs, state, services)
-        if position.round is not None and position.round.item is None:
+        if position.round is not None and position.round.item is None and not position.round.is_handler:
             del scope.names["item"]
         return scope
 
@@ -449,7 +461,9 @@ def is_within_size(value: Value, parts_max: int) -> bool:
 def reads_input(compiled: CompiledExpression, position: ExecutionPosition) -> bool:
     """Return whether the expression reads the step's input: by name, as the root scope's `item`, or by a field."""
     others = compiled.names - SHARED_STATE_NAMES - _EXECUTION_NAMES
-    return compiled.begins_with_sign or bool(others if position.round is None else others - ROUND_NAMES)
+    return compiled.begins_with_sign or bool(
+        others if position.round is None or position.round.item is None else others - ROUND_NAMES
+    )
 
 
 class _Results(Mapping[str, Value]):

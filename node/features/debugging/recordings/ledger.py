@@ -20,10 +20,14 @@ Path = tuple[int, ...]
 T = TypeVar("T", bound=tuple[object, ...])
 
 _SEQ: Final = itemgetter(0)
+UNDO: Final = ".undo"
+"""The rounds of a compensation belong to a pseudo-loop, whose name is the compensated step's ID with this suffix."""
+FINALLY: Final = "policy.finally"
+"""The name of the pseudo-loop that the round of the `finally` steps belongs to."""
 
 
 class LoopRound:
-    """One run of a loop body, or a reminder. A round that restarts is a new object with the same path."""
+    """One run of a loop body, reminder or handler. A round that restarts is a new object with the same path."""
 
     __slots__ = ("began", "discarded_at", "item", "loop", "outer", "path", "statuses", "turn")
 
@@ -40,6 +44,11 @@ class LoopRound:
         self.discarded_at = 0
         """The event at which the round was discarded, or 0 if it never was."""
         self.statuses: list[tuple[int, RoundStatus]] = [(began, "running")]
+
+    @property
+    def is_handler(self) -> bool:
+        """Whether it runs a compensation or the `finally` steps. Such a round outlives its enclosing round."""
+        return self.loop == FINALLY or self.loop.endswith(UNDO)
 
     def exists_at(self, seq: int) -> bool:
         """Return whether the round has started, and has not been discarded, at event `seq`."""

@@ -16,12 +16,15 @@ from node.coordinator.interface.recordings import LookupKind, RecordSnapshot, Sp
 from node.coordinator.interface.state import Execution, LoopBody, Scope, Stage, scopes_of
 from node.coordinator.interface.views import ExecutionEvent
 from node.features.debugging.recordings.ledger import (
+    FINALLY,
+    UNDO,
     ExecutionLedger,
     InputEdit,
     LoopRound,
     Path,
     RecordedStepRun,
     SharedStateWrite,
+    enclosing_rounds,
 )
 from node.features.debugging.recordings.player import (
     AcceptedReport,
@@ -55,14 +58,21 @@ def ledger_of(timeline: Timeline) -> ExecutionLedger:
 
 
 def loop_of_body(program: Program, body: int) -> str:
-    """Return the ID of the step that owns `body`, or "" for the root scope."""
+    """Return the ID of the step that owns `body`, or "" for the root scope. A handler has a pseudo-loop."""
+    if body in program.handlers:
+        return (
+            FINALLY if program.bodies[body].is_finally else program.first_steps[program.loop_of[body]] + UNDO
+        )
     return program.plan.step_ids[program.segments[program.loop_of[body]].steps[0]] if body else ""
 
 
 def loops_of_steps(program: Program) -> dict[str, str]:
-    """Map each step to its innermost enclosing loop, or to "" if it has none."""
-    ids = program.plan.step_ids
-    return {ids[step]: loop_of_body(program, each.scope) for each in program.segments for step in each.steps}
+    """Map each step and each pseudo-loop to its innermost enclosing loop, or to "" if it has none."""
+    ids, scope_of = program.plan.step_ids, program.scope_of
+    loops = {ids[step]: loop_of_body(program, each.scope) for each in program.segments for step in each.steps}
+    for body, at in program.handlers.items():
+        loops[loop_of_body(program, body)] = loop_of_body(program, scope_of[at])
+    return loops
 
 
 def depth_of(loops: dict[str, str], step: str) -> int:
@@ -257,8 +267,10 @@ class _LedgerBuilder:
             if event.step in self._loops and str(event.detail["waits_for"]).startswith(_CHILD):
                 self._note_child(event.step, event.path, event.seq, event.detail["waits_for"][len(_CHILD) :])
         elif event.type in ("execution_failed", "execution_cancelled", "execution_terminated"):
-            for round in list(self._open[None]):
+            for round in [round for rounds in self._open.values() for round in rounds]:
                 self._end(round, event.seq, "cancelled")
+        elif event.type == "child_started" and event.step in self._loops:
+            self._note_child(event.step, event.path, event.seq, event.detail["child"])
 
     # ---- rounds
 
@@ -294,7 +306,9 @@ class _LedgerBuilder:
             earlier.discarded_at = seq
         round = self._round(loop, path)
         round.item = started.item
-        if started.outputs is not None:
+        if round.is_handler:
+            self._align(round, started.outputs or {}, seq)
+        elif started.outputs is not None:
             self._resume_round(round, seq)
             self._align(round, started.outputs, seq)
             for segment in self._program.bodies[started.body].segments:
@@ -312,7 +326,7 @@ class _LedgerBuilder:
             return
         del self._open[round.outer][round]
         round.statuses.append((max(seq, round.statuses[-1][0]), status))
-        for inner in list(self._open.get(round, ())):
+        for inner in [each for each in self._open.get(round, ()) if not each.is_handler]:
             self._end(inner, seq, status if status == "completed" else "cancelled")
 
     # ---- values
@@ -326,6 +340,12 @@ class _LedgerBuilder:
         """Update the ledger so that the round's results are exactly `outputs`."""
         values = {self._ids[step]: value for step, value in outputs.items()}
         path = () if round is None else round.path
+        # A compensation has copies of results. Only those that differ from the original belong to its round.
+        for outer in enclosing_rounds(round.outer) if round is not None and round.is_handler else ():
+            originals = {step: self.ledger.result(outer, step, seq) for step in values}
+            values = {
+                id: each for id, each in values.items() if (was := originals[id]) is None or was.value != each
+            }
         for step in [*self._steps[round], *sorted(values.keys() - self._steps[round].keys())]:
             known, value = self.ledger.results[round, step], values.get(step, b"")
             if not known or known[-1].value != value:

@@ -106,7 +106,10 @@ class LoopStarted(NamedTuple):
 
 
 class RoundStarted(NamedTuple):
-    """A loop round or reminder has started. `outputs` holds the results it resumes from, or None if it is new."""
+    """A loop round, reminder or handler has started.
+
+    `outputs` holds the results that it resumes from, or those that a handler was given. It is None for a new round.
+    """
 
     body: int
     path: tuple[int, ...]
@@ -215,7 +218,8 @@ class _MoveObserver:
 
     def segment_opening(self, program: Program, scope: Scope, segment: int) -> None:
         if scope.body and segment == program.roots[scope.body][0] and scope is not self.reopened:
-            self.scope_changes.append(RoundStarted(scope.body, scope.path, scope.item, None))
+            outputs = dict(scope.outputs) if scope.body in program.handlers else None
+            self.scope_changes.append(RoundStarted(scope.body, scope.path, scope.item, outputs))
 
     def segment_closing(self, program: Program, scope: Scope, segment: int, phase: SegmentPhase) -> None:
         outputs = {at: scope.outputs[at] for at in program.segments[segment].steps if at in scope.outputs}

@@ -52,6 +52,8 @@ def values_of_step(
 def _input_values(inspector: ExecutionInspector, position: ExecutionPosition) -> Iterator[StepInputValue]:
     sources, item = inspector.sources(position), inspector.item(position)
     first = None if not sources else item if sources[0] == ITEM else inspector.encoded(position, sources[0])
+    if inspector.compensated_step(position) is not None:
+        first = inspector.encode_for_response(inspector.inputs(position)[0])
     if first is not None:
         yield StepInputValue("input", first)
     if item is not None:

@@ -238,7 +238,11 @@ class Timeline:
         if isinstance(turn.move, RecordSnapshot):
             for scope in scopes_of(self._player.x):
                 for step, value in scope.outputs.items():
-                    if self._known.get((ids[step], scope.path)) != value:
+                    is_copy = (
+                        scope.body in program.handlers
+                        and program.scope_of[program.segment_of(step)] != scope.body
+                    )
+                    if not is_copy and self._known.get((ids[step], scope.path)) != value:
                         found[step, scope.path] = value, "kept"
             numbers = {id: step for step, id in enumerate(ids)} if turn.move.inherited else {}
             for each in turn.move.inherited.settled if turn.move.inherited else ():

@@ -21,7 +21,13 @@ from node.coordinator.interface.executions import RECEIVED, Program
 from node.coordinator.interface.in_process import InProcessEngine
 from node.coordinator.interface.recordings import NumberedEvent
 from node.coordinator.interface.recordings import recorded_events as m
-from node.coordinator.interface.rules import Transition, outcome_of, resume_with_child_outcome
+from node.coordinator.interface.rules import (
+    Transition,
+    has_compensations,
+    may_be_in_doubt,
+    outcome_of,
+    resume_with_child_outcome,
+)
 from node.coordinator.interface.state import (
     Attempt,
     AttemptKey,
@@ -52,18 +58,17 @@ LocatedAttempt = tuple[Execution, Program, Scope, Attempt]
 class ReplayEnd(NamedTuple):
     """How a replayed execution first ended, before any retry."""
 
-    outcome: bytes | None  # None if it has not ended
-    at: float
+    event: m.ChildEnded | None  # as a parent would record it; None if it has not ended
     differs: bool
-    last: tuple[bytes | None, float] = (
-        None,
-        0.0,
-    )  # the outcome and time of its last end, after all its retries
+    last: m.ChildEnded | None = None  # its last end, after all its retries
 
     @property
     def ended_naturally(self) -> bool:
         """Whether it completed or failed, as opposed to being cancelled or terminated."""
-        return self.outcome is not None and codec.decode(self.outcome)["status"] in ("completed", "failed")
+        return self.event is not None and codec.decode(self.event.outcome)["status"] in (
+            "completed",
+            "failed",
+        )
 
 
 class ReplayDriver:
@@ -110,8 +115,8 @@ class ReplayDriver:
         self._rounds: set[Path] = set()
         self._signals_read: Counter[str] = Counter()
         self._awaited: dict[StepInRound, str] = {}
-        self._first_end: tuple[bytes | None, float] = None, 0.0
-        self._last_end: tuple[bytes | None, float] = None, 0.0
+        self._first_end: m.ChildEnded | None = None
+        self._last_end: m.ChildEnded | None = None
         self._replayed_children: dict[str, ReplayEnd | None] = {}
 
     def run(self) -> ReplayEnd:
@@ -130,7 +135,7 @@ class ReplayDriver:
         report_missed_steps(context, self.ended_branches, self._rounds, self._signals_read)
         if not self.ended_branches:
             report_different_end(context, self.x, is_explained=len(findings) > findings_before)
-        return ReplayEnd(*self._first_end, len(findings) > findings_before, self._last_end)
+        return ReplayEnd(self._first_end, len(findings) > findings_before, self._last_end)
 
     # --- interfaces used by the engine
 
@@ -187,13 +192,13 @@ class ReplayDriver:
                 self.schedule_at(timer.due, timer)
         if fx.cancels or fx.ends:
             self.stopped |= dict.fromkeys([*fx.cancels, *fx.ends])
-        if fx.finished:
-            self._last_end = (
-                outcome_of(self.x, fx.finished[0].definition, schema().extensions),
-                self.context.now,
-            )
-            if self._first_end[0] is None:
-                self._first_end = self._last_end
+        if fx.finished and not (
+            self.x.saga and self.x.saga.restarted_as
+        ):  # Otherwise its successor ends later.
+            x, outcome = self.x, outcome_of(self.x, fx.finished[0].definition, schema().extensions)
+            facts = may_be_in_doubt(x), x.status == "completed", has_compensations(x)
+            self._last_end = m.ChildEnded(self.context.now, None, -1, (), outcome, *facts)
+            self._first_end = self._first_end or self._last_end
 
     def take(self, task: Task, result: SegmentResult) -> None:
         """Queue a finished task until the turn in which it is reported (see `SimulatedWorld`)."""
@@ -223,6 +228,13 @@ class ReplayDriver:
             pass
         elif self._own_timers and (context.is_over or self._own_timers[0][0] <= self._next_turn_time()):
             self._fire(heapq.heappop(self._own_timers))
+        elif (
+            self.x.timeout_s != context.record.timeout_s
+            and 0 < self.x.deadline <= self._next_turn_time()
+            and not (self.x.status or self.ended_branches)
+        ):
+            context.now = max(context.now, self.x.deadline)  # The deadline has changed, so no turn fires it.
+            self.apply_command(c.TimerFired(self.x.id, -1, (), 0))
         elif self._next < len(self._turns):
             self._next += 1
             self._take_turn(self._next - 1)
@@ -271,19 +283,19 @@ class ReplayDriver:
                 "asks_anew", self.context.numbers[place[0]], place[1], self.context.position, text=text
             )
 
-    def end_child(self, place: StepInRound, recorded: bytes | None) -> bool:
+    def end_child(self, place: StepInRound, recorded: m.ChildEnded | None) -> bool:
         """Give the step its child's outcome: the recorded one, unless the child's replay differs."""
         found = self.find(place, Stage.CHILD)
         if found is None:
             return place in self.children
         child = self.children[place]
-        outcome = self.context.session.decryptor.value(recorded)
-        if child is not None and (child.differs or outcome is None):
-            outcome = child.outcome
-        if outcome is None:
+        ended = recorded and replace(recorded, outcome=self.context.session.decryptor.value(recorded.outcome))
+        if child is not None and (child.differs or ended is None):
+            ended = child.event
+        if ended is None:
             self.end_branch(place)
             return True
-        ended = m.ChildEnded(self.context.now, None, found[3].segment, place[1], outcome)
+        ended = replace(ended, at=self.context.now, taken=None, segment=found[3].segment, path=place[1])
 
         def go_on(t: Transition) -> None:
             t.touch(found[0], ended)
@@ -394,10 +406,10 @@ class ReplayDriver:
             return
         child = self.children[place] = self._replay_child(found[3].name or "")
         is_unrecorded = self.context.recording.last_turns.get((m.ChildEnded, place), 0) < self._next
-        if child is not None and child.differs and child.outcome is None:
+        if child is not None and child.differs and child.event is None:
             self.end_branch(place)
-        elif child is not None and child.differs and is_unrecorded and child.ended_naturally:
-            self.schedule_at(child.at, place)
+        elif child is not None and child.event and child.differs and is_unrecorded and child.ended_naturally:
+            self.schedule_at(child.event.at, place)
 
     def _replay_child(self, id: str) -> ReplayEnd | None:
         """Replay a child once, including its retries. A step that continues the child gets its last outcome."""
@@ -407,7 +419,7 @@ class ReplayDriver:
             )
             return child
         child = self._replayed_children[id]
-        return child and ReplayEnd(*child.last, child.differs)
+        return child and ReplayEnd(child.last, child.differs)
 
     def _fire(self, own: tuple[float, int, TimerSet | StepInRound]) -> None:
         due, _, timer = own

@@ -13,12 +13,15 @@ from node.coordinator.interface.recordings import recorded_events as m
 from node.coordinator.interface.rules import (
     Transition,
     begin_again,
+    child_settled,
     end_execution,
     give_slot,
+    has_compensations,
     leave_gate,
     reject_at_limit,
     release_blocked_attempt,
     reopen,
+    reopen_child,
     revive,
     terminate,
 )
@@ -27,6 +30,7 @@ from node.coordinator.interface.state import (
     Execution,
     Gate,
     Stage,
+    decided_status,
     decode_execution,
     encode_execution,
     times_migrated,
@@ -36,6 +40,7 @@ from node.features.debugging.breakpoints import pausing as breakpoints
 from node.features.debugging.breakpoints.state import Continue
 from node.features.debugging.recordings.timeline import TimelineTurn
 from node.features.debugging.replay import startup
+from node.features.debugging.replay.definitions import DefinitionPairing
 from node.features.debugging.replay.recording_index import StepInRound
 from node.features.debugging.replay.rule import CallbackCommand
 from node.features.debugging.replay.tasks import signal_name
@@ -90,8 +95,33 @@ def apply_external_event(driver: ReplayDriver, number: int) -> bool:
     elif isinstance(what, Continue | m.BreakpointEnded):
         _resume_from_breakpoint(driver, what, anchors)
     elif isinstance(what, m.ChildEnded):
-        return driver.end_child((anchors[what.segment], what.path), what.outcome)
+        return driver.end_child((anchors[what.segment], what.path), what)
+    elif isinstance(what, m.ChildSettled):
+        return _child_settled(driver, what)
+    elif isinstance(what, c.ResolveWrite):
+        return _resolve_write(driver, what, driver.context.recording.pairing_of(turn))
     return True
+
+
+def _child_settled(driver: ReplayDriver, recorded: m.ChildSettled) -> bool:
+    x, program = driver.x, driver.context.definition.program
+    if x.saga is None or x.saga.running is None or not x.saga.running.child:
+        return False
+    outcome = driver.context.session.decryptor.value(recorded.outcome)
+    event = replace(recorded, at=driver.context.now, taken=None, outcome=outcome)
+
+    def settle(t: Transition) -> None:
+        t.touch(x, event)
+        child_settled(t, x, program, event)
+
+    driver.apply_command(CallbackCommand(settle))
+    return True
+
+
+def _resolve_write(driver: ReplayDriver, resolve: c.ResolveWrite, pairing: DefinitionPairing) -> bool:
+    value = driver.context.session.decryptor.value(resolve.value)
+    again = replace(resolve, step=pairing.renamed.get(resolve.step, resolve.step), value=value)
+    return not isinstance(driver.apply_command(again), CommandRefused)
 
 
 def _may_be_retried(x: Execution) -> bool:
@@ -225,13 +255,25 @@ def _image(driver: ReplayDriver, number: int, turn: TimelineTurn) -> bool:
             _retry(driver, original, done, context.recording.pairing_of(turn).names, turn)
         _admit_retried(driver, original)
         return bool(x.status)
+    if "execution_reopened" in done:
+        parent_id = done["execution_reopened"]["parent"]
+        if has_compensations(x):
+            again = decode_execution(encode_execution(x))
+            driver.apply_command(
+                CallbackCommand(lambda t: reopen_child(t, parent_id, again, t.state.definitions[x.plan]))
+            )
+        return bool(x.status)
     if x.status:
         return True
     _admit_retried(driver, original)
     if not driver.has_started and startup.is_admitted(original):
         driver.has_started = True
         driver.apply_command(CallbackCommand(lambda t: startup.admit_execution(t, context, x, original)))
-    elif (status := original.ending or original.status) and not x.ending and status != "completed":
+    elif (
+        (status := decided_status(original) or original.status)
+        and not decided_status(x)
+        and status != "completed"
+    ):
         driver.apply_command(
             CallbackCommand(
                 lambda t: _end(

@@ -108,8 +108,10 @@ def _report(
 def _downstream(program: Program, segments: list[int]) -> tuple[set[int], set[int]]:
     """Return `segments` with everything downstream of them, and the loop bodies that enclose `segments`."""
     downstream, enclosing, pending = set(segments), set(), list(segments)
+    if segments:  # It is unknown how the execution would end, and so which handlers would run.
+        pending += [at for body in program.handlers for at in program.bodies[body].segments]
     for segment in segments:
-        while scope := program.scope_of[segment]:
+        while (scope := program.scope_of[segment]) and scope not in program.handlers:
             segment = program.loop_of[scope]
             enclosing.add(scope)
             downstream.add(segment)
@@ -126,7 +128,7 @@ def _downstream(program: Program, segments: list[int]) -> tuple[set[int], set[in
 
 
 def _is_inside(program: Program, segment: int, bodies: Collection[int]) -> bool:
-    while scope := program.scope_of[segment]:
+    while (scope := program.scope_of[segment]) and scope not in program.handlers:
         if scope in bodies:
             return True
         segment = program.loop_of[scope]

@@ -11,6 +11,7 @@ from typing import Any, Final, Literal
 from msgspec.structs import replace
 
 from node.coordinator.interface.commands import commands as c
+from node.coordinator.interface.executions import STARTED
 from node.coordinator.interface.recordings import recorded_events as m
 from node.coordinator.interface.rules import duration_s
 from node.coordinator.interface.state import Execution, ReadyAttempt, Stage, scope_at, scopes_of
@@ -176,7 +177,9 @@ class RecordingIndex:
                     self._paused.append(self._add(number, pairing, task, _NOTHING, "open", None))
                 return
             if result.wait is not None and result.wait.kind == "child":
-                if type(answers.get(m.LookupKind.CHILD)) is bytes:
+                if type(answer := answers.get(m.LookupKind.CHILD)) is bytes and not answer.startswith(
+                    STARTED
+                ):
                     return  # its runner was asked for keys, and reports again
                 task = replace(task, resume=None)
             interruption = (

@@ -11,6 +11,7 @@ from node.coordinator.interface.rules import Transition, accept, finish, open_ro
 from node.coordinator.interface.state import (
     Execution,
     Gate,
+    Saga,
     StoredDefinition,
     decode_execution,
     encode_execution,
@@ -114,11 +115,22 @@ def start_execution(t: Transition, context: ReplayContext, start: int | None) ->
         is_recorded_later=True,
     )
     x.started_by, x.by_admin, x.label, x.draw = record.started_by, record.by_admin, record.label, record.draw
+    _inherit(t, context, x, timeline.after(0))
     has_started = isinstance(move, m.PlainStart) or is_admitted(timeline.after(0))
     t.recorder.begin_recording(x, is_plain=has_started and record.parent is None and not program.keys)
     if has_started:
         _open_roots(t, context, x)
     return has_started
+
+
+def _inherit(t: Transition, context: ReplayContext, x: Execution, first: Execution) -> None:
+    """Give `x` the state that the original received from its parent, or from the execution that it restarted."""
+    if first.saga is None or (first.parent is None and not first.saga.restarted_from):
+        return
+    x.saga, x.paused = Saga(restarted_from=first.saga.restarted_from), first.paused
+    decrypt = context.session.decryptor.value
+    x.signals = first.signals and {name: list(map(decrypt, queue)) for name, queue in first.signals.items()}
+    t.count_bytes(x, sum([len(each) for queue in (x.signals or {}).values() for each in queue]))
 
 
 def is_admitted(x: Execution) -> bool:
@@ -155,12 +167,12 @@ def _without_size_limits(rules: RecordedRules, record: Execution) -> RecordedRul
 
 
 def _execution_timeout_s(context: ReplayContext) -> float:
-    """Return the recorded timeout, or the new plan's if the old plan set it and the language version changed."""
+    """Return the recorded timeout, or the new plan's if the old plan set it and the new one may differ."""
     old, new = context.pairing.old, context.definition.plan
     is_from_plan = context.record.timeout_s == (context.pairing.program.plan.max_execution_time_s or 0.0)
     return (
         (new.max_execution_time_s or 0.0)
-        if old.level != new.level and is_from_plan
+        if max(old.level, new.level) > 1 and is_from_plan
         else context.record.timeout_s
     )
 
@@ -189,6 +201,9 @@ def _load(t: Transition, context: ReplayContext, original: Execution, image: m.R
     x = decode_execution(encode_execution(original))
     x.plan, x.outputs = context.definition.plan.hash, decryptor.values(x.outputs)
     x.context, x.shared = decryptor.value(x.context), decryptor.value(x.shared)
+    for entry in x.saga.entries() if x.saga is not None else ():
+        entry.values = {step: decryptor.value(value) for step, value in entry.values.items()}
+        entry.item = decryptor.value(entry.item)
     x.starter = x.key_rows = x.payloads = None
     x.release, x.late_at, x.keys = 0, 0.0, [""] * len(context.definition.program.keys)
     state.accepted = x.number

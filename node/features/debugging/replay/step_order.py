@@ -19,7 +19,7 @@ def steps_before(program: Program, step: int) -> set[int]:
     segment = program.segment_of(step)
     steps = [at for at in program.segments[segment].steps if at < step]
     pending = list(sources[segment])
-    while scope := program.scope_of[segment]:
+    while (scope := program.scope_of[segment]) and scope not in program.handlers:
         segment = program.loop_of[scope]
         pending += sources[segment]
     seen: set[int] = set()

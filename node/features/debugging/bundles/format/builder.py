@@ -11,7 +11,7 @@ from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import EntryKind
+from node.coordinator.interface.executions import STARTED, EntryKind
 from node.coordinator.interface.recordings import LookupKind, PriorRecord, RecordedRules, RecordSnapshot
 from node.coordinator.interface.state import Execution, Stage, decode_control, decode_execution, scopes_of
 from node.errors import Forbidden, NotFound, NotRecorded, TooLarge
@@ -25,6 +25,7 @@ from node.features.debugging.bundles.format.visitor import FieldContent, Recordi
 from node.features.debugging.bundles.format.vocabulary import PublicVocabulary
 from node.features.debugging.recordings.process.messages import LanguageEnvironment
 from node.features.debugging.recordings.source import RecordingSource, decode_moves
+from node.language import codec
 from node.language.packages.pins import pins_in
 from node.values.encrypted_format import ENCRYPTED_MARKER, ENCRYPTED_TEXT_MARKER_BYTES
 from node.values.references import REFERENCE_MARKER
@@ -174,6 +175,8 @@ def _children_of(source: RecordingSource, record: Execution, stored: list[bytes]
     for move in decode_moves(source.parts, record.moves):
         answers = [each.answer for each in move.taken or () if each.about == LookupKind.CHILD]
         found += [each for each in answers if isinstance(each, str)]
+        started = [each for each in answers if isinstance(each, bytes) and each.startswith(STARTED)]
+        found += [codec.decode(each.removeprefix(STARTED)) for each in started]
         if isinstance(move, RecordSnapshot):
             found += _awaited_children(decode_execution(move.record))
     return list(dict.fromkeys(found))

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable
 from datetime import datetime
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from msgspec.structs import replace
 
@@ -17,11 +17,11 @@ from node.coordinator.interface.commands import commands as c
 from node.coordinator.interface.executions import BY_POLICY
 from node.coordinator.interface.resources import NO_DRAW
 from node.coordinator.interface.rules import RETRY_AFTER_S_MAX
-from node.coordinator.interface.state import Execution, LoopState
+from node.coordinator.interface.state import Execution, LoopBody, LoopState
 from node.features.debugging.bundles.format.duration_redaction import DurationRedactor
 from node.features.debugging.bundles.format.placeholders import PlaceholderGenerator
 from node.features.debugging.bundles.format.value_selectors import Path
-from node.features.debugging.bundles.format.visitor import FieldContent, RecordingVisitor
+from node.features.debugging.bundles.format.visitor import FieldContent, RecordingVisitor, T
 from node.features.debugging.bundles.format.vocabulary import CODES, PublicVocabulary
 from node.features.debugging.recordings.source import RecordingSource
 from node.language import codec
@@ -44,7 +44,7 @@ _PORT_FIELDS: Final = frozenset({"path", "output_path", "error_output_path", "ch
 _PORT_FLAGS: Final = frozenset({"true_path", "false_path", "condition_met"})
 _ERROR_FIELDS: Final = frozenset({"last_error", "error_message"})
 _OPERATIONS: Final = frozenset({"get", "set", "delete"})
-_STATUSES: Final = frozenset({"completed", "failed", "cancelled", "terminated"})
+_STATUSES: Final = frozenset({"completed", "failed", "cancelled", "terminated", "started"})
 _ROUND: Final = re.compile(r"\[[0-9]+\]\.?")
 _STATE_COUNTERS_START: Final = 6  # from this index on, `RunState.encode` stores operation counts
 
@@ -126,6 +126,18 @@ class BundleRedactor(RecordingVisitor):
             else ()
         )
         return text if text in allowed or text in self._public else self._placeholders.text(text)
+
+    def visit(self, struct: T) -> T:
+        """Redact a struct. A scope retains the winners of its races, which are step IDs."""
+        made: Any = super().visit(struct)
+        if self.plan.races and isinstance(struct, Execution | LoopBody):
+            for at in [each.index for each in self.plan.segments if each.steps[0] in self.plan.races]:
+                if at in struct.attempts:
+                    made.attempts[at].resume = struct.attempts[at].resume
+                for name in ("kept", "brought"):
+                    if at in (getattr(struct, name) or ()):
+                        getattr(made, name)[at] = getattr(struct, name)[at]
+        return cast("T", made)
 
     def struct(self, struct: Any) -> Any:
         """Redact numbers that may be derived from values, as far as this does not affect the run rule."""
@@ -241,7 +253,7 @@ class BundleRedactor(RecordingVisitor):
         if (name == "var_name" and "operation" in parent) or (name == "name" and _sets_context(parent)):
             return self._name(value)
         is_read = (
-            (name == "failed_step" and value in self._vocabulary.steps)
+            (name in ("failed_step", "winner") and value in self._vocabulary.steps)
             or (name == "operation" and value in _OPERATIONS and "var_name" in parent)
             or (name == "status" and value in _STATUSES and self._is_of_child(parent))
         )

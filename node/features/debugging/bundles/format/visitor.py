@@ -16,7 +16,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.executions import EntryKind, JournalEntry, letter_id, operation_of, steps_of
+from node.coordinator.interface.executions import (
+    STARTED,
+    EntryKind,
+    JournalEntry,
+    letter_id,
+    operation_of,
+    steps_of,
+)
 from node.coordinator.interface.recordings import RecordingPart, encode_recorded_events
 from node.coordinator.interface.recordings import recorded_events as m
 from node.coordinator.interface.state import Execution, decode_control, decode_execution, encode_execution
@@ -36,6 +43,7 @@ class FieldContent(Enum):
     INPUTS = auto()  # all inputs, as one value
     RESULTS = auto()  # values by step number or step ID
     RESULT = auto()  # the value of the step that its struct names
+    BY_PLACE = auto()  # structs by step ID and loop path
     ITEM = auto()  # `{item, index, outer}`
     STATE = auto()  # the shared state
     DIGEST = auto()  # a hash of values
@@ -79,7 +87,7 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
     },
     "LoopBody": {**_SCOPE, FieldContent.POLICY_KEYS: "item_keys"},
     "Attempt": {
-        FieldContent.NAME: "name",
+        FieldContent.NAME: "name signal",
         FieldContent.VALUE: "resume heartbeat edited approvers",
         FieldContent.USAGE: "used",
         FieldContent.DIGEST: "digest",
@@ -137,6 +145,16 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
     "InDoubtWrite": {FieldContent.OURS: "step key_suffix"},
     "ChildLink": {FieldContent.OURS: "step execution_id"},
     "LostLoop": {FieldContent.OURS: "step"},
+    "Saga": {
+        FieldContent.OURS: "running_key waits_for outcome finally_status restart_step restarted_from restarted_as",
+        FieldContent.BY_PLACE: "pending due stopping",
+    },
+    "Compensation": {
+        FieldContent.OURS: "step child",
+        FieldContent.RESULTS: "values",
+        FieldContent.ITEM: "item",
+    },
+    "FailedHandler": {FieldContent.OURS: "step"},
     "MigrationState": {FieldContent.OURS: "unkept"},
     "Usage": {FieldContent.NAME: "meters", FieldContent.TEXT: "input_hash"},
     "AttemptOccupancy": {FieldContent.NAME: "kind"},
@@ -158,7 +176,7 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
     "SegmentDone": {FieldContent.STATE: "state", FieldContent.TEXT: "node"},
     "LimitRejected": {FieldContent.ERROR: "why"},
     "ChildEnded": {FieldContent.VALUE: "outcome"},
-    "ChildSettled": {FieldContent.VALUE: "outcome"},
+    "ChildSettled": {FieldContent.VALUE: "outcome", FieldContent.OURS: "problem"},
     "RecordSnapshot": {FieldContent.RECORD: "record"},
     "PriorRecord": {FieldContent.RECORD: "record", FieldContent.OURS: "control payload"},
     "SettledStep": {FieldContent.OURS: "step ports", FieldContent.RESULT: "value"},
@@ -186,6 +204,7 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
     "Resume": _OF_OPERATOR,
     "Terminate": _OF_OPERATOR,
     "SkipStep": {**_OF_OPERATOR, FieldContent.RESULT: "value"},
+    "ResolveWrite": {**_OF_OPERATOR, FieldContent.OURS: "id step", FieldContent.RESULT: "value"},
     "Continue": {**_OF_OPERATOR, FieldContent.OURS: "id step", FieldContent.VALUE: "input"},
     "BreakpointEnded": {FieldContent.OURS: "breakpoint ended", FieldContent.TEXT: "by"},
     "BreakpointStop": {
@@ -212,6 +231,8 @@ OPERATION_FIELDS: Final[dict[str, FieldContent]] = {
     **dict.fromkeys(("from_version", "to_version", "_pending", "migration"), FieldContent.OURS),
     **dict.fromkeys(("breakpoint", "ended", "edited", "skipped", "parent"), FieldContent.OURS),
     **dict.fromkeys(("name", "breaker"), FieldContent.NAME),
+    **dict.fromkeys(("child", "status", "took_effect", "restarted_as"), FieldContent.OURS),
+    "code": FieldContent.CODE,
     "choice": FieldContent.PORT,
     "reason": FieldContent.ERROR,
 }
@@ -314,11 +335,13 @@ class RecordingVisitor:
             for step, each in found.items()
         }
 
-    def _result(self, found: bytes, owner: m.SettledStep | c.SkipStep | c.ResolveDeadLetterCommand) -> bytes:
+    def _result(
+        self, found: bytes, owner: m.SettledStep | c.SkipStep | c.ResolveWrite | c.ResolveDeadLetterCommand
+    ) -> bytes:
         if isinstance(owner, c.ResolveDeadLetterCommand):
             step = self._resolved.get(letter_id(owner.number), "")
         else:
-            step = owner.step if isinstance(owner, m.SettledStep) else self.step_id(owner.step)
+            step = owner.step if isinstance(owner.step, str) else self.step_id(owner.step)
         return found and self.result(step, found)
 
     def _tags(self, found: dict[str, str], _: Any) -> dict[str, str]:
@@ -357,7 +380,7 @@ class RecordingVisitor:
 
     def _outside_response(self, found: Any, taken: m.LookupResult) -> Any:
         if isinstance(found, bytes):
-            return self._leaves(FieldContent.VALUE, found)
+            return found if found.startswith(STARTED) else self._leaves(FieldContent.VALUE, found)
         match taken.about, found:
             case m.LookupKind.BREAKER, [destination, reason]:
                 return [
@@ -388,6 +411,9 @@ Mapper = Callable[[RecordingVisitor, Any, Any], Any]
 """A function from (visitor, field value, owning struct) to the new field value."""
 _SPECIAL: Final[dict[FieldContent, Mapper]] = {
     FieldContent.KEYS: lambda *_: None,
+    FieldContent.BY_PLACE: lambda visitor, found, _: {
+        key: visitor.visit(each) for key, each in found.items()
+    },
     FieldContent.RESULTS: RecordingVisitor._results,
     FieldContent.RESULT: RecordingVisitor._result,
     FieldContent.TAGS: RecordingVisitor._tags,

@@ -24,6 +24,7 @@ FIELDS: Final = frozenset(
     strategy success successful text throttled timed_out timeout_duration timeout_exceeded title to transposed
     transposed_cols transposed_rows true_path ttl tuple_count type unique until valid value values var_name variables
     version warning window window_s workflow_id zipped accumulator counter context_vars cache $state $indexes
+    winner compensation compensated
     """.split()  # noqa: SIM905
 )
 """The field names in values that built-in steps and the run rule produce."""
@@ -41,6 +42,7 @@ CODES: Final = frozenset(
     store_unavailable store_unknown sub_workflow_failed subject_invalid task_too_large task_unreadable terminated
     timeout too_deep too_many_items unknown_step_type url_refused value_too_large worker_lost workflow_not_found
     wrong_type command_failed connection_lost partly_written cannot_continue ConnectionFailed StepFailed $sample_missing
+    compensation_failed
     """.split()  # noqa: SIM905
     + [
         name

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from node.errors import ThaiyyalError
 from node.features.debugging.recordings.inspector import ExecutionInspector, ExecutionPosition
-from node.features.debugging.recordings.ledger import LoopRound
+from node.features.debugging.recordings.ledger import FINALLY, LoopRound
 from node.features.debugging.recordings.lineage.clues import (
     Clue,
     ReadClue,
@@ -30,7 +30,13 @@ def resolve_read(read: ReadClue, tracer: ResultTracer) -> Clue:
     """Return the next clue for a value that was read."""
     inspector, position, (root, *rest), value = read
     keys = tuple(rest)
-    if root == "input" or (root == "item" and position.round is None):
+    if root == "input" or (root == "item" and _iteration(position.round) is None):
+        if (compensated := inspector.compensated_step(position)) is not None:
+            if not keys:
+                return _of_fields(read, f"the input and the result of {compensated}")
+            if keys[0] == "result":
+                return _of_compensated(read, compensated, keys[1:])
+            keys = keys[1:]
         sources = inspector.sources(position)
         if not sources:
             return line_for_read(read).described_as("constant", "no edge delivered a value")
@@ -65,6 +71,18 @@ def resolve_read(read: ReadClue, tracer: ResultTracer) -> Clue:
     writer = inspector.writer(position, str(keys[0]))
     assert writer is not None, "it was looked up"
     return ResultClue(inspector, writer, ("value", *keys[1:]), value)
+
+
+def _iteration(round: LoopRound | None) -> LoopRound | None:
+    """Return the round that supplies `item`. A compensation reads the item of the step that it compensates."""
+    return round.outer if round is not None and round.is_handler and round.loop != FINALLY else round
+
+
+def _of_compensated(read: ReadClue, step: str, keys: ValuePath) -> Clue:
+    result = read.inspector.result(read.position, step)
+    if result is not None and is_same_value(part_of(read.inspector.decrypt(result.value), keys), read.value):
+        return ResultClue(read.inspector, result, keys, read.value)
+    return line_for_read(read).described_as("runtime", f"the outcome of {step}, which has no regular result")
 
 
 def _of_fields(read: ReadClue, text: str) -> ResolvedClue:
@@ -126,6 +144,10 @@ def _input(read: ReadClue, tracer: ResultTracer) -> ResolvedClue:
     given = inspector.decrypt(record.context) if record.context else {}
     if type(given) is dict and keys[0] not in given:
         return line.described_as("constant", "the default of the input")
+    if record.saga is not None and record.saga.restarted_from:
+        return line.described_as(
+            "input", f"provided by the restart of execution {record.saga.restarted_from}"
+        )
     if record.parent is None:
         return line.described_as("input", "")
     try:
@@ -138,9 +160,9 @@ def _input(read: ReadClue, tracer: ResultTracer) -> ResolvedClue:
 
 def _of_loop(read: ReadClue, tracer: ResultTracer) -> Clue:
     """Resolve a name under `loop`, such as `loop.outer.item.total`."""
-    round, keys = read.position.round, read.path[1:]
+    round, keys = _iteration(read.position.round), read.path[1:]
     while round is not None and keys[:1] == ("outer",):
-        round, keys = round.outer, keys[1:]
+        round, keys = _iteration(round.outer), keys[1:]
     if round is None:
         return line_for_read(read).described_as("constant", "there is no enclosing loop")
     if not keys:
@@ -163,6 +185,10 @@ def _item(
     inspector: ExecutionInspector, round: LoopRound, keys: ValuePath, value: Value, tracer: ResultTracer
 ) -> Clue:
     line, number = _of_round_itself(inspector, round, ("item", *keys), value), round.path[-1]
+    if round.is_handler:
+        if round.outer is not None:
+            return _item(inspector, round.outer, keys, value, tracer)
+        return line.described_as("runtime", "the outcome of the execution")
     position = _loop_position(inspector, round)
     step = inspector.step(position)
     if step is None:

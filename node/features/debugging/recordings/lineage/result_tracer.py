@@ -11,6 +11,7 @@ from node.coordinator.interface.views import ExecutionEvent
 from node.errors import ThaiyyalError
 from node.features.debugging.recordings.inspector import ExecutionInspector, ExecutionPosition
 from node.features.debugging.recordings.ledger import LoopRound
+from node.features.debugging.recordings.ledger_builder import depth_of
 from node.features.debugging.recordings.lineage import external_sources
 from node.features.debugging.recordings.lineage.clues import (
     UNRECORDED_NAMES,
@@ -74,6 +75,11 @@ class ResultTracer:
             return replace(line, value=UNKNOWN).described_as(
                 "unknown", "the value that was read does not match the recording"
             )
+        if result.how == "kept" and len(result.path) > depth_of(inspector.loops(result.seq), result.step):
+            text = (
+                "stored for the compensation: a resolved write's result, a child's outcome or an edited input"
+            )
+            return replace(line, step=None).described_as("given", text)
         if result.how in ("given", "kept"):
             return external_sources.as_given(line, inspector.timeline, result) or self._trace_inherited(
                 part, line
@@ -118,6 +124,8 @@ class ResultTracer:
         paths: list[ValuePath] = [
             ("item",) if each == ITEM else ("node", each) for each in inspector.sources(position)
         ]
+        if inspector.compensated_step(position) is not None:
+            paths = [("input",)]
         inputs = [
             ValueTrace(value, path=path)
             for path, value in zip(paths, inspector.inputs(position), strict=True)
@@ -270,7 +278,7 @@ class ResultTracer:
 
     def _of_child(self, part: ResultClue, line: ResolvedClue, result: Value) -> ResolvedClue:
         child = str(part_of(result, ("execution_id",)))
-        if part.keys[:1] not in ((), ("value",)):
+        if part.keys[:1] not in ((), ("value",)) or part_of(result, ("status",)) == "started":
             return line.described_as("runtime", f"metadata of execution {child}, which the step started")
         text, keys = f"output of execution {child}", part.keys[1:]
         value = part.value if part.keys else part_of(result, ("value",))
@@ -386,7 +394,7 @@ class ResultTracer:
         bodies = [
             body
             for body, at in program.loop_of.items()
-            if program.plan.step_ids[program.segments[at].steps[0]] == loop
+            if program.plan.step_ids[program.segments[at].steps[0]] == loop and body not in program.handlers
         ]
         steps = {step for body in bodies for step in program.steps_in(body)}
         failures = (

@@ -420,6 +420,16 @@ def _while_loop(context: StepTraceContext) -> ValueTrace:
     return context.result_trace(text, [ended], final_value=final, condition=ValueTrace(text))
 
 
+def _race(context: StepTraceContext) -> ValueTrace:
+    value = ValueTrace(context.result["value"], path=("node", context.result["winner"]))
+    return context.result_trace("the step that arrived first", [value], value=value)
+
+
+def _restart(context: StepTraceContext) -> ValueTrace:
+    is_given = context.data.get("inputs") is not None
+    return context.field("inputs") if is_given else context.scope.trace_expression("inputs")
+
+
 _RULES: Final[Mapping[str, Callable[[StepTraceContext], ValueTrace | None]]] = {
     "expression": lambda context: context.scope.trace_expression(context.data["expression"]),
     "set": _field_rule("values"),
@@ -462,6 +472,8 @@ _RULES: Final[Mapping[str, Callable[[StepTraceContext], ValueTrace | None]]] = {
     "range": lambda context: ValueTrace(context.result, "", context.settings()),
     "for_each": _for_each,
     "while_loop": _while_loop,
+    "race": _race,
+    "restart": _restart,
 }
 OPAQUE_STEP_TYPES: Final = frozenset({"operation", "text_operation", "parse", "format", "fail"})
 """Step types that need no rule, because no part of their output is copied from their input."""
