@@ -19,6 +19,7 @@ from cli.debugging.dap.variables import (
 from cli.debugging.time_travel.formatting import format_step
 from cli.debugging.time_travel.navigation import starter_of
 from node.features.debugging.recordings.evaluation import compile_request_expression, evaluate_in_scope
+from node.features.debugging.recordings.ledger import is_handler
 from node.language.steps.base import RunState, Services
 from node.language.v2.steps.expression_steps import scope_of
 from node.language.values import Value, from_json
@@ -163,8 +164,9 @@ class PausedStepThread:
             loop = min(rounds, key=lambda each: each.status != "running", default=None)
             if loop is None:
                 return None
-            name = f"{format_step(loop.step, frame.path[:-1])}: round {frame.path[-1]}"
-            return frame._replace(step=loop.step, path=frame.path[:-1], name=name)
+            if not is_handler(loop.step):  # No step encloses a compensation or the finally steps.
+                name = f"{format_step(loop.step, frame.path[:-1])}: round {frame.path[-1]}"
+                return frame._replace(step=loop.step, path=frame.path[:-1], name=name)
         parent = snapshot.execution.parent
         starter = None if parent is None else starter_of(await self._client.history(parent), frame.execution)
         if parent is None or starter is None or starter.step is None:

@@ -30,5 +30,9 @@ def override_of(inspector: StopInspector, variable: VariablePath, value: Value) 
         raise DapRequestError(
             "you can change only `input`, `item`, and the fields of `node`, `inputs` and `variables`"
         )
+    if (step := inspector.compensated_step(stop.position)) is not None and name == "input":
+        raise DapRequestError(
+            f"a compensation's `input` is assembled from other values: change `node.{step}` instead"
+        )
     source = ITEM if name == "item" else inspector.sources(stop.position)[0]
     return override(*(("item", "") if source == ITEM else ("node", source)), inspector.step_scope()[name])

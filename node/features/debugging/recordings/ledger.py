@@ -26,6 +26,11 @@ FINALLY: Final = "policy.finally"
 """The name of the pseudo-loop that the round of the `finally` steps belongs to."""
 
 
+def is_handler(loop: str) -> bool:
+    """Return whether this is the name of a handler's pseudo-loop."""
+    return loop == FINALLY or loop.endswith(UNDO)
+
+
 class LoopRound:
     """One run of a loop body, reminder or handler. A round that restarts is a new object with the same path."""
 
@@ -48,7 +53,7 @@ class LoopRound:
     @property
     def is_handler(self) -> bool:
         """Whether it runs a compensation or the `finally` steps. Such a round outlives its enclosing round."""
-        return self.loop == FINALLY or self.loop.endswith(UNDO)
+        return is_handler(self.loop)
 
     def exists_at(self, seq: int) -> bool:
         """Return whether the round has started, and has not been discarded, at event `seq`."""

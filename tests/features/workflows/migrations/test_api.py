@@ -255,3 +255,31 @@ async def test_migrations_require_the_cluster_feature_level(tmp_path):
     async with approvals_node(tmp_path, level=9) as node:
         status, problem = await request_as(node, "olga operators", "POST", PATH, ALL)
     assert (status, problem["detail"]) == (409, transcribed("10"))
+
+
+async def test_a_saga_is_migrated_and_forked_only_outside_of_its_cleanup(node, client):
+    steps = [value("a", "1", {"policy": {"undo": "undo"}}), value("b"), signal("go"), signal("undo")]
+    for more in ([], [value("new")]):
+        await node.level2.register("saga", flow(*steps, *more, edges="a>go b>go"))
+    ids = [each.id for each in await client.batch([Start(workflow_id="saga", version=1)] * 2)]
+    await until(lambda: not any(x.active for x in live(node)))
+    await client.cancel(ids[0])
+    await until(lambda: not any(x.active for x in live(node)))
+    done = await client.migrations.wait(
+        "saga", (await client.migrations.start("saga", from_version=1, to=2)).id
+    )
+    assert (done.moved, [each.reason for each in done.refusals]) == (1, ["ending"])
+
+    async def fork(step):
+        return await request_as(
+            node, "ada admins", "POST", f"/v1/executions/{ids[0]}/fork", {"from_step": step}
+        )
+
+    assert "fork it when it has ended" in str(await fork("a"))
+    await client.signal(ids[0], "undo")
+    assert (await client.wait(ids[0])).status == "cancelled"
+    assert "step a was compensated" in str(await fork("go"))
+    assert "where a fork cannot start" in str(await fork("undo"))
+    again = node.level2.engine.state.executions[(await fork("b"))[1]["id"]]
+    await until(lambda: not again.active)
+    assert list(again.saga.pending) == ["a"]

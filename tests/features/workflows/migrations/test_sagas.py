@@ -1,7 +1,11 @@
 """Migrations of executions with compensations, `finally` steps, races and deadlines."""
 
+import os
+import random
+
 import pytest
 
+from node.coordinator.leader.scheduling.ready_attempts import key_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.interventions.operation_rules import build_fork
 from node.coordinator.state.executions.execution import encode_execution
@@ -38,6 +42,7 @@ def migrate(driver, definition, id=ROOT):
     driver.apply(command)
     counts = m.total_counts(driver.state, ("default", command.id))
     assert counts.moved + counts.refused == 1
+    driver.apply(m.EndMigration("default", command.id, command.id, ""))
     return found(counts.refusals + counts.effects)
 
 
@@ -226,3 +231,30 @@ def test_an_execution_keeps_its_business_key_and_its_open_batch(driver, policy):
         "1",
         [("load", {"order": 1, "batch": [{"order": 1}]})],
     )
+
+
+@pytest.mark.parametrize("seed", range(200 if os.environ.get("THAIYYAL_SOAK") else 12))
+def test_each_write_is_compensated_exactly_once_wherever_migrations_happen(driver, seed):
+    rng = random.Random(seed)
+    nodes = [*undoable("a"), *undoable("b"), *undoable("c"), *undoable("d"), EACH, *undoable("e"), RACE, GO]
+    paths = ("a b first d go", "a each:item e", "each:done c first")
+    driver.start(workflow(nodes, *paths))
+    for count in range(rng.randrange(25)):
+        ready = [id for id, _ in driver.ready()]
+        if ready and rng.random() < 0.5:
+            driver.dispatch(rng.choice(ready))
+        elif driver.dispatched:
+            driver.report(rng.choice(list(driver.dispatched)))
+        if not driver.dispatched:
+            driver.apply(c.Pause(ROOT, "", "", ""))
+            for _, each in driver.ready():
+                driver.apply(c.AttemptWithheld(*key_of(each)))
+            shifts = [step(f"A{at}", "number", value=1) for at in range(count + 1)]
+            assert migrate(driver, workflow([*shifts, *nodes], *paths)) in ([], [("compensating", "")])
+            driver.apply(c.Resume(ROOT, "", "", ""))
+    while driver.dispatched:
+        driver.report(next(iter(driver.dispatched)))
+    cancel(driver)
+    writes = [id for id in driver.written if not id.startswith("undo_")]
+    assert sorted(driver.written) == sorted([*writes, *[f"undo_{id}" for id in writes]])
+    assert all(writes.count(id) <= 1 + (id == "e") for id in writes)
