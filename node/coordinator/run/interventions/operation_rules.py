@@ -298,7 +298,7 @@ def _saga_refusal(
     x: Execution, program: Program, segment: int, inherited: set[int], given: Collection[str]
 ) -> str:
     """Return why a fork cannot start at a race's loser, or cannot inherit a compensated step. Otherwise return ""."""
-    names, losers = program.first_steps, set()
+    names, losers = program.first_steps, set[int]()
     for race in decided_races(program, x):
         if segment in inherited and segment in race.losers:
             return (

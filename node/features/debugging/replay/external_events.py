@@ -29,6 +29,7 @@ from node.coordinator.interface.state import (
     CommandRefused,
     Execution,
     Gate,
+    Saga,
     Stage,
     decided_status,
     decode_execution,
@@ -265,6 +266,8 @@ def _image(driver: ReplayDriver, number: int, turn: TimelineTurn) -> bool:
         return bool(x.status)
     if x.status:
         return True
+    if x.saga is None and original.saga is not None and not context.pairing.program.has_cleanup:
+        driver.apply_command(CallbackCommand(lambda t: _give_cleanup(t, x)))
     _admit_retried(driver, original)
     if not driver.has_started and startup.is_admitted(original):
         driver.has_started = True
@@ -302,6 +305,12 @@ def _retry(
     driver.apply_command(
         c.Revive(driver.x.id, encode_execution(driver.x), by, reason, key, step, value, claimed_by)
     )
+
+
+def _give_cleanup(t: Transition, x: Execution) -> None:
+    """Give the execution a cleanup, as a descendant with compensations did when it started."""
+    t.touch(x)
+    x.saga = Saga()
 
 
 def _continue_as_child(t: Transition, ended: Execution, parent_id: str) -> None:
