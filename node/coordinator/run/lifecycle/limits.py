@@ -165,7 +165,8 @@ def _is_awaited(state: State, x: Execution, ancestor_id: str) -> bool:
             return False
         scope = scope_at(parent, state.definitions[parent.plan].program, link.segment, link.path)
         attempt = scope.attempts.get(link.segment) if scope is not None else None
-        if attempt is None or attempt.stage != Stage.CHILD or attempt.name != x.id:
+        is_step_waiting = attempt is not None and attempt.stage == Stage.CHILD and attempt.name == x.id
+        if not is_step_waiting and not (parent.saga is not None and parent.saga.awaits(x.id)):
             return False
         x = parent
     return True

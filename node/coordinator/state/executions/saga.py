@@ -79,6 +79,10 @@ class Saga(Struct, array_like=True):
         for entries in (self.stopping, self.due, self.pending):
             yield from reversed(entries.values())
 
+    def awaits(self, child_id: str) -> bool:
+        """Return whether the execution cannot end before this child has."""
+        return self.waits_for == child_id or any(entry.child == child_id for entry in self.stopping.values())
+
     def values(self) -> Iterator[bytes]:
         """Yield all stored values."""
         for entry in self.entries():

@@ -260,6 +260,22 @@ def test_the_undo_of_a_sub_workflow_step_replaces_those_of_its_completed_child(d
     assert driver.effects[4:] == [("refund", "pay result")]
 
 
+@pytest.mark.parametrize("stopped_at", ["pay", "last"])
+def test_the_compensation_of_a_child_borrows_the_slot_of_its_waiting_parent(driver, stopped_at):
+    limit = {"key": "'account'", "max": 1}
+    nodes = [
+        step("book", policy={"undo": "refund"}),
+        step("refund", policy={"concurrency": limit}),
+        step("pay"),
+    ]
+    driver.register("trip", workflow(nodes, "book pay"))
+    driver.start(workflow([call(), step("last")], "call last", concurrency=limit))
+    driver.run(until=[stopped_at])
+    driver.apply(c.Cancel(ROOT, ""))
+    driver.run()
+    assert (driver.written[-1], driver.root.status) == ("refund", "cancelled")
+
+
 def test_a_compensated_child_is_not_retried(driver):
     driver.register("trip", trip())
     driver.start(workflow([call({"retry": {"max_attempts": 3}})]))
