@@ -1,16 +1,22 @@
-"""Engines from which one rule about repeated writes is removed. The payment simulation must find each of them."""
+"""Engines in which one rule about writes or sagas is broken. The payment and saga simulations must find each one."""
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from unittest import mock
 
+from msgspec.structs import replace
+
 from node.coordinator.leader.scheduling.dispatcher import Dispatcher
-from node.coordinator.run.lifecycle import children, termination
+from node.coordinator.run.lifecycle import business_keys, children, termination
 from node.coordinator.run.retries import in_doubt_writes, saved_progress
 from node.coordinator.run.retries.in_doubt_writes import note_error
 from node.coordinator.run.retries.retry_tracking import write_succeeded
 from node.coordinator.run.retries.saved_progress import may_continue_loop
 from node.coordinator.run.retries.write_errors import may_have_taken_effect
+from node.coordinator.run.sagas import cleanup
+from node.coordinator.run.sagas.compensations import add_compensation, make_due
+from node.coordinator.state.executions.key_index import KeyIndex
 from node.features.executions.explanations import write_report
 from tests.patching import replaced
 
@@ -53,4 +59,54 @@ MUTANTS = {
     "cancel interrupts writes": lambda: mock.patch.object(Dispatcher, "let_end", Dispatcher.stop),
     "terminate records no doubt": lambda: replaced(note_error, _unless_terminated),
     "the advice ignores children": lambda: mock.patch.object(write_report, "CHILDREN_MAX", 0),
+}
+
+
+def _oldest_first(saga, keys):
+    make_due(saga, keys)
+    saga.due = dict(sorted(saga.due.items(), key=lambda each: -each[1].number))
+
+
+def _except_in_loops(t, x, key, entry):
+    if not entry.path:
+        add_compensation(t, x, key, entry)
+
+
+def _twice(t, x, key, entry):
+    add_compensation(t, x, key, entry)
+    if entry.step.startswith("pay") and x.retry_state is None:
+        add_compensation(t, x, f"{key} again", replace(entry, values=dict(entry.values)))
+
+
+@contextmanager
+def _key_without_waiting():
+    """The engine's own invariant is switched off, so that the simulation's check has to find the fault."""
+
+    def claim(t, x, program):
+        t.recorder.begin_recording(x)
+        business_keys._take_key(t, x, program)
+
+    with (
+        mock.patch.object(business_keys, "_claim_key", claim),
+        mock.patch.object(KeyIndex, "check_invariants"),
+    ):
+        yield
+
+
+SAGA_MUTANTS = {  # Each has the message that must detect it.
+    "the oldest compensation runs first": (lambda: replaced(make_due, _oldest_first), "which depends on it"),
+    "loop items are not compensated": (
+        lambda: replaced(add_compensation, _except_in_loops),
+        "was not compensated",
+    ),
+    "a compensation runs twice": (lambda: replaced(add_compensation, _twice), "took effect under"),
+    "an in-doubt write is ignored": (
+        lambda: mock.patch.object(cleanup, "blocking_writes", return_value=()),
+        "was in doubt|had not taken effect|without its result",
+    ),
+    "finally does not run": (
+        lambda: mock.patch.object(cleanup, "_start_finally", return_value=False),
+        "finally steps of .* did not run",
+    ),
+    "a start does not wait for its key": (_key_without_waiting, "both hold the key"),
 }

@@ -359,7 +359,7 @@ class PaymentWorld(World):
                 await self.recordings.check("the node", engine.stores)
 
     async def _check_writes(self, engine, *, settled=(), independent=()):
-        """`settled` are writes that need not be shown, and `independent` are children that have a `why` of their own."""
+        """Check that no write is forgotten, except the `settled` ones. `independent` children have their own `why`."""
         done, in_doubt = set(settled), set()
         for id, place in self.places.items():
             for step in (await engine.executions.get(id, steps=True)).steps:

@@ -107,7 +107,11 @@ class SagaWorkflows(Workflows):
             policy = payload.setdefault("policy", {})
             if rng.random() < 0.15:
                 self._add_restart(payload)
-            if rng.random() < 0.2 and not depth:
+            if rng.random() < (0.1 if depth else 0.5):
+                policy["key"] = "inputs.order + '.'"
+            if "key" in policy and not depth and rng.random() < 0.2:
+                policy["debounce"] = {"wait": "300ms", "max_wait": "1s"}
+            if rng.random() < (0.1 if depth else 0.4):
                 payload["nodes"].append(self._refusal(payload))
             for node in list(payload["nodes"]):
                 chance = {"http": self._undo_chance, "sub_workflow": 0.25}.get(node["type"], 0)

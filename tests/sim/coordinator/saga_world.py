@@ -7,15 +7,23 @@ sends signals, starts further orders, and resolves blocking writes from the serv
 from __future__ import annotations
 
 import json
+import random
 from collections import Counter
 
+from node.coordinator.engine import StartOptions
+from node.coordinator.leader.reads.cleanup_views import cleanup_view
 from node.coordinator.operations import ResolveOperation
 from node.coordinator.state.executions.saga import PERSON
+from node.errors import RequestInvalid
 from node.language import codec
 from node.language.steps.base import HttpResponse
+from tests.sim.coordinator.payment_workflows import ROOT
 from tests.sim.coordinator.payment_world import NULL, PaymentWorld
 from tests.sim.coordinator.saga_checks import Ending, HandlerRun, Run, SagaLedger, Site
 from tests.sim.coordinator.saga_workflows import FINALLY, SIGNAL, SagaWorkflows
+
+CONFLICT_RULES = ("reject", "use_existing", "replace", "queue")
+STARTS_MAX = 4
 
 
 class SagaWorld(PaymentWorld):
@@ -25,6 +33,8 @@ class SagaWorld(PaymentWorld):
         super().__init__(seed, directory, **options)
         self.service.trouble /= 2  # More executions should get far enough to have something to compensate.
         self.sagas = SagaLedger(self.workflows)
+        self._holders = {}  # (workflow, business key) -> the live execution that has run a task with it
+        self._starts = 2
 
     def totals(self):
         statuses = Counter(run.status for run in self.sagas.runs.values())
@@ -37,8 +47,10 @@ class SagaWorld(PaymentWorld):
         self.sagas.runs[x.id] = Run(x.workflow_id, caller)
         if caller is None:
             return (x.id,)
-        is_successor = x.saga is not None and x.saga.restarted_from
-        return (*self.write_at(*caller), "restarted") if is_successor else self.write_at(*caller)
+        predecessor = x.saga and x.saga.restarted_from
+        if predecessor in self.retried:
+            self.retried.add(x.id)
+        return (*self.write_at(*caller), "restarted") if predecessor else self.write_at(*caller)
 
     def write_at(self, id, step, path):
         """Omit a compensation's position in the cleanup, because a repeated compensation would have another one."""
@@ -49,11 +61,22 @@ class SagaWorld(PaymentWorld):
 
     def _applied(self, fx):
         super()._applied(fx)
-        for x in (each.execution for each in fx.finished):
+        for x, plan in ((each.execution, each.definition.plan) for each in fx.finished):
             status = "restarted" if x.saga is not None and x.saga.restarted_as else x.status
-            self.sagas.runs[x.id].endings[x.generation] = Ending(status, any(x.phases), _unresolved(x))
+            self.sagas.runs[x.id].endings[x.generation] = Ending(status, any(x.phases), _unresolved(x, plan))
+            self._holders = {key: id for key, id in self._holders.items() if id != x.id}
+
+    def _check_key(self, task):
+        """A child that is reopened for its compensations does not wait for its key."""
+        id, run = task.execution_id, self.sagas.runs[task.execution_id]
+        has_key = "key" in self.workflows.payloads[run.workflow_id].get("policy", {})
+        if has_key and not (run.endings and run.status == "completed"):
+            key = run.workflow_id, codec.decode(task.context).get("order") if task.context else ""
+            holder = self._holders.setdefault(key, id)
+            self.require(holder == id, f"{holder} and {id} both hold the key {key}")
 
     def task_started(self, plan, task):
+        self._check_key(task)
         if task.resume is None:
             return
         step = plan.steps[plan.segments[task.segment].steps[0]].id
@@ -95,11 +118,28 @@ class SagaWorld(PaymentWorld):
 
     # ---- the operator
 
+    async def _start(self, number, engine):
+        if "key" not in self.workflows.payloads[ROOT]["policy"]:
+            await super()._start(number, engine)
+            return
+        rng = random.Random(f"{self.seed} {number}")  # A repeated request must be the same.
+        rule, inputs = rng.choice(CONFLICT_RULES), codec.encode({"order": rng.choice("aaab")})
+        try:
+            await super()._start(number, engine, inputs=inputs, options=StartOptions(on_conflict=rule))
+        except RequestInvalid as error:
+            self.require(
+                (rule, error.detail_code) == ("reject", "key_in_use"), f"a start with {rule} got: {error}"
+            )
+        self.actions[rule] += 1
+
     async def _act(self, engine):
         rng, live = self.rng, list(engine.state.executions)
         if rng.random() < 0.5 and await self._resolve_a_write(engine):
             return
-        if live and rng.random() < 0.15:
+        if self._holders and self._starts < STARTS_MAX and rng.random() < 0.3:
+            self._starts += 1
+            await self._start(self._starts, engine)
+        elif live and rng.random() < 0.15:
             await engine.signals.send(rng.choice(live), SIGNAL, NULL)
             self.actions["signal"] += 1
         else:
@@ -150,13 +190,10 @@ def _receipt(site):
     return f"receipt of {site.id} {site.step} {site.path}"
 
 
-def _unresolved(x):
-    """Return the (step, loop path) of each handler that an ended execution shows as failed or skipped."""
-    if x.saga is None:
+def _unresolved(x, plan):
+    """Return the (step, loop path) of each handler that an ended execution's `cleanup` shows as failed or skipped."""
+    cleanup = x.saga and cleanup_view(x, x.saga, plan)
+    if cleanup is None:
         return frozenset()
-    found = {(each.step, each.path) for each in x.saga.failures if each.step}
-    if x.status == "terminated":
-        found |= {(each.step, each.path) for each in x.saga.entries()}
-    if x.saga.finally_status in ("failed", "skipped"):
-        found.add((FINALLY, ()))
-    return frozenset(found)
+    found = {(each.step, each.path) for each in (*cleanup.failures, *cleanup.skipped)}
+    return frozenset(found | ({(FINALLY, ())} if cleanup.finally_status in ("failed", "skipped") else set()))
