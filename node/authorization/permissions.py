@@ -78,7 +78,7 @@ PERMISSION_REQUIREMENTS: Final[dict[Permission, PermissionRequirement]] = {
         "Change workflows, schedules, connections and secrets; start inline workflows",
     ),
     Permission.ACCESS: PermissionRequirement(
-        "admin", "Manage API tokens, grants, access rules and audit streams"
+        "admin", "Manage API tokens, grants, access rules, audit streams and the default failure handler"
     ),
     Permission.AUDIT: PermissionRequirement("admin", "Read the audit log and compliance reports"),
     Permission.DATA_READ: PermissionRequirement("admin", "Read classified data unmasked"),

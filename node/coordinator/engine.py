@@ -112,6 +112,7 @@ class StartRequest(Struct, frozen=True, kw_only=True, array_like=True):
     passes_budgets: bool = False
     owner: str = ""  # The user on whose behalf an alert starts (leader/admission/deferred_starts.py).
     options: StartOptions | None = None  # From feature level 20. Its business key is plain text.
+    is_failure_handler: bool = False  # From feature level 20. `owner` then becomes its initiator.
 
     @property
     def signal(self) -> KeyedSignal | None:

@@ -43,6 +43,7 @@ EXTENSION_ORDER: Final[tuple[str, ...]] = (
     "regions",
     "privacy.protection",
     "debugging.recordings",
+    "triggers",
 )
 """The features that have an `extension.py`, in the order in which the core calls them at each extension point.
 

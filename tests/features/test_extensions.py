@@ -26,6 +26,7 @@ ORDER = [
     "regions",
     "privacy.protection",
     "debugging.recordings",
+    "triggers",
 ]
 CHILD = {"language": 2, "nodes": [{"id": "n", "type": "number", "data": {"value": 7}}], "edges": []}
 PARENT = {

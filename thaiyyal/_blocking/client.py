@@ -64,6 +64,7 @@ if TYPE_CHECKING:
     from thaiyyal._blocking.regions import SyncRegions
     from thaiyyal._blocking.templates_calls import SyncTemplates
     from thaiyyal._blocking.templates_catalogues import SyncCatalogues
+    from thaiyyal._blocking.triggers_failure_handler import SyncFailureHandler
     from thaiyyal._blocking.triggers_schedules import SyncCalendars, SyncSchedules
     from thaiyyal._blocking.triggers_webhooks import SyncWebhooks
     from thaiyyal._blocking.workflows_migrations import SyncMigrations
@@ -118,6 +119,9 @@ class SyncClient(BlockingClient):
         "triggers_schedules", "SyncSchedules", "schedules"
     )
     webhooks: cached_property[SyncWebhooks] = sync_sub_api("triggers_webhooks", "SyncWebhooks", "webhooks")
+    failure_handler: cached_property[SyncFailureHandler] = sync_sub_api(
+        "triggers_failure_handler", "SyncFailureHandler", "failure_handler"
+    )
     calendars: cached_property[SyncCalendars] = sync_sub_api(
         "triggers_schedules", "SyncCalendars", "calendars"
     )

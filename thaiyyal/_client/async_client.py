@@ -85,6 +85,7 @@ if TYPE_CHECKING:
     from thaiyyal.api.regions import RegionCalls
     from thaiyyal.api.templates.calls import TemplateCalls
     from thaiyyal.api.templates.catalogues import CatalogueCalls
+    from thaiyyal.api.triggers.failure_handler import FailureHandlerCalls
     from thaiyyal.api.triggers.schedules import CalendarCalls, ScheduleCalls
     from thaiyyal.api.triggers.webhooks import WebhookCalls
     from thaiyyal.api.workflows.migrations import MigrationCalls
@@ -126,6 +127,9 @@ class Client:
     templates: cached_property[TemplateCalls] = sub_api("templates.calls", "TemplateCalls")
     schedules: cached_property[ScheduleCalls] = sub_api("triggers.schedules", "ScheduleCalls")
     webhooks: cached_property[WebhookCalls] = sub_api("triggers.webhooks", "WebhookCalls")
+    failure_handler: cached_property[FailureHandlerCalls] = sub_api(
+        "triggers.failure_handler", "FailureHandlerCalls"
+    )
     calendars: cached_property[CalendarCalls] = sub_api("triggers.schedules", "CalendarCalls")
     audit: cached_property[AuditCalls] = sub_api("audit.log", "AuditCalls")
     compliance: cached_property[ComplianceCalls] = sub_api("audit.compliance", "ComplianceCalls")

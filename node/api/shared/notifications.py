@@ -1,4 +1,4 @@
-"""Starts the `notify` workflow of an SLO or a budget exactly once for each alert.
+"""Starts the `notify` workflow of an SLO or a budget, or a failure handler, exactly once for each alert.
 
 An alert stays in the replicated state under its id until its start has been recorded there. Any node that finds it
 pending starts the workflow, always with the same idempotency key and inputs.
@@ -53,17 +53,23 @@ async def start_notification(start: ExecutionStarter, request: StartRequest, own
 
 
 async def check_notify_workflow(
-    leader: Coordinator, tenant: str, notify: str, sample_inputs: Mapping[str, Any], *, sender: str
+    leader: Coordinator,
+    tenant: str,
+    notify: str,
+    sample_inputs: Mapping[str, Any],
+    *,
+    sender: str,
+    field: str = "notify",
 ) -> None:
     """Raise `NotFound` or `RequestInvalid` if the `notify` workflow would not start with these inputs."""
     workflow_id, pin = split_name(notify)
     try:
         await leader.workflows.check_inputs(tenant, workflow_id, pin, codec.encode(sample_inputs))
     except NotFound as error:
-        raise NotFound(f"{error.message} (notify must name a workflow of tenant {tenant})") from error
+        raise NotFound(f"{error.message} ({field} must name a workflow of tenant {tenant})") from error
     except RequestInvalid as error:
         text = (
-            f"notify: {workflow_id} would fail to start: {error.message}. {sender} provides "
+            f"{field}: {workflow_id} would fail to start: {error.message}. {sender} provides "
             f"{', '.join(sorted(sample_inputs))}"
         )
         raise RequestInvalid(f"{text}; its other inputs need defaults") from error

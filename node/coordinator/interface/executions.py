@@ -11,6 +11,7 @@ from node.coordinator.state.executions.journal import (
     Steps,
     encode_timings,
     expand,
+    format_step_error,
     operation_entry,
     operation_of,
     steps_of,

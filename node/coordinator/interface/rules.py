@@ -1,5 +1,6 @@
 """The rules that a feature's commands and extensions may call inside `apply`."""
 
+from node.coordinator.run.approvals.initiators import initiator_of
 from node.coordinator.run.commands.operations import format_place
 from node.coordinator.run.interventions.operation_rules import (
     blank_fork,
@@ -40,6 +41,7 @@ from node.coordinator.run.lifecycle.attempts import (
 )
 from node.coordinator.run.lifecycle.business_keys import uncombined_inputs
 from node.coordinator.run.lifecycle.children import (
+    derived_id,
     has_compensations,
     may_be_in_doubt,
     outcome_of,

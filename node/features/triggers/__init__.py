@@ -8,6 +8,7 @@ Every kind of trigger is stored as a schedule, whose `when` says what starts it.
 - `deliveries/` receives webhooks and events.
 - `message_triggers/` consumes messages from brokers and other sources.
 - `backfills/` runs past scheduled times.
+- `failure_handlers/` starts a workflow when an execution fails.
 """
 
 STABLE_ID = "schedules"

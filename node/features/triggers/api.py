@@ -43,6 +43,9 @@ from node.features.triggers.deliveries.routes import receive_put as receive_put
 from node.features.triggers.deliveries.routes import receive_webhook as receive_webhook
 from node.features.triggers.deliveries.routes import verify_cloudevents_url as verify_cloudevents_url
 from node.features.triggers.deliveries.routes import verify_webhook_url as verify_webhook_url
+from node.features.triggers.failure_handlers.api import delete_failure_handler as delete_failure_handler
+from node.features.triggers.failure_handlers.api import get_failure_handler as get_failure_handler
+from node.features.triggers.failure_handlers.api import put_failure_handler as put_failure_handler
 from node.features.triggers.message_triggers.api import dry_run as dry_run
 from node.features.triggers.message_triggers.api import seek_trigger as seek_trigger
 from node.features.triggers.message_triggers.validation import PositionPolicy

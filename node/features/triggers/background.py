@@ -34,6 +34,7 @@ from node.errors import (
 from node.features.triggers.backfills.runner import BackfillRunner
 from node.features.triggers.definition import ScheduleDefinition
 from node.features.triggers.deliveries.privacy import sweep_classified_requests
+from node.features.triggers.failure_handlers.starter import FailureHandlerStarter
 from node.features.triggers.lookups import load_timetable, rules_version_of
 from node.features.triggers.message_triggers.service import MessageTriggerService
 from node.features.triggers.planner import AdvanceDecision, LateDecision, StartDecision, next_step
@@ -109,6 +110,9 @@ class ScheduleService(BackgroundService):
         self.backfill_runner = (
             BackfillRunner(coordinator, call_leader, start) if coordinator is not None else None
         )
+        self._failure_handlers = (
+            FailureHandlerStarter(coordinator, start) if coordinator is not None else None
+        )
         if coordinator is not None:
             coordinator.leader.timers.listeners[NAME] = self._on_alarms
             coordinator.leader.on_leadership_change.append(self._on_leadership_change)
@@ -130,10 +134,12 @@ class ScheduleService(BackgroundService):
             self._due.clear()
 
     async def run(self) -> None:
-        """Run schedules, backfills and message triggers until cancelled."""
+        """Run schedules, backfills, message triggers and failure handlers until cancelled."""
         async with asyncio.TaskGroup() as group:
             if self._message_triggers is not None:
                 group.create_task(self._message_triggers.run(), name="schedules.triggers")
+            if self._failure_handlers is not None:
+                group.create_task(self._failure_handlers.run(), name="schedules.failure_handlers")
             await self._run_schedules()
 
     async def prepare_stop(self) -> None:
@@ -314,7 +320,8 @@ class ScheduleService(BackgroundService):
     def figures(self) -> Mapping[str, Any]:
         totals = {f"{what}_total": count for what, count in self._counts.items()}
         triggers = self._message_triggers.stats() if self._message_triggers is not None else {}
-        return {"due": len(self._due), **totals, "triggers": triggers}
+        failures = self._failure_handlers.metric_values() if self._failure_handlers is not None else {}
+        return {"due": len(self._due), **totals, **failures, "triggers": triggers}
 
 
 class _PendingStart:

@@ -38,6 +38,20 @@ METRICS: Final = MetricGroup(
             "schedules.due",
         ),
         Metric(
+            "thaiyyal_failure_handlers_pending",
+            "gauge",
+            "leader",
+            "Failed executions whose failure handler has not started yet.",
+            "schedules.failures_pending",
+        ),
+        Metric(
+            "thaiyyal_failure_handlers_given_up",
+            "counter",
+            "leader",
+            "Failed executions whose failure handler was never started.",
+            "schedules.failures_given_up_total",
+        ),
+        Metric(
             "thaiyyal_trigger_messages",
             "counter",
             "node",

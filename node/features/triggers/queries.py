@@ -41,6 +41,8 @@ from node.features.triggers.deliveries.queries import (
     RetryDelivery,
     WebhookView,
 )
+from node.features.triggers.failure_handlers.queries import GetFailureHandler as GetFailureHandler
+from node.features.triggers.failure_handlers.queries import PutFailureHandler as PutFailureHandler
 from node.features.triggers.field_errors import invalid_field
 from node.features.triggers.listeners.queries import CaptureTestCall, GetTestCall, OpenTestListener
 from node.features.triggers.lookups import is_workflow_classified, load_timetable, previous_scheduled_time

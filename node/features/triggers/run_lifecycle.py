@@ -40,6 +40,7 @@ from node.feature_levels import LEVEL_0_23
 from node.features.triggers.backlog import add_to_backlog, backlog_of, is_too_large, release_backlog
 from node.features.triggers.definition import UNLIMITED
 from node.features.triggers.descriptions import paused_trigger, trigger_owners, trigger_text
+from node.features.triggers.failure_handlers.extension import failure_handler_of
 from node.features.triggers.message_triggers.ledger import LedgerStep
 from node.features.triggers.message_triggers.rows import TRIGGERS, paused_of
 from node.features.triggers.message_triggers.state import apply_ledger_step, is_next_step
@@ -391,7 +392,9 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
             # Backfills do not count: old data may be gone, which says nothing about the next run.
             if not starter.batch:
                 progress = self._pause_if_failing(t, key, replace(progress, failures=progress.failures + 1))
-            start_failure_handler(t, key, starter.time, "failed", reason, x.id)
+            # If both name the same workflow, it starts once, with the additional inputs of `on_failure`.
+            if self[key].tell.partition("@")[0] != failure_handler_of(t.state, x).partition("@")[0]:
+                start_failure_handler(t, key, starter.time, "failed", reason, x.id)
         else:  # The run was stopped on purpose, so dependents do not wait for it.
             abandon_failed_run(t, key, starter.time, x.id)
         if progress.last is not None and progress.last.execution_id == x.id:
@@ -784,6 +787,7 @@ def start_failure_handler(
         tenant=tenant,
         timeout_s=definition.plan.max_execution_time_s or 0.0,
     )
+    x.skips_failure_handler = state.level >= LEVEL_0_23
     record_routing(t, x, chosen.label, draw)
     begin(t, x, definition.program)
     if (

@@ -15,6 +15,10 @@ from node.coordinator.interface.rules import Transition
 from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
 from node.feature_levels import LEVEL_0_23, TRIGGERS_LEVEL
 from node.features.triggers.backlog import release_backlog
+from node.features.triggers.failure_handlers.state import HANDLER_SETTINGS as HANDLER_SETTINGS
+from node.features.triggers.failure_handlers.state import PENDING_FAILURES as PENDING_FAILURES
+from node.features.triggers.failure_handlers.state import RecordHandlerStarts as RecordHandlerStarts
+from node.features.triggers.failure_handlers.state import SetDefaultFailureHandler as SetDefaultFailureHandler
 from node.features.triggers.message_triggers.rows import PARTITIONS, TRIGGERS, MessageTrigger
 from node.features.triggers.message_triggers.state import (
     AdvanceLedgerCommand,

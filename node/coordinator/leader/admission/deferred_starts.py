@@ -24,12 +24,11 @@ from node.coordinator.leader.security.authorization_context import DECISION_TTL_
 from node.coordinator.leader.security.authorizer import Authorizer, workflow_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.approvals.decisions import login_of
+from node.coordinator.run.approvals.initiators import initiator_of, live_root_of, trigger_owner_of
 from node.coordinator.run.lifecycle.children import requested_workflow
-from node.coordinator.run.lifecycle.triggers import trigger_rows_of
 from node.coordinator.state.auth.api_tokens import ALL_TENANTS, EXTERNAL_LOGIN_PREFIXES
 from node.coordinator.state.auth.principals import PRINCIPALS, Principal
 from node.coordinator.state.executions.execution import Execution
-from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.state import State
 from node.errors import Forbidden
 from node.feature_levels import LEVEL_0_23
@@ -88,7 +87,7 @@ class DeferredStarts:
         """Raise Forbidden if the owner of a trigger or alert may no longer do what the request does."""
         if not self._has_rules(request.tenant):
             return
-        owner = request.owner or self._owner(request.tenant, request.starter)
+        owner = request.owner or trigger_owner_of(self._state(), request.tenant, request.starter)
         if request.signal is not None or (
             request.options is not None and request.options.on_conflict == "replace"
         ):
@@ -104,7 +103,7 @@ class DeferredStarts:
             return
         if reason := self.why_no_start(request.tenant, owner, workflow_id):
             advice = "Change the rule, or have a user who may start the workflow save the trigger again"
-            raise Forbidden(f"{reason}. {advice}")
+            raise Forbidden(reason if request.is_failure_handler else f"{reason}. {advice}")
 
     def why_no_start(self, tenant: str, owner: str, workflow_id: str) -> str:
         """Return why a trigger or alert of this owner may not start the workflow, or "" if it may.
@@ -149,10 +148,7 @@ class DeferredStarts:
         """Return why the execution may not start or continue a child of this workflow, or "" if it may."""
         if not self._has_rules(x.tenant):
             return ""
-        executions, root = self._state().executions, x
-        while root.parent is not None and root.parent.id in executions:
-            root = executions[root.parent.id]
-        subject = root.started_by[-1] if root.started_by else self._owner(x.tenant, root.starter)
+        root, subject = live_root_of(self._state(), x), initiator_of(self._state(), x)
         parent = workflow_of(x.workflow_id).name
         verdict = self._denial(x.tenant, subject, workflow_of(workflow_id), parent)
         if verdict is None:
@@ -167,13 +163,6 @@ class DeferredStarts:
 
     def _has_rules(self, tenant: str) -> bool:
         return bool(self._state().rights.texts_for(tenant))
-
-    def _owner(self, tenant: str, starter: TriggerOrigin | None) -> str:
-        if starter is None:
-            return ""
-        if starter.by not in ("", NODE_SUBJECT):
-            return starter.by
-        return trigger_rows_of(self._state(), starter).owner(tenant, starter.name)
 
     def _denial(
         self,

@@ -62,6 +62,7 @@ from node.feature_levels import (
     EXTENDED_FIELDS_LEVEL,
     IDEMPOTENCY_KEYS_LEVEL,
     LABELS_LEVEL,
+    LEVEL_0_23,
 )
 from node.telemetry.trace_ids import normalize_trace
 from node.tenants import key_of
@@ -337,6 +338,9 @@ class StartHandler:
             request.refused,
             request.passes_budgets,
             options,
+            request.is_failure_handler
+            or (is_test_start(request, workflow_id) and self._replica.state.level >= LEVEL_0_23),
+            request.owner if request.is_failure_handler else "",
         )
         self._proposer.submit(command, size=size, first=first, waiter=call, slot=slot, caller=request.by)
 

@@ -10,12 +10,37 @@ from sys import intern
 from typing import Final
 
 from node.caller import NODE_SUBJECT
+from node.coordinator.run.lifecycle.triggers import trigger_rows_of
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.state import State
 from node.feature_levels import LEVEL_0_23
 
 initiators_max: Final = 20
 """The maximum number of initiators tracked per execution. Beyond it, anyone may be an initiator."""
+
+
+def trigger_owner_of(state: State, tenant: str, starter: TriggerOrigin | None) -> str:
+    """Return the user on whose behalf a trigger starts an execution, or "" if there is none."""
+    if starter is None:
+        return ""
+    if starter.by not in ("", NODE_SUBJECT):
+        return starter.by
+    return trigger_rows_of(state, starter).owner(tenant, starter.name)
+
+
+def live_root_of(state: State, x: Execution) -> Execution:
+    """Return the topmost live ancestor of an execution, or the execution itself."""
+    while x.parent is not None and x.parent.id in state.executions:
+        x = state.executions[x.parent.id]
+    return x
+
+
+def initiator_of(state: State, x: Execution) -> str:
+    """Return the user on whose behalf an execution starts its children and its failure handler."""
+    root = live_root_of(state, x)
+    return root.started_by[-1] if root.started_by else trigger_owner_of(state, x.tenant, root.starter)
 
 
 def record_initiator(t: Transition, x: Execution) -> None:

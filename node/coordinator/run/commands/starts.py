@@ -82,7 +82,9 @@ class Start(Command, frozen=True, tag=1, gc=False):
     # If set, it fails with this message and only stores its inputs. From feature level 11 on.
     refused: str = ""
     passes_budgets: bool = False  # it skips every `StartAdmission`; from feature level 14 on
-    options: StartOptions | None = None  # from feature level 20 on
+    options: StartOptions | None = None  # from feature level 20 on, like the next two fields
+    skips_failure_handler: bool = False  # see `Execution`
+    initiator: str = ""  # the user on whose behalf a failure handler starts
 
     def apply(self, t: Transition) -> CommandResponse:
         state = t.state
@@ -163,7 +165,8 @@ class Start(Command, frozen=True, tag=1, gc=False):
             is_recorded_later=True,
         )
         if state.level >= APPROVAL_QUORUM_LEVEL:
-            x.started_by, x.by_admin = (), self.by_admin
+            x.started_by, x.by_admin = (self.initiator,) if self.initiator else (), self.by_admin
+            x.skips_failure_handler = self.skips_failure_handler
             record_initiator(t, x)
         if self.row is not None:
             state.extensions.only(ValueProtection).create_keys(t, x, self.row)

@@ -219,6 +219,7 @@ def blank_fork(origin: Execution) -> Execution:
         started_by=origin.started_by,
         by_admin=origin.by_admin,
         business_key=origin.business_key,
+        skips_failure_handler=origin.skips_failure_handler,
     )
 
 

@@ -199,6 +199,7 @@ def _accept_child(
         trace=with_parent_span(x.trace, execution_span(x.id, x.generation)) if x.trace else "",
     )
     child.started_by, child.by_admin = x.started_by, x.by_admin
+    child.skips_failure_handler = x.skips_failure_handler
     child.ancestors, child.business_key = ancestors, business_key
     state.business_keys.add(child)
     record_routing(t, child, chosen.label, draw)

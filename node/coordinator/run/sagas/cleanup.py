@@ -145,8 +145,7 @@ def _start_finally(t: Transition, x: Execution, program: Program, saga: Saga) ->
     if x.error is not None:
         shown = truncate_error(x.error)
         error = {"code": shown.code, "message": format_step_error(shown), "step": shown.node}
-    compensation = "failed" if saga.failed else "completed" if saga.completed else "none"
-    outcome = {"status": saga.outcome, "error": error, "compensation": compensation}
+    outcome = {"status": saga.outcome, "error": error, "compensation": saga.compensation_status}
     _record(t, x, "finally_started", status=saga.outcome)
     _open_handler(
         t, x, program, saga, body, (), {}, codec.encode({"item": outcome, "index": 0.0, "outer": None})

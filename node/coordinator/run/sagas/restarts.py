@@ -66,6 +66,7 @@ def _accept_successor(t: Transition, x: Execution, program: Program) -> Executio
     successor.saga.restarted_from, successor.business_key = x.id, x.business_key
     t.state.business_keys.add(successor)
     successor.started_by, successor.by_admin, successor.ancestors = x.started_by, x.by_admin, x.ancestors
+    successor.skips_failure_handler = x.skips_failure_handler
     successor.label, successor.draw, successor.paused = x.label, x.draw, x.paused
     successor.signals, successor.signal_ids = x.signals, x.signal_ids and dict(x.signal_ids)
     for queue in (x.signals or {}).values():

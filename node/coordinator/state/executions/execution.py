@@ -422,6 +422,7 @@ class Execution(_ScopeBase, array_like=True, kw_only=True):
     saga: Saga | None = None  # None unless it, or its parent, may need cleanup; from feature level 20 on
     business_key: str = ""  # from feature level 20 on, like the next field
     pending_start: PendingStart | None = None
+    skips_failure_handler: bool = False  # it is, or descends from, a failure handler or a test run; level 20
 
 
 Scope = Execution | LoopBody

@@ -72,6 +72,11 @@ class Saga(Struct, array_like=True):
     restarted_from: str = ""
     restarted_as: str = ""
 
+    @property
+    def compensation_status(self) -> str:
+        """The result of the compensations that have ended: none, completed or failed."""
+        return "failed" if self.failed else "completed" if self.completed else "none"
+
     def entries(self) -> Iterator[Compensation]:
         """Yield the compensations that have not ended, and the children that are stopping."""
         if self.running is not None and self.running_key not in self.stopping:

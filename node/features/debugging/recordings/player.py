@@ -398,6 +398,7 @@ class RecordingPlayer:
             record.label,
             record.draw,
         )
+        x.skips_failure_handler = record.skips_failure_handler
         begin(t, x, base.definition.program)
 
     def _move(self, t: _ReplayTransition, move: AnyMove, base: MoveBase) -> AcceptedReport | None:

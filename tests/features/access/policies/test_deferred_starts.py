@@ -20,6 +20,7 @@ from node.features.cost.budgets.queries import PutBudgetMutation
 from node.features.cost.budgets.table import BUDGETS, BudgetTerms
 from tests.support.nodes.embedded_node import Tenant
 from tests.support.rigs.approvals_rig import ApprovalsNode, approvals_node, request_as
+from tests.waiting import eventually
 from thaiyyal.client import SyncClient
 
 PLAIN = {"language": 2, "nodes": [{"id": "a", "type": "expression", "data": {"expression": "1"}}]}
@@ -217,6 +218,30 @@ def test_a_webhook_runs_on_behalf_of_the_user_who_saved_it(tenant: Tenant) -> No
             admin.schedules.put(name, hook)  # The definition is unchanged, but the owner changes.
             assert ended(deliver(name))["status"] == "completed"
         assert denied_workflows(tenant) == []
+
+
+def test_a_failure_handler_and_its_children_start_on_behalf_of_the_failed_executions_user(
+    tenant: Tenant,
+) -> None:
+    with tenant.client() as admin:
+        art = admin.access.create_token("art", role="operator")
+        for id, workflow in (("payout", PLAIN), ("order", calling("payout"))):
+            admin.register_workflow(workflow, workflow_id=id)
+            admin.register_workflow(FAILING | {"policy": {"on_failure": id}}, workflow_id=f"fails-{id}")
+        admin.access.put_rules(f'forbid (principal == Token::"{art.id}", {PAYOUT});')
+        with SyncClient(tenant.address, token=art.text) as operator:
+            for id in ("payout", "order"):
+                operator.start(workflow_id=f"fails-{id}")
+        [denied] = eventually(lambda: admin.failure_handler.get().unhandled, timeout_s=30)
+        [order] = eventually(
+            lambda: tenant.request("GET", "/v1/executions?workflow=order&status=failed")["executions"],
+            timeout_s=30,
+        )
+        assert denied.handler == "payout"
+        assert art.id in denied.problem
+        assert tenant.request("GET", f"/v1/executions/{order['id']}")["error"]["code"] == "forbidden"
+        admin.access.put_rules("")
+        eventually(lambda: not admin.failure_handler.get().pending, timeout_s=30)
 
 
 def test_a_trigger_of_a_revoked_token_stops_only_if_a_rule_forbids_it(tenant: Tenant) -> None:

@@ -196,6 +196,7 @@ ELSEWHERE = {
     "tests/features/analytics/test_facts.py": "runSql exportAnalytics getAnalyticsFile",
     "tests/features/debugging/bundles": "getBundle",
     "tests/features/backup": "getBackup",
+    "tests/features/triggers/test_failure_handlers.py": "getFailureHandler",
     "tests/process/graphql/test_rest_parity.py, "
     "tests/features/graphql/test_classified_values.py": "postGraphql getGraphql",
 }
@@ -204,7 +205,7 @@ tryMigration startMigration listMigrations getMigration stopMigration
 getHealthz getReadyz getStatus getSbom listStepTypes getOpenApi getWorkflowSchema getMetrics whoAmI getCa
 createSession renewSession endSession
 createApiToken recoverAccess listApiTokens revokeApiToken listQuotas setQuota listAudit exportAudit exportHistory
-confirmApiToken confirmGrant
+confirmApiToken confirmGrant putFailureHandler deleteFailureHandler
 validateWorkflow getRoot getConsoleFile followChanges listDrafts getDraft putDraft discardDraft listClasses putClass
 deleteClass listHolds putHold releaseHold eraseSubject listErasures getErasure withdrawErasure scrubDisks getScrub
 deleteValue getLogin beginDeviceLogin finishDeviceLogin beginBrowserLogin finishBrowserLogin renewLogin endLogin
