@@ -45,7 +45,7 @@ from node.coordinator.state import state
 from node.coordinator.state.auth import access, api_tokens, rbac
 from node.coordinator.state.cluster import members, trust
 from node.coordinator.state.cost import usage
-from node.coordinator.state.executions import deadletters, execution, journal
+from node.coordinator.state.executions import compensable_children, deadletters, execution, journal
 from node.coordinator.state.flow_control import breakers, keyed_state
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.resources import payloads, vault, workflows
@@ -238,6 +238,7 @@ FAMILIES: Final[dict[str, Family]] = {
             breakers.Breaker,
             deadletters.DeadLetter,
             deadletters.DeadLetterTotals,
+            compensable_children.CompensableChild,
             payloads.PayloadRow,
             usage.UsageRow,
             vault.VaultRow,

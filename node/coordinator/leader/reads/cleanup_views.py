@@ -77,7 +77,7 @@ def cleanup_view(x: Execution, saga: Saga, plan: ControlPlan) -> CleanupView | N
         compensation=_compensation_status(x, saga, remaining, has_dead_letter=bool(dead)),
         compensated=saga.completed,
         remaining=remaining,
-        running=running and RunningCompensation(running.step, running.path, running.child or None),
+        running=RunningCompensation(running.step, running.path, running.child or None) if running else None,
         in_doubt=[StepPlace(write.step, write.path) for _, write in islice(blocking, CLEANUP_LISTED_MAX)],
         failures=(dead + given_up)[:CLEANUP_LISTED_MAX],
         skipped=[StepPlace(entry.step, entry.path) for entry in skipped],

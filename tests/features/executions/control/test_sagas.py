@@ -305,8 +305,9 @@ def test_a_completed_child_is_compensated_after_its_retention_has_ended(shop, tm
         node.start()
         [row] = COMPENSABLE_CHILDREN.of(node.parts.voter.coordinator.state).values()
         assert row.payloads
-        client.cancel(id)
-        assert client.wait(id).cleanup.compensation == "completed"
+        assert node.cli("cancel", id).returncode == 0
+        with node.client() as after_restart:
+            assert after_restart.wait(id).cleanup.compensation == "completed"
         assert shop.sink.of("release")[0].body == {"size": len(big) + 1}
 
 
