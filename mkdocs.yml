@@ -197,6 +197,7 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/language/error-handling.md
           - reference/language/compensation.md
           - reference/language/race-and-restart.md
+          - reference/language/set-tags-step.md
           - reference/language/business-keys.md
           - reference/language/loops.md
           - reference/language/waits.md

@@ -38,6 +38,8 @@ from node.language.v2.expressions.grammar import CompiledExpression, compile_exp
 from node.language.v2.facts import facts_in
 from node.language.v2.steps import approval_forms
 from node.language.v2.steps.analytics import is_analytics_step
+from node.language.v2.steps.lifecycle import is_built_in
+from node.language.v2.steps.tags import SET_TAGS
 
 HAS_ANALYTICS_STEP: Final = "it has a step of type `analytics`"
 
@@ -139,6 +141,11 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
             LEVEL_0_23, places[control.step_ids[step]], f"it has a step of type `{control.step_types[step]}`"
         )
         for step in (*control.responders, *control.races, *control.restarts)
+    ]
+    needs += [
+        FeatureRequirement(LEVEL_0_23, places[step.id], f"it has a step of type `{SET_TAGS}`")
+        for step in definition.steps
+        if is_built_in(step, SET_TAGS, control.level)
     ]
     needs += [
         FeatureRequirement(LEVEL_0_23, path, f"it has `{path.rpartition('.')[2]}`")

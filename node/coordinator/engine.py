@@ -25,6 +25,7 @@ from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.errors import ThaiyyalError
 from node.json_fields import Count, Doc, Internal, JsonName, NullIfEmpty, schema_name
 from node.language.messages import NewDataKey, StepError, Usage, WorkflowClassification
+from node.language.v2.steps.tags import TEST_RUN_TAG as TEST_RUN_TAG
 from node.values.fields import BigValue, Plain
 from thaiyyal.api.workflows.names import VersionPin
 
@@ -58,8 +59,6 @@ Access rules treat the draft as the workflow itself. Its version is `DRAFT_VERSI
 """
 DRAFT_VERSION: Final = 0
 
-TEST_RUN_TAG: Final = "trial"
-"""The tag of a test run. Its value is the id of the tested step, or `FULL_TEST_RUN`."""
 FULL_TEST_RUN: Final = "*"
 
 

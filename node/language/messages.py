@@ -175,7 +175,7 @@ class Wait(Struct, frozen=True, array_like=True):
     """A step's request to wait for an external event."""
 
     step: int
-    kind: str  # timer | signal | until | child | cache_get | cache_set | cache_delete | rate | breakpoint
+    kind: str  # timer | signal | until | child | cache_get | cache_set | cache_delete | rate | breakpoint | set_tags
     duration_s: float | None = None
     until: float | None = None  # unix seconds
     name: str | None = None

@@ -167,6 +167,14 @@ SERVICES: Final[Mapping[str, StepTypeDoc]] = {
         begins={"status": 200},
         outside="It responds to the webhook's caller. If no caller is waiting, it has no effect.",
     ),
+    "set_tags": StepTypeDoc(
+        "Sets or removes tags of this execution, by which lists can be filtered.",
+        "tag, label, search attribute, metadata, custom data, mark, filter, find",
+        StepExample({"tags": {"stage": "paid"}}, (7,), {"tags": {"stage": "paid"}, "value": 7}),
+        {"tags": FieldDoc("The tags by name. A null value removes a tag. Tags are stored in plain text.")},
+        begins={"tags": {}},
+        outside="It changes the tags of the execution.",
+    ),
     "log": StepTypeDoc(
         "Writes a message to the execution's log, and returns its input unchanged.",
         "print, debug, console, message, trace",

@@ -21,6 +21,7 @@ from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.plan import ERROR_PORT
 from node.language.v2.step_types import shape_of
 from node.language.v2.steps.respond import is_respond_step
+from node.language.v2.steps.tags import classified_tags_message
 
 _TIME: Final = "how long it waits"
 _SIGNAL: Final = {"name": "the name of a signal", "timeout": _TIME}
@@ -84,6 +85,9 @@ def check_classification(plan: Plan) -> Iterable[ValidationIssue]:
                 '"class": "none" on the step'
             )
             yield ValidationIssue(path, text)
+        tag_reads = None if flow.declassifies else flow.parts.get("tags")
+        if tag_reads is not None and (classes := propagator.classes_of(step, tag_reads)):
+            yield ValidationIssue(f"{path}.data.tags", classified_tags_message(sorted(classes)))
         if flow.subjects and not propagator.classes_of(step, flow.reads):
             text = (
                 f"the items of {step.id!r} have a subject, but the list that they come from has no class, so it "

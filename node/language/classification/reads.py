@@ -24,6 +24,7 @@ from node.language.v2.plan import ITEM
 from node.language.v2.shapes import has_template
 from node.language.v2.step_types import MESSAGE_TYPES
 from node.language.v2.steps.lifecycle import RESTART, is_built_in
+from node.language.v2.steps.tags import SET_TAGS
 
 if TYPE_CHECKING:
     from node.language.plan import Plan, StepPlan
@@ -52,6 +53,7 @@ class StepFlow:
     - `name`: the name of a signal or sub-workflow, or the key of a cache or rate limit.
     - `title`, `text`, `approvers`, `escalate` and `show.NAME` of an approval.
     - `inputs.NAME` of a sub-workflow or a restart.
+    - `tags` of a `set_tags` step.
     """
 
     reads: ReadSet
@@ -164,7 +166,11 @@ class ReadAnalyzer:
         own = ReadSet(None if reuses_inputs else given, state=reads_state)
         return StepFlow(
             merge_reads([own, edges, self.data_reads(step)]),
-            self._parts(step) if is_restart or (self._plan.level > 1 and step.type in _NAME_FIELD) else {},
+            self._parts(step)
+            if is_restart
+            or is_built_in(step.step, SET_TAGS, self._plan.level)
+            or (self._plan.level > 1 and step.type in _NAME_FIELD)
+            else {},
             introduced,
             classification.steps.get(step.id) == (),
             writes_state,
@@ -292,6 +298,8 @@ class ReadAnalyzer:
 
     def _parts(self, step: StepPlan) -> dict[str, ReadSet]:
         data = step.step.data or {}
+        if step.type == SET_TAGS:
+            return {"tags": self.data_reads(step)}
         parts = {"name": data.get(_NAME_FIELD[step.type])} if step.type in _NAME_FIELD else {}
         if step.type == "approval":
             parts |= {field: data.get(field) for field in ("title", "text", "approvers", "escalate")}

@@ -26,6 +26,7 @@ from node.language.policies.regions import REGION, checked_region, regions_max
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.shapes import duration_s
+from thaiyyal.api.workflows.names import split_name
 
 attempts_max: Final = 1_000_000
 seconds_max: Final = 366 * 86_400.0
@@ -158,7 +159,7 @@ def parse_workflow_policy(data: Any) -> WorkflowPolicy:
         _key(data, "key"),
         _parse_window(data),
         _duration(data, "deadline"),
-        _name(data, "on_failure", "the ID of a workflow"),
+        _failure_handler(data),
         _name(data, "finally", "the ID of a step"),
     )
 
@@ -230,6 +231,15 @@ def _flag(data: Mapping[str, Any], name: str) -> bool:
     if type(value) is not bool:
         raise PolicyInvalid(name, f"must be true or false, not {value!r}")
     return value
+
+
+def _failure_handler(data: Mapping[str, Any]) -> str:
+    name = _name(data, "on_failure", "the ID of a workflow")
+    try:
+        split_name(name)
+    except ValueError as error:
+        raise PolicyInvalid("on_failure", str(error)) from None
+    return name
 
 
 def _name(data: Mapping[str, Any], field: str, what: str) -> str:

@@ -44,6 +44,11 @@ class LinkedApprovals:
         self._parent_scope = {
             segment.body: segment.scope for segment in plan.segments if segment.body is not None
         }
+        self._parent_scope |= {  # Like a loop, a handler adds an entry to the path.
+            body.index: 0 if body.undoes is None else self._body_of[body.undoes]
+            for body in plan.bodies
+            if body.is_finally or body.undoes is not None
+        }
 
     def depth(self, approval: StepPlan, step: int) -> int:
         """Return the number of loops that enclose an approval.

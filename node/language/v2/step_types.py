@@ -30,6 +30,7 @@ from node.language.v2.steps import (
     http,
     lifecycle,
     respond,
+    tags,
 )
 from node.language.v2.steps.approval_decisions import needed_max
 from node.language.v2.steps.expression_steps import array_of, scope_of
@@ -239,6 +240,7 @@ SHAPES: Final[Mapping[str, StepShape]] = MappingProxyType(
             )
         ),
         "race": StepShape(),
+        "set_tags": StepShape((F("tags", "object", True),)),
         "restart": StepShape((F("inputs", "object"),)),
         "task": StepShape((F("step", "text", True, fixed=True), F("args", "object"))),
         "http": StepShape(
@@ -339,7 +341,7 @@ MESSAGE_TYPES: Final = frozenset({"approval", "fail", "log"})
 """Step types whose templates build a text for people to read."""
 
 OVERRIDABLE_TYPES: Final = frozenset(
-    {analytics.ANALYTICS, respond.RESPOND, lifecycle.RACE, lifecycle.RESTART}
+    {analytics.ANALYTICS, respond.RESPOND, lifecycle.RACE, lifecycle.RESTART, tags.SET_TAGS}
 )
 """Built-in types that a custom type of the same name overrides, because the custom type may be older."""
 
@@ -450,6 +452,7 @@ _NATIVE_TYPES: Final = (
     StepType("sub_workflow", (), "wait", control.run_sub_workflow, wait=control.wait_sub_workflow),
     StepType("race", (), "wait", lifecycle.run_race),
     StepType("restart", (), "pure", lifecycle.run_restart),
+    StepType("set_tags", (), "wait", tags.run_set_tags, wait=tags.wait_set_tags),
     StepType("http", (), "read", http.run_http),
     StepType("analytics", (), "read", analytics.run_analytics),
     StepType("respond", (), "pure", respond.run_respond),

@@ -9,10 +9,11 @@ from typing import Any
 
 import pytest
 
-from node.errors import OutcomeUnknown
+from node.errors import OutcomeUnknown, RequestInvalid
 from node.features.triggers.failure_handlers import starter
 from node.features.triggers.failure_handlers import state as tables
 from node.features.triggers.failure_handlers.state import PENDING_FAILURES, RecordHandlerStarts, settings_of
+from node.language.versions.calls import FAILURE_HANDLER_INPUTS
 from tests.process.privacy.test_encryption import found_in_files
 from tests.support.nodes.embedded_node import EmbeddedNode, Tenant, embedded_node, run_cli
 from tests.support.rigs.classification_rig import options, register, run, step
@@ -59,7 +60,8 @@ def test_the_handler_starts_after_the_cleanup_and_once_for_each_failure(tenant: 
     register(tenant, "fine", ECHO, policy=ALERTED)
     order = run(tenant, "order", order="4711")
     [inputs] = alerts(tenant)
-    assert inputs.keys() == tables.SAMPLE_INPUTS.keys()
+    assert inputs.keys() == tables.SAMPLE_INPUTS.keys() == FAILURE_HANDLER_INPUTS
+    assert executions(tenant, "alert")[0]["tags"] == {"failed_execution": order["id"]}
     assert inputs | {"time": None} == {
         "execution_id": order["id"],
         "workflow": "order",
@@ -200,6 +202,11 @@ def test_a_start_whose_response_is_lost_is_not_repeated_after_a_restart(tmp_path
         register(node, "later", ECHO)
         node.request("POST", f"/v1/executions/{handler['id']}/signals/ack", {})
         assert (len(alerts(node)), len(alerts(node, "later"))) == (1, 1)
+
+
+def test_a_malformed_handler_name_is_rejected() -> None:
+    with pytest.raises(RequestInvalid, match="on_failure"):
+        SagaDriver().define(workflow([FAIL], on_failure="@8"))
 
 
 def test_failures_beyond_the_limits_are_given_up_and_counted(monkeypatch) -> None:

@@ -1,4 +1,4 @@
-"""Handles steps that wait for a timer, a signal, the cache or a rate limiter."""
+"""Handles steps that wait for a timer, a signal, the cache or a rate limiter, or that set tags."""
 
 from __future__ import annotations
 
@@ -38,10 +38,11 @@ from node.coordinator.state.executions.journal import EntryKind, JournalEntry, o
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import steps_left
 from node.coordinator.state.flow_control.keyed_state import KeyedLimitExceeded
-from node.feature_levels import EXTENDED_FIELDS_LEVEL
+from node.feature_levels import EXTENDED_FIELDS_LEVEL, LEVEL_0_23
 from node.language import codec
 from node.language.durations import format_duration
 from node.language.messages import StepError, Wait
+from node.language.v2.steps.tags import SET_TAGS, tags_max, why_tags_invalid
 
 _FOUND: Final = b"\x82\xa5found\xc3\xa5value"
 _NOT_FOUND: Final = b"\x82\xa5found\xc2\xa5value\xc0"
@@ -62,6 +63,12 @@ def begin_wait(
     if wait.kind in _KEYED_WAITS:
         if not _handle_keyed_wait(t, x, program, scope, attempt, wait):
             return
+    elif wait.kind == SET_TAGS and t.state.level >= LEVEL_0_23:
+        if refusal := _set_tags(x, wait):
+            refuse_wait(t, x, program, scope, attempt, wait, *refusal)
+        else:
+            resume_step(t, x, program, scope, attempt, NIL)
+        return
     elif wait.kind == "child":
         if not start_child(t, x, program, scope, attempt, wait):
             return
@@ -94,6 +101,23 @@ def begin_wait(
         park_with_timeout(t, x, scope, attempt, Stage.TIMER)
     waits = JournalEntry(EntryKind.WAITING, t.now, attempt.segment, scope.path, text=text, number=attempt.due)
     add_journal_entry(t, x, program, scope, waits)
+
+
+def _set_tags(x: Execution, wait: Wait) -> WaitRefusal | None:
+    """Change all of the requested tags, or none. `x.tags` is replaced, because forks and successors share it."""
+    try:
+        changes: Any = codec.decode(wait.data or NIL)
+    except codec.CodecError as error:
+        return "result_invalid", f"{SET_TAGS}: {error}", False
+    if problem := why_tags_invalid(changes):
+        return "result_invalid", f"{SET_TAGS}: {problem}", False
+    tags = {name: value for name, value in (x.tags | changes).items() if value is not None}
+    if len(tags) > tags_max:
+        text = f"the execution would have {len(tags)} tags (limit tags_max: {tags_max}); set some to null"
+        return "limit_exceeded", text, False
+    x.start_tags = x.tags if x.start_tags is None else x.start_tags
+    x.tags = tags
+    return None
 
 
 def _handle_keyed_wait(

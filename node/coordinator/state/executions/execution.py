@@ -423,6 +423,7 @@ class Execution(_ScopeBase, array_like=True, kw_only=True):
     business_key: str = ""  # from feature level 20 on, like the next field
     pending_start: PendingStart | None = None
     skips_failure_handler: bool = False  # it is, or descends from, a failure handler or a test run; level 20
+    start_tags: dict[str, str] | None = None  # its tags before a step first changed them; from level 20 on
 
 
 Scope = Execution | LoopBody

@@ -386,7 +386,7 @@ class RecordingPlayer:
             version=record.workflow_version,
             context=record.context,
             priority=record.priority,
-            tags=record.tags,
+            tags=record.tags if record.start_tags is None else record.start_tags,
             tenant=record.tenant,
             timeout_s=record.timeout_s,
             keys=record.keys,

@@ -105,7 +105,7 @@ def start_execution(t: Transition, context: ReplayContext, start: int | None) ->
         version=record.workflow_version,
         context=_inputs(record, context.pairing, context.session.decryptor),
         priority=record.priority,
-        tags=record.tags,
+        tags=record.tags if record.start_tags is None else record.start_tags,
         tenant=record.tenant,
         timeout_s=_execution_timeout_s(context),
         parent=record.parent,

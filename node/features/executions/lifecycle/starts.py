@@ -29,6 +29,7 @@ from node.coordinator.interface.authorization import workflow_of
 from node.coordinator.interface.views import ExecutionView, StartOptions, StartRequest
 from node.errors import Forbidden, NotFound, Problem, ThaiyyalError
 from node.feature_levels import LEVEL_0_23
+from node.language.v2.steps.tags import tag_name_chars_max, tag_value_chars_max, tags_max
 from node.request_times import parse_absolute_time
 from node.telemetry.trace_ids import current_trace
 from node.values.classified_inputs import classes_in
@@ -39,10 +40,12 @@ from thaiyyal.api.workflows.names import split_name
 wait_s_max: Final = 300.0
 # A batch is one log proposal. A larger one is no faster, and makes the response very long.
 batch_executions_max: Final = 1000
-tags_max: Final = 32
 
 Tags = Annotated[
-    dict[Annotated[str, Meta(max_length=100)], Annotated[str, Meta(max_length=500)]],
+    dict[
+        Annotated[str, Meta(max_length=tag_name_chars_max)],
+        Annotated[str, Meta(max_length=tag_value_chars_max)],
+    ],
     Meta(max_length=tags_max),
 ]
 WaitS = Annotated[float, Meta(ge=0, le=wait_s_max)]

@@ -38,6 +38,7 @@ from node.language.runtime.redaction import HiddenValues
 from node.language.v2.expressions.grammar import fields_read_in
 from node.language.v2.step_types import MESSAGE_TYPES
 from node.language.v2.steps.lifecycle import RESTART, is_built_in
+from node.language.v2.steps.tags import SET_TAGS, classified_tags_message
 from node.values.class_keys import ClassKeys, DataErased, hash_subjects, item_row_id, new_seed
 from node.values.classified_format import (
     INDEX,
@@ -271,6 +272,11 @@ class TaskClassifier(TaskTransform):
     def encrypt_result(self, result: SegmentResult, policy: StepPolicy | None, tenant: str) -> SegmentResult:
         """Encrypt each part of the result according to its data classes."""
         wait, spawn = result.wait, result.spawn
+        if wait is not None and wait.kind == SET_TAGS and not self._flows[wait.step].declassifies:
+            classes, step = self._part(wait.step, "tags").classes, self._plan.steps[wait.step].id
+            if classes:
+                error = StepError("invalid_data", classified_tags_message(classes), step, retryable=False)
+                return SegmentResult({}, (), None, {}, error)
         try:
             wait = None if wait is None else self._encrypt_wait(wait, tenant)
             spawn = None if spawn is None else self._encrypt_spawn(spawn)

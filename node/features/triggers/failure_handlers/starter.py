@@ -76,12 +76,11 @@ class FailureHandlerStarter:
             request = notification_request(
                 row.handler, await self._inputs_of(tenant, row), f"failure/{id}", by
             )
-        except ValueError as error:  # `on_failure` is not a valid workflow name.
-            return str(error)
         except ThaiyyalError as error:
             return f"the error message cannot be decrypted: {error.message}"
         with suppress(ThaiyyalError):
-            request = replace(request, execution_id=id, is_failure_handler=True, is_literal=True)
+            tags = {"failed_execution": row.execution_id}
+            request = replace(request, execution_id=id, tags=tags, is_failure_handler=True, is_literal=True)
             return (await start_notification(self._start, request, row.owner))[1]
         return None
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from node.coordinator.interface.state import ApplyContext, State
 from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Rows, Table
 from node.feature_levels import LEVEL_0_23
-from node.language.versions.calls import SubWorkflowCall
+from node.language.versions.calls import FAILURE_HANDLER_INPUTS, SubWorkflowCall
 from thaiyyal.api.workflows.names import split_name
 
 pending_failures_max: Final = 10_000
@@ -61,7 +61,7 @@ class _SettingsRows(Rows[str, HandlerSettings]):
 
     def calls(self, tenant: str) -> Iterable[tuple[str, SubWorkflowCall]]:
         if (row := self.get(tenant)) is not None and row.default:
-            call = SubWorkflowCall("", *split_name(row.default), frozenset(SAMPLE_INPUTS))
+            call = SubWorkflowCall("", *split_name(row.default), FAILURE_HANDLER_INPUTS)
             yield "the default failure handler", call
 
 

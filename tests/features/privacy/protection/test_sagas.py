@@ -319,3 +319,23 @@ def test_a_completed_child_compensates_with_its_reclassified_values(served, view
     served.request("POST", f"/v1/executions/{parent}/cancel", {})
     assert lines(served, child, 1) == ["lu11@example.org lu11@example.org"]
     assert_hidden(served, viewer, "lu11@example.org", child)
+
+
+def test_a_compensation_reads_the_outcome_of_a_child_that_its_step_never_received(served, viewer) -> None:
+    register(
+        served,
+        "seat",
+        step("go", "wait_signal", name="go"),
+        step("seat", "expression", expression="inputs.text"),
+        edges="go>seat",
+    )
+    book = step("book", "sub_workflow", workflow_id="seat", inputs={"text": "{{ inputs.who }}"})
+    register(served, "flight", undone_by("unbook", book), say("unbook", "{{ input.result.value }}"), **OF_WHO)
+    parent = run(served, "flight", 0, who="ned13@example.org")["id"]
+    [child] = chain(served, "seat", 1)
+    served.request("POST", f"/v1/executions/{parent}/pause", {})
+    served.request("POST", f"/v1/executions/{child}/signals/go", {})
+    assert get(served, child)["status"] == "completed"
+    served.request("POST", f"/v1/executions/{parent}/cancel", {})
+    assert lines(served, parent, 1) == ["ned13@example.org"]
+    assert_hidden(served, viewer, "ned13@example.org", parent, child)

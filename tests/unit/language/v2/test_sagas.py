@@ -17,6 +17,7 @@ from node.language.plan import compile_plan
 from node.language.policies.node_labels import placeholder_step_types
 from node.language.steps.base import StepType
 from node.language.steps.registry import LEVEL1
+from node.language.v2.link_targets import LinkedApprovals
 from node.language.versions.calls import find_sub_workflow_calls
 from node.language.versions.difference import diff_definitions
 from node.language.versions.fingerprint import definition_fingerprint
@@ -296,3 +297,10 @@ def test_a_changed_setting_is_a_new_version_and_a_difference(field):
 def test_naming_a_handler_that_the_other_side_removed_is_a_conflict(ours, conflict):
     merged = merge_definitions(workflow([A, B, C]), ours, workflow([A, B]))
     assert [(each.step, each.field) for each in merged.conflicts] == [conflict]
+
+
+def test_a_link_in_a_compensation_identifies_the_approval_by_its_whole_path():
+    nodes = [LOOP, undo("a", "b"), B, step("ask", "approval", name="ask")]
+    plan = plan_of(workflow(nodes, "loop:item a", "b ask"))
+    [at] = [each.index for each in plan.steps if each.id == "b"]
+    assert LinkedApprovals(plan).round_of("ask", at, (3, 0)) == ("ask", (3, 0))

@@ -83,7 +83,7 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
         FieldContent.VALUE: "signals",
         FieldContent.TEXT: "signal_ids operations keys trace started_by business_key",
         FieldContent.NAME: "tenant label evicted_approvals",
-        FieldContent.TAGS: "tags",
+        FieldContent.TAGS: "tags start_tags",
     },
     "LoopBody": {**_SCOPE, FieldContent.POLICY_KEYS: "item_keys"},
     "Attempt": {

@@ -443,7 +443,7 @@ _RULES: Final[Mapping[str, Callable[[StepTraceContext], ValueTrace | None]]] = {
     "datetime_input": _field_rule("datetime_value"),
     **dict.fromkeys(("log", "visualization", "renderer"), lambda context: context.input),
     **dict.fromkeys(
-        ("delay", "retry", "rate_limiter", "throttle", "cache", "wait_signal", "approval"), _wraps
+        ("delay", "retry", "rate_limiter", "throttle", "cache", "wait_signal", "approval", "set_tags"), _wraps
     ),
     "schema_validator": lambda context: context.result_trace("", [context.input], data=context.input),
     "condition": _condition,

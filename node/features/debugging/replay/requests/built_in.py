@@ -82,6 +82,11 @@ def _cache(data: Data, wait: Suspend | None) -> ExternalStepRequest:
     return ExternalStepRequest("cache", "answer", content | {"value": wait.data}, {"ttl_s": wait.duration_s})
 
 
+def _tags(data: Data, wait: Suspend | None) -> ExternalStepRequest:
+    assert wait is not None
+    return ExternalStepRequest("set_tags", "answer", {"tags": wait.data})
+
+
 def _rate_limiter(data: Data, wait: Suspend | None) -> ExternalStepRequest:
     assert wait is not None
     key = wait.name if data.get("key") else None
@@ -104,6 +109,7 @@ WAITS: Final[Mapping[str, Callable[[Data, Suspend | None], ExternalStepRequest]]
         "approval": _approval,
         "sub_workflow": _child,
         "cache": _cache,
+        "set_tags": _tags,
         "rate_limiter": _rate_limiter,
         "throttle": _throttle,
     }

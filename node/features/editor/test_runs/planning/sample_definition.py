@@ -54,7 +54,7 @@ from node.language.values import Value
 NO_TYPES: Final[Mapping[str, StepType]] = MappingProxyType({})
 
 LOOPS: Final = frozenset({"for_each", "while_loop"})
-_CONTROL_FLOW_TYPES: Final = LOOPS | {"retry", "timeout", "try_catch", "race"}
+_CONTROL_FLOW_TYPES: Final = LOOPS | {"retry", "timeout", "try_catch", "race", "set_tags"}
 _SHARED_STATE_TYPES: Final = frozenset(
     {"variable", "counter", "accumulator", "context_variable", "context_constant"}
 )

@@ -36,7 +36,7 @@ from node.language.values import Value, with_floats
 steps_computed_max: Final = 5000
 """The limit on computed steps per request, counting each loop iteration. Typical steps reach it in 0.1 s."""
 NO_VALUE: Final[Any] = object()
-_ONLY_WAIT: Final = frozenset({"delay", "rate_limiter", "throttle", "for_each", "while_loop"})
+_ONLY_WAIT: Final = frozenset({"delay", "rate_limiter", "throttle", "for_each", "while_loop", "set_tags"})
 _ALL_INPUTS: Final = frozenset({"operation", "text_operation", "join", "parallel", "zip", "transform"})
 _TOO_MUCH: Final = "it is too expensive to evaluate in the editor; test it, or pin a value"
 _TOO_BIG: Final = "its value is too large to evaluate in the editor; test the step"
