@@ -50,12 +50,13 @@ from workloads.register import Register
 from workloads.schedules import Schedules
 from workloads.signals import Signals
 from workloads.timers import Timers
+from workloads.trips import Trips
 from workloads.values import Values
 from workloads.verdicts import exit_status, word
 
 workers_max: Final = 100  # all hosts are in one /24
 _KINDS: Final[tuple[type[Workload], ...]] = (
-    Register, Executions, Effects, Payments, Signals, Timers, Schedules, Cancel, Queue, History, Membership,
+    Register, Executions, Effects, Payments, Trips, Signals, Timers, Schedules, Cancel, Queue, History, Membership,
 )  # fmt: skip
 WORKLOADS: Final = {kind.name: kind for kind in _KINDS}
 REGION_WORKLOADS: Final[dict[str, type[Workload]]] = {

@@ -38,9 +38,10 @@ def test_every_guarantee_holds_under_faults(which: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.timeout(900)
-def test_retried_payments_take_effect_once_under_partitions_and_kills(tmp_path: Path) -> None:
+@pytest.mark.parametrize("workload", ["payments", "trips"])
+def test_no_money_is_lost_under_partitions_and_kills(workload: str, tmp_path: Path) -> None:
     seed, time_s = (fresh_seed(), 300) if ENDURANCE else (1, 60)
-    options = f"--workloads payments --faults {PARTITIONS_AND_KILLS} --time {time_s} --seed {seed}"
+    options = f"--workloads {workload} --faults {PARTITIONS_AND_KILLS} --time {time_s} --seed {seed}"
     done = run(tmp_path / "run", *options.split(), timeout_s=time_s + 300)
     assert done.returncode == 0, f"seed {seed}:\n{done.stdout}\n{done.stderr}"
 
