@@ -33,6 +33,12 @@ def always_fails(_: Any = None, *, message: str = "broken", type: str = "") -> N
     raise StepFailed(message, retryable=True)
 
 
+@step_type("loses_response")
+def loses_response(_: Any = None) -> None:
+    """Fails in a way that leaves its write in doubt."""
+    raise ConnectionResetError("the response was lost")
+
+
 @step_type("naps", effect="pure")
 async def naps(value: Any = None, *, seconds: float) -> dict[str, float]:
     """Sleeps, and says when it did."""

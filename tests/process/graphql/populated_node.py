@@ -273,7 +273,7 @@ class TenantScenario:
             "waits": waits(),
             "calls": flow(calls),
             "doubts": flow(
-                step("pay", "always_fails", {"policy": {"undo": "refund"}}),
+                step("pay", "loses_response", {"policy": {"undo": "refund"}}),
                 step("refund", "expression", expression="input"),
             ),
             "greets": flow(step("greet", f"{self.tenant}.greet")),

@@ -44,7 +44,7 @@ WORKFLOWS = {
     ),
     "doubts": flow(
         HELLO,
-        step("pay", "always_fails", {"policy": {"undo": "refund"}}),
+        step("pay", "loses_response", {"policy": {"undo": "refund"}}),
         step("refund", "wait_signal", name="refunded"),
         edges="hello>pay",
         **CLASSIFICATION,
