@@ -222,6 +222,23 @@ def test_the_form_asks_for_a_mapping_of_required_inputs(page: Page, client: Sync
     expect(block(page, "Workflow inputs")).to_contain_text('"order_id": "A-7"')
 
 
+def test_a_webhook_is_changed_to_send_a_signal_by_key(page: Page, client: SyncClient) -> None:
+    waiting = ECHO | {"nodes": [{"id": "payment", "type": "wait_signal", "data": {"name": "paid"}}]}
+    client.register_workflow(waiting, workflow_id="invoice")
+    execution = client.start(workflow_id="invoice", business_key="17")
+    url = open_webhook(page, client, "paid", workflow="invoice")
+    page.get_by_role("link", name="Edit").click()
+    page.get_by_text("Business key", exact=True).click()
+    page.get_by_label("Send a signal to the execution with a business key").check()
+    page.get_by_label("Signal name").fill("paid")
+    page.get_by_label("Key expression").fill("request.body.invoice")
+    page.screenshot(path="/tmp/w1.png")
+    press(page, "Save")
+    expect(page.get_by_text("Webhook saved")).to_be_visible()
+    call(url, {"invoice": "17"})
+    assert client.wait(execution.id).status == "completed"
+
+
 def test_a_delivery_is_resent_after_a_warning_about_its_writes(page: Page, client: SyncClient) -> None:
     with ledger() as sink:
         charge = {

@@ -98,8 +98,7 @@ interface StartDialogProps {
   onClose: () => void
 }
 
-const CONFLICT_RULES: [string, string][] = [
-  ["", "Default"],
+export const CONFLICT_RULES: [string, string][] = [
   ["reject", "Reject this start"],
   ["use_existing", "Use the existing execution"],
   ["replace", "Cancel the existing execution"],
@@ -217,7 +216,7 @@ export function StartDialog({ workflow, pin: shownBy = "", previous, onClose }: 
             label="If the key is in use"
             value={onConflict}
             onText={setOnConflict}
-            options={CONFLICT_RULES}
+            options={[["", "Default"], ...CONFLICT_RULES]}
           />
           <DateTimeField
             label="Start time"

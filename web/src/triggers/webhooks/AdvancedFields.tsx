@@ -6,6 +6,7 @@ import { CollapsibleFields } from "../../components/fields/CollapsibleFields"
 import { inputsOf, LinesField } from "../../components/fields/Fields"
 import { CheckField, SelectField, TextField } from "../../components/fields/SimpleFields"
 import { useStartDefinition } from "../../releases/useStartDefinition"
+import { startsWorkflow } from "../BusinessKeyFields"
 import { ConcurrencyFields } from "../commonFields"
 import { InputMapping } from "../InputMapping"
 import { defaultStatusOf, type WebhookDefinition } from "./types"
@@ -31,7 +32,7 @@ export function AdvancedFields({ definition, onChange, problemIn }: AdvancedFiel
   const { workflow, version, inputs } = definition
   const { data: target } = useStartDefinition(workflow, version)
   const [hasValues] = useState(FIELDS.some((field) => definition[field] !== undefined))
-  const unmapped = (target && !inputs ? inputsOf(target) : [])
+  const unmapped = (target && !inputs && startsWorkflow(definition) ? inputsOf(target) : [])
     .filter(([name, input]) => name !== "request" && input.required && input.default === undefined)
     .map(([name]) => name)
   return (

@@ -8,6 +8,7 @@ import { CheckField, TextField } from "../../components/fields/SimpleFields"
 import { Form } from "../../components/Form"
 import { useQuery } from "../../live"
 import { nameOf } from "../../session"
+import { BusinessKeyFields } from "../BusinessKeyFields"
 import { explainSaveError, FormFooter, NameField, TargetFields } from "../commonFields"
 import type { TriggerFormProps } from "../TriggerForm"
 import { useDraft } from "../useDraft"
@@ -149,6 +150,7 @@ function Content({
             maxLength={1000}
             problem={problemAt("description")}
           />
+          <BusinessKeyFields value={definition} source="request.body" onChange={set} problemAt={problemAt} />
           <AdvancedFields definition={definition} onChange={set} problemIn={problemIn} />
           <FormFooter
             isNew={!saved}

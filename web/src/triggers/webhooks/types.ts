@@ -1,6 +1,7 @@
 /** API types for webhooks and their deliveries. */
 
 import type { Json } from "../../api"
+import type { BusinessKeySettings } from "../BusinessKeyFields"
 
 export const METHODS = ["GET", "POST", "PUT", "PATCH", "DELETE"]
 
@@ -28,7 +29,7 @@ export type CustomSignature = {
 }
 
 /** A webhook's settings. Defaults are omitted, and the node supports more fields than are listed here. */
-export interface WebhookDefinition {
+export interface WebhookDefinition extends BusinessKeySettings {
   workflow: string
   version?: number | string | null
   description?: string

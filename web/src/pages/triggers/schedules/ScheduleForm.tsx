@@ -13,6 +13,11 @@ import { words } from "../../../format"
 import { useStartDefinition } from "../../../releases/useStartDefinition"
 import { nameOf } from "../../../session"
 import {
+  BusinessKeyFields,
+  type BusinessKeySettings,
+  startsWorkflow,
+} from "../../../triggers/BusinessKeyFields"
+import {
   ConcurrencyFields,
   explainSaveError,
   FormFooter,
@@ -145,7 +150,7 @@ export function ScheduleForm(props: TriggerFormProps) {
               onChange={(next) => set({ ...next })}
               problemAt={problemAt}
             />
-            {target && (
+            {target && startsWorkflow(definition as BusinessKeySettings) && (
               <InputMapping
                 key={definition.workflow}
                 definition={target}
@@ -187,6 +192,12 @@ export function ScheduleForm(props: TriggerFormProps) {
                 />
               </FormSection>
             )}{" "}
+            <BusinessKeyFields
+              value={definition as BusinessKeySettings}
+              source={hasTimes ? undefined : "schedule.event"}
+              onChange={set}
+              problemAt={problemAt}
+            />
             <FormSection
               title="Concurrency and failures"
               fields={["concurrency", "start_within", "finish_within", "tell", "pause_after"]}
@@ -196,6 +207,7 @@ export function ScheduleForm(props: TriggerFormProps) {
               <ConcurrencyFields
                 value={definition.concurrency}
                 defaultPolicy={hasTimes ? "reject" : "queue"}
+                isUnlimitedByDefault={!!definition.signal}
                 problem={problemAt("concurrency")}
                 onChange={(concurrency) => set({ concurrency })}
               />
