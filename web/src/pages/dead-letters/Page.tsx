@@ -3,9 +3,9 @@
 import { Inbox } from "lucide-react"
 import { useEffect, useMemo, useState } from "react"
 import type { Page } from ".."
-import { apiPath, type Execution, type Json, post, type Problem, type StepError, type Write } from "../../api"
+import { apiPath, type Json, post, type Problem, type StepError, type Write } from "../../api"
 import { uploadFilesIfLarge } from "../../files"
-import { ago, brief, count, formatTime, ms, duration, pluralize, shortId } from "../../format"
+import { ago, brief, count, formatTime, ms, duration, pluralize, sentence, shortId } from "../../format"
 import { sendable } from "../../json"
 import { useNow, useQuery } from "../../live"
 import { checkUnmasked, hasMasks } from "../../masks/dataClasses"
@@ -27,7 +27,6 @@ import { listOf, useRows } from "../../components/pagination"
 import { Count, Table } from "../../components/Table"
 import { href, updateQueryParams, useRoute } from "../../route"
 import { IfPermitted } from "../../session"
-import { keyOf } from "../executions/replay"
 import { Writes } from "../executions/Writes"
 import "./page.css"
 
@@ -62,6 +61,8 @@ interface DeadLetter {
   item?: Json
   in_doubt?: boolean // Release 0.22.0 omits this field and the next.
   writes?: Write[]
+  /** The effect of a purge, if the step belongs to a compensation or to the finally steps. */
+  if_purged?: string
 }
 
 const isInDoubt = ({ in_doubt, error }: DeadLetter) => in_doubt ?? error.code === "outcome_unknown"
@@ -430,7 +431,11 @@ function DeadLetterPanel({
       {dialog && (
         <Dialog title={`${ACTIONS[dialog].title} ${letter.step}`} onClose={() => setDialog(undefined)}>
           <Form work={decide} onDone={() => setDialog(undefined)}>
-            {dialog === "purge" ? <PurgeEffect letter={letter} /> : <p>{ACTIONS[dialog].about}</p>}
+            {dialog === "purge" && letter.if_purged ? (
+              <p className="note bad">{sentence(letter.if_purged)}</p>
+            ) : (
+              <p>{ACTIONS[dialog].about}</p>
+            )}
             {dialog === "edit" && editWarning(letter) && <p className="note wait">{editWarning(letter)}</p>}
             {dialog !== "purge" && (
               <JsonField
@@ -453,21 +458,6 @@ function DeadLetterPanel({
         </Dialog>
       )}
     </aside>
-  )
-}
-
-/** Explains the effect of a purge, which is different for a compensation or a finally step. */
-function PurgeEffect({ letter }: { letter: DeadLetter }) {
-  const { data, error } = useQuery<Execution>(apiPath("executions", letter.execution_id), { live: false })
-  const failure = data?.cleanup?.failures.find(({ dead_letter }) => dead_letter === letter.id)
-  if (!failure) return <p>{data || error ? ACTIONS.purge.about : "Loading…"}</p>
-  return (
-    <p className="note bad">
-      {data!.cleanup!.running
-        ? `Purging gives up this compensation, so ${keyOf(failure.step, failure.path)} is not undone. The remaining compensations continue.`
-        : "Purging gives up this finally step, and the execution ends."}{" "}
-      The failure stays on record.
-    </p>
   )
 }
 

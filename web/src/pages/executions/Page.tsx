@@ -259,7 +259,7 @@ function ExecutionsPage() {
                   : ago(row.created_at, now)}
               </span>
               <span role="gridcell" className="figure">
-                {executionDuration(row, now)}
+                {!pendingStart(row, now) && executionDuration(row, now)}
               </span>
               <span role="gridcell" className="rest">
                 {Object.entries(row.tags).map(([name, value]) => (
