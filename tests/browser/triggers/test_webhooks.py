@@ -232,7 +232,6 @@ def test_a_webhook_is_changed_to_send_a_signal_by_key(page: Page, client: SyncCl
     page.get_by_label("Send a signal to the execution with a business key").check()
     page.get_by_label("Signal name").fill("paid")
     page.get_by_label("Key expression").fill("request.body.invoice")
-    page.screenshot(path="/tmp/w1.png")
     press(page, "Save")
     expect(page.get_by_text("Webhook saved")).to_be_visible()
     call(url, {"invoice": "17"})
