@@ -94,7 +94,11 @@ class ContinueChild(InternalCommand, frozen=True, tag=43):
         x, program, scope, attempt = waiting
         link, limits = child_link(x, program, attempt.segment, scope.path), t.state.limits
         is_manual = link is not None and link.is_manual_retry
-        if problem := why_values_are_gone(t.state, child):
+        if link is not None and child.saga is not None and child.saga.restarted_as:
+            t.touch(x)  # The child has restarted while its parent was not live.
+            link.execution_id = attempt.name = child.saga.restarted_as
+            continue_child(t, x, scope, attempt)
+        elif problem := why_values_are_gone(t.state, child):
             self._fail(t, waiting, problem)
         elif (
             child.status == "completed"

@@ -63,7 +63,8 @@ def report_child(t: Transition, x: Execution, child: Execution, definition: Stor
         problem = f"{saga.failed} of its compensations failed"
     elif saga is not None and child.status == "terminated" and any(saga.entries()):
         problem = "it was terminated before its compensations had ended"
-    outcome = outcome_of(child, definition, t.state.extensions) if child.status == "completed" else None
+    has_result = child.status == "completed" and not (saga is not None and saga.restarted_as)
+    outcome = outcome_of(child, definition, t.state.extensions) if has_result else None
     report(
         t, x, ChildSettled(t.now, None, outcome, has_compensations(child), may_be_in_doubt(child), problem)
     )

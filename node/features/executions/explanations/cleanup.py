@@ -84,10 +84,10 @@ def explain_cleanup(x: Execution, program: Program) -> tuple[str, str] | None:
 
 def explain_ended_cleanup(x: Execution, program: Program, to_change: str) -> tuple[str, str]:
     """Return the clauses that describe the cleanup of an ended execution, and the advice that replaces `to_change`."""
-    if x.saga is not None and x.saga.restarted_as:
-        return f", and restarted as {x.saga.restarted_as}", f"thaiyyal-node why {x.saga.restarted_as}"
     cleanup = cleanup_view(x, x.saga, program.plan) if x.saga is not None else None
     text = "".join(f"; {clause}" for clause in _ended_clauses(cleanup)) if cleanup is not None else ""
+    if x.saga is not None and x.saga.restarted_as:
+        return f", and restarted as {x.saga.restarted_as}{text}", f"thaiyyal-node why {x.saga.restarted_as}"
     if x.status == "failed" and is_compensated(x):
         return f"{text}; it cannot be retried, but it can be started again", start_again_command(x, program)
     return text, to_change

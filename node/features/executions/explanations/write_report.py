@@ -93,6 +93,9 @@ async def report_writes(
                 )
                 steps_in_doubt.add(root_step)
             continue
+        if child.saga is not None and child.saga.restarted_as:  # It has restarted after its parent had ended.
+            link = replace(link, execution_id=child.saga.restarted_as)
+            children.append(_Child(parent_id, link, is_continued, root_step))
         is_retried = is_continued and child.status in ("failed", "cancelled")
         found = _ExecutionWrites(coordinator.state, child, Program(plan), is_retried=is_retried)
         writes += found.writes()

@@ -1,5 +1,7 @@
 """Races, the cancellation of a part of an execution, and restarts in the state machine."""
 
+import pytest
+
 from node.coordinator.run import commands as c
 from tests.support.rigs.saga_rig import ROOT, step, undoable, workflow
 
@@ -177,6 +179,22 @@ def test_a_parent_gets_the_result_of_the_last_restart(driver):
         driver.run()
         driver.signal("go", id=list(driver.state.executions)[-1])
     driver.run()
+    assert driver.result("call")["execution_id"] == list(driver.executions)[2]
+
+
+@pytest.mark.parametrize("rounds_before_retry", [1, 2])
+def test_a_retry_follows_a_child_that_has_restarted_after_its_parent_failed(driver, rounds_before_retry):
+    driver.register("counting", counting())
+    call = step("call", "sub_workflow", workflow_id="counting", on_cancel="abandon")
+    driver.start(workflow([call, step("other")]))
+    driver.run(until=["other"])
+    driver.fail("other")
+    for round in (1, 2):
+        driver.signal("go", id=list(driver.executions)[round])
+        driver.run()
+        if round == rounds_before_retry:
+            driver.retry()
+            driver.run()
     assert driver.result("call")["execution_id"] == list(driver.executions)[2]
 
 
