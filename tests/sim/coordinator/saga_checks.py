@@ -28,7 +28,7 @@ class Ending(NamedTuple):
     """One end of an execution. A retry, or the compensation of a completed child, leads to another one."""
 
     status: str  # or "restarted"
-    has_begun: bool
+    has_run: bool  # whether a worker has started one of its tasks since the previous ending
     unresolved: frozenset  # the (step, loop path) of each handler that is shown as failed or skipped
 
 
@@ -259,11 +259,11 @@ class SagaLedger:
             has_completed = False
             for generation, ending in run.endings.items() if first else ():
                 sites = found[id, generation]
-                is_due = ending.has_begun and ending.status != "restarted" and not has_completed
+                is_due = ending.status != "restarted" and not has_completed
                 has_completed |= ending.status == "completed"
                 assert len(sites) <= is_due, f"the finally steps of {id} ran too often: {sites}"
                 times = self.handlers[sites[0]].times if sites else []
-                if is_due and len(times) != self.workflows.writes_from(first):
+                if is_due and ending.has_run and len(times) != self.workflows.writes_from(first):
                     assert (FINALLY, ()) in ending.unresolved, f"the finally steps of {id} did not run"
                 if not sites:
                     continue

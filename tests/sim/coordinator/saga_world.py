@@ -15,6 +15,7 @@ from node.coordinator.leader.reads.cleanup_views import cleanup_view
 from node.coordinator.operations import ResolveOperation
 from node.coordinator.state.executions.saga import PERSON
 from node.errors import RequestInvalid
+from node.features.executions.explanations.why import explain_execution
 from node.language import codec
 from node.language.steps.base import HttpResponse
 from tests.sim.coordinator.payment_workflows import ROOT
@@ -34,6 +35,7 @@ class SagaWorld(PaymentWorld):
         self.service.trouble /= 2  # More executions should get far enough to have something to compensate.
         self.sagas = SagaLedger(self.workflows)
         self._holders = {}  # (workflow, business key) -> the live execution that has run a task with it
+        self._running = set()  # the live executions that have run a task
         self._starts = 2
 
     def totals(self):
@@ -63,7 +65,11 @@ class SagaWorld(PaymentWorld):
         super()._applied(fx)
         for x, plan in ((each.execution, each.definition.plan) for each in fx.finished):
             status = "restarted" if x.saga is not None and x.saga.restarted_as else x.status
-            self.sagas.runs[x.id].endings[x.generation] = Ending(status, any(x.phases), _unresolved(x, plan))
+            endings = self.sagas.runs[x.id].endings
+            if x.generation in endings:
+                continue  # A restarted node applies some entries again.
+            endings[x.generation] = Ending(status, x.id in self._running, _unresolved(x, plan))
+            self._running.discard(x.id)
             self._holders = {key: id for key, id in self._holders.items() if id != x.id}
 
     def _check_key(self, task):
@@ -77,6 +83,7 @@ class SagaWorld(PaymentWorld):
 
     def task_started(self, plan, task):
         self._check_key(task)
+        self._running.add(task.execution_id)
         if task.resume is None:
             return
         step = plan.steps[plan.segments[task.segment].steps[0]].id
@@ -171,6 +178,10 @@ class SagaWorld(PaymentWorld):
     async def _check_writes(self, engine):
         sagas = self.sagas
         sagas.check(self.retried, self.supplied)
+        for id, run in sagas.runs.items():
+            if list(run.endings.values())[-1].unresolved:
+                text = (await explain_execution(engine, id)).text
+                assert "given up" in text or "skipped" in text, f"`why` hides the cleanup of {id}: {text}"
         senders = [Site(*sender) for _, *sender in self.service.effects.values()]
         settled = [
             site
@@ -196,4 +207,6 @@ def _unresolved(x, plan):
     if cleanup is None:
         return frozenset()
     found = {(each.step, each.path) for each in (*cleanup.failures, *cleanup.skipped)}
-    return frozenset(found | ({(FINALLY, ())} if cleanup.finally_status in ("failed", "skipped") else set()))
+    if cleanup.finally_status == "failed" or (cleanup.finally_status, x.status) == ("skipped", "terminated"):
+        found.add((FINALLY, ()))
+    return frozenset(found)
