@@ -66,7 +66,9 @@ def box(element: Locator) -> FloatRect:
 
 
 def connect(page: Page, source: str, target: str) -> None:
-    step_on(page, source).locator(".react-flow__handle.source:not(.of-error)").drag_to(step_on(page, target))
+    step_on(page, source).locator(".react-flow__handle.source:not(.of-error, .of-undo)").drag_to(
+        step_on(page, target)
+    )
     expect(page.get_by_label(f"Edge from {source} to {target}", exact=True)).to_be_attached()
 
 
