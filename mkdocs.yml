@@ -235,6 +235,7 @@ nav: # An entry without a title uses the first heading of its page.
       - Triggers, approvals and integrations:
           - reference/schedules.md
           - reference/webhooks.md
+          - reference/key-addressing.md
           - reference/webhook-signatures.md
           - reference/triggers.md
           - reference/approvals.md

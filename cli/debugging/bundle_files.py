@@ -43,8 +43,12 @@ class BundleOpenError(exits.Stop):
 
 
 def is_bundle_path(text: str) -> bool:
-    """Return whether an argument is a file path and not an execution id. `./0001a2` is a path."""
-    if "/" in text or text.lower().endswith(_SUFFIXES):
+    """Return whether an argument is a file path and not an execution id. `./0001a2` is a path.
+
+    `order/4711` is a business key, unless that file exists.
+    """
+    first, slash, _ = text.partition("/")
+    if text.lower().endswith(_SUFFIXES) or (slash and first in ("", ".", "..")):
         return True
     return not _ID.fullmatch(text) and os.path.exists(text)
 

@@ -596,9 +596,15 @@ class Client:
         """Return `value` with each large-value reference (`{"$payload": …, "bytes": …}`) replaced by its content."""
         return await fetch_references(self._connection, value)
 
+    async def _fixed_path(self, execution_id: str) -> str:
+        """Return an execution's path. A business key is resolved, so that a retry cannot reach its next holder."""
+        if "/" in execution_id:
+            execution_id = (await self.why(execution_id))["execution_id"]
+        return f"/v1/executions/{_quote_segment(execution_id)}"
+
     async def _control_execution(self, execution_id: str, action: str, **fields: Any) -> Execution:
         """Send a control action with a new idempotency key, so that a retry after a lost connection is safe."""
-        path = f"/v1/executions/{_quote_segment(execution_id)}/{action}"
+        path = f"{await self._fixed_path(execution_id)}/{action}"
         key = new_idempotency_key()
         return parse_execution(
             await self._connection.call("POST", path, body={**fields, "key": key}, key=key)
@@ -653,8 +659,8 @@ class Client:
         """Return all events of an execution so far."""
         events: list[Event] = []
         position: int | None = after
+        path = f"{await self._fixed_path(execution_id)}/history"
         while position is not None:
-            path = f"/v1/executions/{_quote_segment(execution_id)}/history"
             # The node scans all earlier events for each page, so request the largest page that it allows.
             response = await self._connection.call(
                 "GET", path, query={"after": str(position), "limit": "10000"}
@@ -669,7 +675,7 @@ class Client:
         After a lost connection, the client tries to reconnect for `RetrySettings.total_max_s`, which covers a node
         restart.
         """
-        path = f"/v1/executions/{_quote_segment(execution_id)}/events"
+        path = f"{await self._fixed_path(execution_id)}/events"
         failures = StreamFailures()
         while True:
             address = self._connection.choose(failures)
@@ -863,7 +869,7 @@ class Client:
 
     async def follow_logs(self, execution_id: str, *, step: str | None = None) -> AsyncIterator[StepLine]:
         """Stream the step logs of an execution until it ends. This reconnects automatically, like `events`."""
-        path = f"/v1/executions/{_quote_segment(execution_id)}/logs/live"
+        path = f"{await self._fixed_path(execution_id)}/logs/live"
         seen: set[str] = set()
         failures = StreamFailures()
         while True:

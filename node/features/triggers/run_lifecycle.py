@@ -78,7 +78,7 @@ NO_BACKLOG: Final = "schedules.paused"
 """The limit in the refusal of a delivery that a paused schedule cannot store."""
 _DURATIONS_MAX: Final = 5
 _KEY_GATES: Final = (Gate.WINDOW, Gate.KEY)
-_GATE_TEXTS: Final = {
+_GATE_TEXTS: Final[dict[int, str]] = {
     Gate.BUDGET: "a budget holds it",
     Gate.WINDOW: "it still collects starts",
     Gate.KEY: "another execution holds its business key",

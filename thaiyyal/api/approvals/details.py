@@ -79,6 +79,8 @@ def format_approval_step_id(execution_id: str, step: str, path: Sequence[int] = 
 def parse_approval_step_id(id: str) -> tuple[str, str, tuple[int, ...]]:
     """Split the id of an approval step into `(execution, step, path)`, or raise `ValueError`."""
     execution_id, _, step = id.partition("/")
+    if "/" in step and re.fullmatch("[0-9a-f]{6,26}", execution_id) is None:  # WORKFLOW/KEY/STEP
+        execution_id, _, step = id.rpartition("/")
     path: tuple[int, ...] = ()
     if (found := _STEP_WITH_PATH.fullmatch(step)) is not None:
         step, path = found[1], tuple(int(part) for part in found[2].split(",") if part)

@@ -211,3 +211,15 @@ def test_the_commands_accept_a_key(tenant: Tenant) -> None:
         assert id in tenant.cli(*words).stdout
     for words in (("why",), ("executions", "history"), ("executions", "watch"), ("logs",)):
         assert tenant.cli(*words, f"order/{KEY}").returncode == 0, words
+    assert tenant.cli("debug", "replay", f"order/{KEY}").returncode == 0
+
+
+def test_an_approval_is_named_by_the_key_of_its_execution(tenant: Tenant) -> None:
+    steps = [{"id": "boss", "type": "approval", "data": {"title": "Pay?"}}]
+    with tenant.client() as client:
+        client.register_workflow({"language": 2, "nodes": steps, "edges": []}, workflow_id="order")
+        id = client.start(workflow_id="order", business_key=KEY).id
+        eventually(lambda: client.get(id).status == "waiting")
+        assert [client.pause(f"order/{KEY}").id, client.resume(f"order/{KEY}").id] == [id, id]
+        done = tenant.cli("approvals", "approve", f"order/{KEY}/boss")
+        assert (done.returncode, client.wait(id, timeout_s=20).status) == (0, "completed"), done.stderr
