@@ -60,7 +60,7 @@ def error_for_journal(x: Execution, error: StepError) -> StepError:
 
 def with_error_fields(error_value: bytes, fields: bytes) -> bytes:
     """Add the fields of an encoded object, whose values may be encrypted, to the `error` of an error value."""
-    (name, error), *rest = fields_of(error_value) or ()
+    (name, error), *rest = fields_of(error_value) or []
     return object_of([(name, object_of([*(fields_of(error) or ()), *(fields_of(fields) or ())])), *rest])
 
 

@@ -16,6 +16,7 @@ from node.errors import Problem
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.expressions.templates import expression_spans
+from node.language.versions.calls import find_handlers
 
 _IN_DATA: Final = re.compile(r"nodes\[(\d+)\]\.data(?:\.(.+))?", re.DOTALL)
 _ITEM: Final = re.compile(r"(nodes|edges)\[(\d+)\]")
@@ -105,11 +106,12 @@ class PartialWorkflow:
     def __init__(self, tree: Mapping[str, Any], problems: Sequence[Problem]) -> None:
         self._wrong = {found[0] for problem in problems if (found := _ITEM.match(problem.path))}
         nodes, self._edges, edges = [], [], []
-        ids = set()
+        ids, undo = set(), dict(find_handlers(tree))
         for at, node in enumerate(_as_list(tree.get("nodes"))):
             if f"nodes[{at}]" in self._wrong and isinstance(node, dict) and type(node.get("id")) is str:
                 ids.add(node["id"])
                 node = {"id": node["id"], "type": "expression", "data": {"expression": "input"}}
+                node |= {"policy": {"undo": undo[node["id"]]}} if undo.get(node["id"]) else {}
             nodes.append(node)
         self._has_lost_ports = False
         for at, edge in enumerate(_as_list(tree.get("edges"))):

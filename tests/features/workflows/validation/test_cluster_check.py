@@ -164,6 +164,11 @@ def test_a_reported_obstacle_makes_a_real_run_fail(
         client.run(workflow, timeout_s=30)
 
 
+def test_a_missing_failure_handler_is_an_obstacle(client: SyncClient) -> None:
+    workflow = one_step("number", value=1) | {"policy": {"on_failure": "nobody"}}
+    assert obstacles(client, workflow) == [("policy.on_failure", "workflow_missing")]
+
+
 def waits_for(client: SyncClient, workflow: Json, code: str) -> None:
     id = client.start(workflow).id
 

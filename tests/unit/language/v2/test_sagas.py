@@ -7,8 +7,11 @@ import json
 
 import pytest
 
+from node.errors import Problem
 from node.feature_levels import LEVEL_0_23
 from node.feature_requirements import feature_requirements_of
+from node.features.triggers.failure_handlers.state import SAMPLE_INPUTS
+from node.features.workflows.validation.locations import PartialWorkflow
 from node.language.analysis.lint import lint_workflow
 from node.language.analysis.renamer import with_inputs_renamed, with_steps_renamed
 from node.language.definition import LoadError
@@ -263,6 +266,13 @@ ORDER = workflow(
 
 def test_on_failure_counts_as_a_call():
     assert [call[:3] for call in find_sub_workflow_calls(ORDER)] == [("", "alert", "stable")]
+    assert find_sub_workflow_calls(ORDER)[0].inputs == SAMPLE_INPUTS.keys()
+
+
+def test_a_step_with_an_error_keeps_its_compensation_while_the_rest_is_checked():
+    nodes = [LOOP, undo("a", "u", "unknown"), expression("u", "node.a")]
+    rest = PartialWorkflow(workflow(nodes, "loop:item a"), [Problem("nodes[1].type", "unknown")])
+    assert plan_of(rest.tree).has_handlers
 
 
 def test_renaming_a_step_follows_undo_and_finally():
