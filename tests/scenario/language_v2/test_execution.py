@@ -255,7 +255,7 @@ async def test_the_item_that_failed_is_named():
         (row,) = (await node_.engine.executions.page(limit=1)).items
     assert view.error is not None
     assert (view.error.path, view.error.place, view.error.item) == ((137,), "share[137]", "138")
-    assert (row.error_message or "") == transcribed("share[137] (138)", "expression.expression")
+    assert (row.error_message or "") == transcribed("share[137] (138)", "expression: division by zero")
 
 
 async def test_items_of_nested_loops_are_named_and_handed_to_an_error_port():
