@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import argparse
 import functools
+import gc
 import multiprocessing
 import os
 import sys
@@ -75,6 +76,7 @@ def play(options: argparse.Namespace, kind: type[ClusterWorld]) -> int:
     totals: Counter[str] = Counter()
     bad: list[int] = []
     began, cpu_before_s = time.perf_counter(), sum(os.times()[:4])
+    gc.freeze()  # Garbage collection then skips the imported modules.
     with ExitStack() as stack:
         run, each = functools.partial(try_seed, options, kind), map
         if options.processes > 1:  # Forked processes inherit the mutant.

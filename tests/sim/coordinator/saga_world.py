@@ -6,6 +6,7 @@ sends signals, starts further orders, and resolves blocking writes from the serv
 
 from __future__ import annotations
 
+import dataclasses
 import json
 import random
 from collections import Counter
@@ -33,6 +34,7 @@ class SagaWorld(PaymentWorld):
     def __init__(self, seed, directory, **options):
         super().__init__(seed, directory, **options)
         self.service.trouble /= 2  # More executions should get far enough to have something to compensate.
+        self.settings = dataclasses.replace(self.settings, flush_interval_s=0.2)  # This makes a seed cheaper.
         self.sagas = SagaLedger(self.workflows)
         self._holders = {}  # (workflow, business key) -> the live execution that has run a task with it
         self._running = set()  # the live executions that have run a task
