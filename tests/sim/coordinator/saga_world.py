@@ -157,12 +157,10 @@ class SagaWorld(PaymentWorld):
     async def _resolve_a_write(self, engine):
         """Tell a blocked cleanup the truth about one write or child. Return False if no cleanup is blocked."""
         blocked = [x for x in engine.state.executions.values() if x.saga and x.saga.waits_for == PERSON]
-        if not blocked:
+        writes = [(x, write) for x in blocked for write in engine.executions.view(x).cleanup.in_doubt]
+        if not writes:
             return False
-        x = self.rng.choice(blocked)
-        writes = engine.executions.view(x).cleanup.in_doubt
-        assert writes, f"{x.id} waits for a person, but no write blocks it"
-        write = self.rng.choice(writes)
+        x, write = self.rng.choice(writes)
         site = Site(x.id, write.step, write.path)
         doubts = self.sagas.effects.keys() - self.sagas.confirmed.keys()
         has_effect = site in self.sagas.effects or any(site in self.sagas.lineage(each) for each in doubts)

@@ -141,13 +141,13 @@ class SagaDriver:
         self.dispatched[key_of(ready)] = task_for(ready, None)
         return key_of(ready)
 
-    def report(self, key, error=None):
+    def report(self, key, error=None, *, retryable=False):
         """Run a dispatched task and report its result, or report the error with this code instead."""
         task = self.dispatched.pop(key)
         if error is None:
             result = run_segment_now(self._plans[task.plan_hash], task, Services(step_types=self.registry))
         else:
-            refused = StepError(error, error, None, False, in_doubt=error == "outcome_unknown")
+            refused = StepError(error, error, None, retryable, in_doubt=error == "outcome_unknown")
             result = SegmentResult({}, (), None, {}, refused)
         self.apply(c.Completed(*key, result))
 

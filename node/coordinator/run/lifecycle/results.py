@@ -32,7 +32,7 @@ from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.executions.enum_constants import KIND_DONE, PHASE_DONE
 from node.coordinator.state.executions.execution import LIVE, Attempt, Execution, Scope
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.saga import RESTARTED
+from node.coordinator.state.executions.saga import PERSON, RESTARTED
 from node.coordinator.state.executions.scopes import is_stopping
 from node.coordinator.state.state import State
 from node.feature_levels import ERROR_PORT_VARIABLES_LEVEL
@@ -91,6 +91,8 @@ def apply_result(
         _done(t, x, program, scope, attempt, result)
     if len(x.journal) > t.state.limits.journal_max or x.retry_state is not None or x.saga is not None:
         enforce_journal_limit(t, x, program)
+        if x.saga is not None and x.saga.waits_for == PERSON:  # A retried loop or child can end a doubt.
+            t.advance_cleanup(x, program)
 
 
 def _pause_for(state: State, wait: Wait) -> AttemptPause | None:

@@ -84,6 +84,8 @@ def advance_cleanup(t: Transition, x: Execution, program: Program) -> None:
     saga = x.saga
     if saga is None or x.status or x.ending or saga.running is not None or saga.finally_status == "running":
         return
+    if saga.waits_for == PERSON and not any(blocking_writes(x, program)):
+        set_wait(x, saga, "")
     if not (saga.outcome or saga.due or any(entry.is_due for entry in saga.stopping.values())):
         set_wait(x, saga, "")
         return

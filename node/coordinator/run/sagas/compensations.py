@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import chain
 
 from node.coordinator.run.encoded_values import with_item
 from node.coordinator.run.transition import Transition
@@ -136,12 +137,13 @@ def blocking_writes(x: Execution, program: Program) -> Iterator[tuple[str, InDou
     state, saga = x.retry_state, x.saga
     if state is None or saga is None:
         return
-    found: list[tuple[str, InDoubtWrite | ChildLink]] = list(state.in_doubt.items())
-    for key, link in state.children.items():
-        entry = saga.due.get(key)  # A child that is about to be compensated asks for itself.
-        if link.has_ended and link.may_be_in_doubt and not (entry is not None and entry.child):
-            found.append((key, link))
-    for key, write in found:
+    children = (
+        (key, link)
+        for key, link in state.children.items()
+        # A child that is about to be compensated asks for itself.
+        if link.has_ended and link.may_be_in_doubt and not (key in saga.due and saga.due[key].child)
+    )
+    for key, write in chain[tuple[str, InDoubtWrite | ChildLink]](state.in_doubt.items(), children):
         if write.step not in program.plan.step_ids:  # A migration has removed the step.
             yield key, write
             continue

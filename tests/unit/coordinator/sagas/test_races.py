@@ -99,6 +99,20 @@ def test_a_running_write_in_a_nested_losing_loop_is_compensated(driver):
     assert (driver.root.status, driver.written) == ("completed", ["book", "undo_book"])
 
 
+def test_a_loser_is_compensated_once_a_retry_has_ended_the_doubt_that_blocked_it(driver):
+    loop = step("loop", "for_each", {"retry": {"max_attempts": 2}}, items=[1])
+    nodes = [*undoable("hold"), signal("late"), signal("stop"), RACE, loop, step("pay"), signal("end")]
+    driver.start(workflow(nodes, "hold late first end", "stop first", "loop:item pay"))
+    driver.run(until=["pay"])
+    driver.report(driver.dispatch("pay"), "outcome_unknown", retryable=True)
+    driver.signal("stop")
+    driver.run()
+    assert driver.view().cleanup.compensation == "blocked"
+    driver.wait(60)
+    driver.run()
+    assert (sorted(driver.written), driver.root.status) == (["hold", "pay", "undo_hold"], "")
+
+
 def test_a_step_that_also_leads_elsewhere_is_not_cancelled(driver):
     nodes = [step("shared"), step("loser"), step("audit"), step("fast"), RACE]
     driver.start(workflow(nodes, "shared loser first", "shared audit", "fast first"))
