@@ -115,6 +115,7 @@ from node.features.templates.publishing.queries import ExecutionSampleResponse
 from node.features.triggers import rows as schedules
 from node.features.triggers import views as due_times
 from node.features.triggers.deliveries.queries import DeliveryOutcome
+from node.features.triggers.failure_handlers.queries import FailureHandlerView
 from node.features.triggers.listeners.queries import Listener
 from node.features.triggers.message_triggers import queries as triggers
 from node.features.triggers.message_triggers import wire as holding
@@ -341,6 +342,7 @@ FAMILIES: Final[dict[str, Family]] = {
             due_times.ScheduledTimeView,
             due_times.ScheduleView,
             due_times.CalendarView,
+            FailureHandlerView,
             DeliveryOutcome,
             DeliveryView,
             Listener,

@@ -86,8 +86,8 @@ def check_classification(plan: Plan) -> Iterable[ValidationIssue]:
             )
             yield ValidationIssue(path, text)
         tag_reads = None if flow.declassifies else flow.parts.get("tags")
-        if tag_reads is not None and (classes := propagator.classes_of(step, tag_reads)):
-            yield ValidationIssue(f"{path}.data.tags", classified_tags_message(sorted(classes)))
+        if tag_reads is not None and (tag_classes := propagator.classes_of(step, tag_reads)):
+            yield ValidationIssue(f"{path}.data.tags", classified_tags_message(sorted(tag_classes)))
         if flow.subjects and not propagator.classes_of(step, flow.reads):
             text = (
                 f"the items of {step.id!r} have a subject, but the list that they come from has no class, so it "

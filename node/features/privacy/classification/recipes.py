@@ -34,7 +34,7 @@ class StepRecipe(Struct, frozen=True, array_like=True):
     handed: dict[str, DataClasses]  # passed to the inputs of its sub-workflow
     loop: int  # index of the enclosing loop step, or -1
     segment: int
-    is_compensation: bool  # its path has one more index than its loops
+    is_compensation: bool = False  # its path has one more index than its loops
 
 
 class LoopRecipe(Struct, frozen=True, array_like=True):
