@@ -33,10 +33,10 @@ def to_unix_time(context: click.Context, parameter: click.Parameter, value: str 
         raise click.BadParameter(text, context, parameter) from None
 
 
-def to_future_time(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
+def resolve_delay(value: str) -> str:
     """Replace a duration from now (`10m`) by its time. The node parses any other value."""
     try:
-        if value is not None and value[-1:].isalpha():
+        if value[-1:].isalpha():
             return (datetime.now(UTC) + timedelta(seconds=duration_s(value))).isoformat()
     except (ValueError, OverflowError):
         pass

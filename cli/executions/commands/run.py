@@ -35,7 +35,6 @@ from cli.common.options import (
     proxies_of,
 )
 from cli.common.read_options import why_option
-from cli.common.time_options import to_future_time
 from cli.executions.progress import fetch_access_denials, finish, follow
 from cli.ui.output import StepCount, print_json
 from thaiyyal.api.executions.starts import ConflictRule
@@ -102,7 +101,6 @@ ORDER = 40
 @click.option(
     "--start-at",
     metavar="TIME",
-    callback=to_future_time,
     help="Start no earlier than this time (2027-01-04T08:00Z), or after this delay (10m).",
 )
 @click.option("--no-wait", is_flag=True, help="Print the execution's ID without waiting for the result.")
@@ -230,6 +228,10 @@ def command(
             "--load, --allow-http, --allow-localhost and --http-proxy require --local; for a node, pass them to `start`"
         )
 
+    if start_at is not None:
+        from cli.common.time_options import resolve_delay
+
+        start_at = resolve_delay(start_at)
     count = StepCount()
     refusals: list[str] = []
 

@@ -33,6 +33,7 @@ from node.coordinator.interface.rules import (
     end_execution,
     record_routing,
     unavailable_slots,
+    uncombined_inputs,
 )
 from node.coordinator.interface.state import CommandRefused, Execution, FeatureRecord, Gate, State
 from node.coordinator.interface.tables import PackedRows, Table, encode
@@ -781,7 +782,7 @@ def start_failure_handler(
         definition,
         workflow_id=workflow_id,
         version=chosen.version.version,
-        context=inputs,
+        context=uncombined_inputs(definition.program, inputs),
         priority=5,
         tags={},
         tenant=tenant,

@@ -84,7 +84,9 @@ def remember_joined(state: State, command: KeyedRequest, execution_id: str) -> N
 def response_if_joined(state: State, command: KeyedRequest) -> StartAccepted | None:
     """Return the response for a start that has already joined another execution, or None."""
     earlier = state.dedupe.get(_joined_key(command))
-    return earlier and StartAccepted(earlier.execution_id, state.executions.get(earlier.execution_id), True)
+    if earlier is None:
+        return None
+    return StartAccepted(earlier.execution_id, state.executions.get(earlier.execution_id), True)
 
 
 def remember_signal(state: State, business_key: BusinessKey, key: str | None, execution_id: str) -> None:
