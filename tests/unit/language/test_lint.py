@@ -173,7 +173,6 @@ def test_of_python_steps_those_have_changed_that_get_other_inputs(inputs: str, c
 
 
 FIELDS = {
-    "tags": {},
     "accum_op": "sum", "arrays": [[1]], "boolean_value": True, "cache_key": "k", "cache_op": "set", "cases": [
         {"when": "1 == 1", "output_path": "a"}, {"is_default": True}
     ], "condition": "1 == 1", "context_name": "a", "context_value": 1, "count": 1, "counter_op": "get",
@@ -190,6 +189,7 @@ ELSEWHERE = {
     "approval",
     "wait_signal",
     "sub_workflow",
+    "set_tags",
     "task",
 }  # need more than this process
 GUARDS_AND_LOOPS = {"retry", "timeout", "try_catch", "for_each", "while_loop"}  # level 2 refuses them alone
