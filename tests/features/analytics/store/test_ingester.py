@@ -338,9 +338,9 @@ async def test_a_file_written_before_a_column_existed_has_null_in_it(tmp_path):
         [part] = node.parts()
         older = replace(part, files=(replace(part.files[0], columns=len(EXECUTIONS.columns) - 1),))
         assert node.sql(
-            f"SELECT id, withheld FROM ({select_from_parts(EXECUTIONS, [part, older])}) ORDER BY 2"
+            f"SELECT id, compensated FROM ({select_from_parts(EXECUTIONS, [part, older])}) ORDER BY 2"
         ) == [
-            ("a", []),
+            ("a", False),
             ("a", None),
         ]
 
