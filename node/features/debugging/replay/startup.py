@@ -124,10 +124,11 @@ def start_execution(t: Transition, context: ReplayContext, start: int | None) ->
 
 
 def _inherit(t: Transition, context: ReplayContext, x: Execution, first: Execution) -> None:
-    """Give `x` the state that the original received from its parent, or from the execution that it restarted."""
-    if first.saga is None or (first.parent is None and not first.saga.restarted_from):
+    """Give `x` the state that the original received from its parent, its predecessor or a signal with start."""
+    if first.saga is not None and (first.parent is not None or first.saga.restarted_from):
+        x.saga, x.paused = Saga(restarted_from=first.saga.restarted_from), first.paused
+    elif not first.business_key:
         return
-    x.saga, x.paused = Saga(restarted_from=first.saga.restarted_from), first.paused
     decrypt = context.session.decryptor.value
     x.signals = first.signals and {name: list(map(decrypt, queue)) for name, queue in first.signals.items()}
     t.count_bytes(x, sum([len(each) for queue in (x.signals or {}).values() for each in queue]))

@@ -111,22 +111,6 @@ def test_a_hidden_workflow_looks_like_an_unknown_key_and_no_key_is_audited(clust
     assert b"secret-" not in admin_request(cluster, "GET", "/v1/audit?limit=200").body
 
 
-def test_a_change_request_has_the_id_instead_of_the_key(cluster: Cluster) -> None:
-    flow = keyed(cluster)
-    id = start(cluster, flow, "secret-key")
-    token = restricted_token(
-        cluster, '@agree("1 of role:admin") forbid (WHO, action == Action::"executions:operate", resource);'
-    )
-    answer = at_leader(cluster, "POST", path(flow, "secret-key") + "/cancel", token=token)
-    assert (
-        f"/v1/executions/{id}/cancel" in at_leader(cluster, "GET", answer.headers["Location"]).body.decode()
-    )
-    body = {"to": 1, "executions": [f"{flow}/secret-key"]}
-    answer = at_leader(cluster, "POST", f"/v1/workflows/{flow}/migrations", body, token)
-    shown = at_leader(cluster, "GET", answer.headers["Location"]).body.decode()
-    assert (id in shown, "secret-key" in shown) == (True, False)
-
-
 def test_a_trace_has_no_key(cluster: Cluster, collector: Any) -> None:
     flow, leader = keyed(cluster), cluster.leader().address
     id = start(cluster, flow, "secret-key")
@@ -223,3 +207,22 @@ def test_an_approval_is_named_by_the_key_of_its_execution(tenant: Tenant) -> Non
         assert [client.pause(f"order/{KEY}").id, client.resume(f"order/{KEY}").id] == [id, id]
         done = tenant.cli("approvals", "approve", f"order/{KEY}/boss")
         assert (done.returncode, client.wait(id, timeout_s=20).status) == (0, "completed"), done.stderr
+
+
+# ---- This test is last, because its rule cannot be replaced without an approval ---------------------------
+
+
+def test_a_change_request_has_the_id_instead_of_the_key(cluster: Cluster) -> None:
+    flow = keyed(cluster)
+    id = start(cluster, flow, "secret-key")
+    token = restricted_token(
+        cluster, '@agree("1 of role:admin") forbid (WHO, action == Action::"executions:operate", resource);'
+    )
+    answer = at_leader(cluster, "POST", path(flow, "secret-key") + "/cancel", token=token)
+    assert (
+        f"/v1/executions/{id}/cancel" in at_leader(cluster, "GET", answer.headers["Location"]).body.decode()
+    )
+    body = {"to": 1, "executions": [f"{flow}/secret-key"]}
+    answer = at_leader(cluster, "POST", f"/v1/workflows/{flow}/migrations", body, token)
+    shown = at_leader(cluster, "GET", answer.headers["Location"]).body.decode()
+    assert (id in shown, "secret-key" in shown) == (True, False)
