@@ -169,6 +169,7 @@ FAMILIES: Final[dict[str, Family]] = {
             ASKED["engine.history"],
             engine.EventsCall,
             ASKED["engine.why"],
+            ASKED["engine.by_key"],
             ASKED["engine.workflow"],
             ASKED["engine.workflows"],
             CommandCall,
