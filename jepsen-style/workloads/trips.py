@@ -30,6 +30,7 @@ BOOKINGS: Final = ("charge", "flight", *HOTELS)
 ORDER: Final = (("charge", "flight"), *((first, hotel) for first in BOOKINGS[:2] for hotel in HOTELS))
 """Pairs of a booking and one that depends on it."""
 CONFLICT_RULES: Final = ("reject", "use_existing", "replace", "queue", "queue")
+POINTS_PER_ACCOUNT: Final = 50
 STOP: Final = -1
 WAIT_S: Final = 120.0
 RESPONSES: Final = {  # The values are weights.
@@ -134,23 +135,28 @@ class Trips:
             path = child and f"/v1/executions/{child}"
 
     async def _collect_points(self, run: Run, number: int, rng: random.Random) -> None:
-        """Send the numbers 0, 1, 2, … to one account. Each is repeated until it is acknowledged."""
+        """Open one account after another, so that the inputs of a long run stay small."""
         await run.register("lab_points", points_workflow(), rng)
-        account = f"account{number}"
-        body = {"workflow_id": "lab_points", "business_key": account}
-        if await run.start(self.name, number, account, body, rng) is None:
-            return
-        self._accounts.append(account)
-        position = 0
         while not run.stopping.is_set():
-            node, body = rng.choice(run.nodes), {"payload": position, "key": str(position)}
+            account = f"account{number}.{len(self._accounts)}"
+            body = {"workflow_id": "lab_points", "business_key": account}
+            if await run.start(self.name, number, account, body, rng) is not None:
+                self._accounts.append(account)
+                await self._send_points(run, number, account, rng)
+
+    async def _send_points(self, run: Run, number: int, account: str, rng: random.Random) -> None:
+        """Send the numbers 0, 1, 2, … and then `STOP`. Each number is repeated until it is acknowledged."""
+        path, position = f"{_address('lab_points', account)}/signals/points", 0
+        while position < POINTS_PER_ACCOUNT and not run.stopping.is_set():
+            node = rng.choice(run.nodes)
             with contextlib.suppress(ApiFailed, Unknown):
                 with run.record.operation(self.name, number, "points", account, position, node=node):
-                    await run.api.call(
-                        node, "POST", f"{_address('lab_points', account)}/signals/points", body
-                    )
+                    await run.api.call(node, "POST", path, {"payload": position, "key": str(position)})
                 position += 1
             await run.pause(rng.uniform(0.0, 0.8))
+        if position == POINTS_PER_ACCOUNT:
+            with contextlib.suppress(ApiFailed, Unknown):  # `finish` repeats it.
+                await run.api.call(rng.choice(run.nodes), "POST", path, {"payload": STOP, "key": "stop"})
 
     async def finish(self, run: Run) -> None:
         """Let every trip and account end, and record what the cluster and then the ledger say about them."""
@@ -351,7 +357,7 @@ def trip_workflow(url: str) -> dict[str, Any]:
     edges = _edges(
         "charge fly inn hotel confirm answer", "fly motel hotel withdraw answer", "withdraw withdrawn"
     )
-    policy = {"key": "inputs.customer", "deadline": "8s", "finally": "close"}
+    policy = {"key": "inputs.customer", "deadline": "15s", "finally": "close"}
     return {"language": 2, "policy": policy, "nodes": nodes, "edges": edges}
 
 
