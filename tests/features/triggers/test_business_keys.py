@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
@@ -231,3 +232,13 @@ def test_the_command_creates_a_webhook_that_signals(tenant: Tenant) -> None:
         assert "paid sends the signal paid to order" in done.stderr
         assert call(done.stdout.strip(), {"order": 7}).status == 202
         assert client.wait("order/7").final_output["payload"] == {"order": 7}
+
+
+@pytest.mark.parametrize(("rule", "what"), [("reject", "skipped"), ("use_existing", "joined")])
+def test_a_scheduled_time_whose_key_is_in_use(cluster: Cluster, rule: str, what: str) -> None:
+    flow = keyed(cluster)
+    start(cluster, flow, "1")
+    at = (datetime.now(UTC) + timedelta(seconds=3)).strftime("%Y-%m-%dT%H:%M:%S")
+    body = {"workflow": flow, "when": {"at": [at]}, "inputs": {"order": "1"}, "on_conflict": rule}
+    admin_json(cluster, "PUT", f"/v1/schedules/{flow}", body)
+    eventually(lambda: [each["what"] for each in log_of(cluster, Webhook(flow, ""))] == [what])
