@@ -42,7 +42,7 @@ class Run:
 
     @property
     def status(self) -> str:
-        """The status that the execution has reached by itself, before its parent may have compensated it."""
+        """The execution's own final status, from before its parent may have compensated it."""
         statuses = [ending.status for ending in self.endings.values()]
         return "completed" if "completed" in statuses else statuses[-1]
 

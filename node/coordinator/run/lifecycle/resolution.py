@@ -170,7 +170,9 @@ def report_late(
 ) -> None:
     """Apply a result whose execution, loop body or part is ending. Finished work is stored, but nothing follows."""
     finished = result.error is None and result.wait is None and result.spawn is None
-    finished = finished and attempt.segment not in program.restarts  # A retry has to reach the restart again.
+    if finished and attempt.segment in program.restarts:
+        finished = False  # A retry has to reach the restart again.
+        t.recorder.record_report()  # The journal will show a stopped step, so it cannot stand for the report.
     kind = EntryKind.DONE if finished else EntryKind.STOPPED
     if finished and program.chooses[attempt.segment] and (scope.body == 0 or scope.chosen is not None):
         note_chosen(scope, program, attempt.segment, frozenset(result.live), by_default=True)

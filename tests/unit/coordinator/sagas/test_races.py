@@ -212,6 +212,19 @@ def test_a_retry_follows_a_child_that_has_restarted_after_its_parent_failed(driv
     assert driver.result("call")["execution_id"] == list(driver.executions)[2]
 
 
+def test_a_restart_that_reports_after_a_failure_happens_only_on_retry(driver):
+    driver.start(workflow([step("again", "restart"), step("other")]))
+    again = driver.dispatch("again")
+    driver.fail("other")
+    driver.report(again)
+    assert (driver.root.status, len(driver.executions)) == ("failed", 1)
+    driver.retry()
+    driver.report(driver.dispatch("other"))
+    driver.report(driver.dispatch("again"))
+    assert (driver.root.status, len(driver.executions)) == ("completed", 2)
+    driver.apply(c.Terminate(driver.root.saga.restarted_as, "ann", "", ""))
+
+
 def test_invalid_inputs_fail_the_restart_step(driver):
     definition = workflow([*undoable("work"), step("again", "restart", inputs={"n": "x"})], "work again")
     driver.start(definition | {"inputs": {"n": {"type": "number"}}})
