@@ -20,7 +20,6 @@ from __future__ import annotations
 from typing import Any, Final, Protocol
 
 from node.coordinator.settings import Settings
-from node.coordinator.state.auth.access import Quota
 from node.coordinator.state.state import State
 from node.errors import Overloaded
 
@@ -32,9 +31,6 @@ _RETRY_AFTER_S: Final = {
     "state_bytes_max": 2.0,
     "state_bytes_per_tenant_max": 2.0,
 }
-
-
-_NO_QUOTA: Final = Quota()
 
 
 def _effective_limit(own: int | None, default: int) -> int:
@@ -124,18 +120,20 @@ class AdmissionController:
     def tenant_refusal(self, state: State, tenant: str) -> Overloaded | None:
         """Return the error that the tenant's quota would give a start, without counting it."""
         settings = self._settings
-        quota = state.access.quotas.get(tenant, _NO_QUOTA)
+        live_max, held_max = settings.executions_live_per_tenant_max, settings.state_bytes_per_tenant_max
+        queued_max = settings.tasks_queued_per_tenant_max
+        if (quota := state.access.quotas.get(tenant)) is not None:
+            live_max = _effective_limit(quota.executions_live_max, live_max)
+            held_max = _effective_limit(quota.state_bytes_max, held_max)
+            queued_max = _effective_limit(quota.tasks_queued_max, queued_max)
         live, held = state.tenants.get(tenant, (0, 0))
-        live_max = _effective_limit(quota.executions_live_max, settings.executions_live_per_tenant_max)
         if live >= live_max:
             text = f"tenant {tenant!r} has {live} live executions"
             return self._refuse("executions_live_per_tenant_max", text, live_max)
-        held_max = _effective_limit(quota.state_bytes_max, settings.state_bytes_per_tenant_max)
         if held >= held_max:
             text = f"live executions of tenant {tenant!r} hold {held} bytes"
             return self._refuse("state_bytes_per_tenant_max", text, held_max)
         queued = self._scheduler.waiting_of(tenant)
-        queued_max = _effective_limit(quota.tasks_queued_max, settings.tasks_queued_per_tenant_max)
         if queued >= queued_max:
             text = f"{queued} tasks of tenant {tenant!r} are waiting for a worker"
             return self._refuse("tasks_queued_per_tenant_max", text, queued_max)

@@ -92,7 +92,7 @@ def view_of(
         id=x.id,
         workflow_id=x.workflow_id,
         workflow_version=x.workflow_version,
-        status=status_of(x, is_running),
+        status=x.status or status_of(x, is_running),  # type: ignore[arg-type]
         created_at=x.created_at,
         started_at=x.started_at or None,
         finished_at=x.finished_at or None,
@@ -111,7 +111,7 @@ def view_of(
         starter=x.starter,
         label=x.label,
         business_key=x.business_key,
-        starts_at=starts_at(x),
+        starts_at=x.pending_start and starts_at(x),
         combines_starts=plan.window is not None,
     )
     if (saga := x.saga) is None:

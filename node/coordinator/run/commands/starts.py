@@ -103,9 +103,11 @@ class Start(Command, frozen=True, tag=1, gc=False):
         missing = state.payloads.reference_problem(self.tenant, self.context)
         if missing:
             return CommandRefused("payload_unknown", missing)
-        full = why_full(
-            t, definition.program, self.tenant, self.workflow_id, self.id, self.context, self.keys
-        )
+        full = ""
+        if definition.program.workflow_concurrency is not None:
+            full = why_full(
+                t, definition.program, self.tenant, self.workflow_id, self.id, self.context, self.keys
+            )
         refused = key_limit_refusal(state, self) if self.key is not None else None
         if refused is not None:
             return refused

@@ -216,7 +216,8 @@ def finish(t: Transition, x: Execution, status: str) -> None:
         state.payloads.release(x.payloads, t.now + state.limits.payloads.history_keep_s)
         for rule in state.extensions[RetentionRule]:
             rule.payloads_released(state, x, t.now)
-    state.deadletters.drop_execution(x.id)
+    if state.deadletters.letters:
+        state.deadletters.drop_execution(x.id)
     is_awaited = x.saga is None or not x.saga.restarted_as
     may_be_reopened = x.saga is not None and _close_saga(x, x.saga)
     children = COMPENSABLE_CHILDREN.of(state)
