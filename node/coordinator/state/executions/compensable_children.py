@@ -29,13 +29,13 @@ class CompensableChildren(Rows[str, CompensableChild]):
 
     def __init__(self) -> None:
         super().__init__()
-        self._by_parent: dict[str, list[str]] = {}
+        self._by_parent: dict[str, set[str]] = {}
 
     def load(self, rows: Iterable[tuple[str, CompensableChild]]) -> None:
         """Load the rows, and build the index."""
         super().load(rows)
         for id, row in self.items():
-            self._by_parent.setdefault(row.parent_id, []).append(id)
+            self._by_parent.setdefault(row.parent_id, set()).add(id)
 
     def referred_payloads(self) -> Iterator[tuple[bytes, ...]]:
         """Yield the payloads of each child."""
@@ -44,7 +44,7 @@ class CompensableChildren(Rows[str, CompensableChild]):
     def add(self, id: str, parent_id: str, names: Iterable[bytes], payloads: PayloadTable) -> None:
         """Retain a child that has just completed, with the named payloads."""
         self[id] = CompensableChild(parent_id, tuple([name for name in names if name in payloads.rows]))
-        self._by_parent.setdefault(parent_id, []).append(id)
+        self._by_parent.setdefault(parent_id, set()).add(id)
         payloads.load_references(self[id].payloads)
 
     def release(self, id: str, payloads: PayloadTable) -> None:
@@ -52,9 +52,12 @@ class CompensableChildren(Rows[str, CompensableChild]):
         ids = [id]
         while ids:
             id = ids.pop()
-            ids += self._by_parent.pop(id, ())
+            ids += sorted(self._by_parent.get(id, ()))
             if (row := self.drop(id)) is not None:
                 payloads.release(row.payloads, 0.0)
+                self._by_parent[row.parent_id].remove(id)
+                if not self._by_parent[row.parent_id]:
+                    del self._by_parent[row.parent_id]
 
 
 COMPENSABLE_CHILDREN: Final = Table(

@@ -26,7 +26,7 @@ def test_children_and_grandchildren_are_retained_until_the_root_ends(driver, end
     else:
         driver.apply(c.Cancel(ROOT, "") if ending == "cancel" else c.Terminate(ROOT, "", "", ""))
     driver.run()
-    assert (driver.state.executions, children) == ({}, {})
+    assert (driver.state.executions, children, children._by_parent) == ({}, {}, {})
 
 
 @pytest.mark.parametrize("settings", [{"history_keep_s": 100.0}, {"history_keep_max": 1}])
