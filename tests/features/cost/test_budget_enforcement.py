@@ -31,6 +31,7 @@ from node.language import codec
 from node.language.messages import RateLimit
 from tests.features.workflows.migrations.driver import OWN_SEGMENT, MigrationDriver, value
 from tests.features.workflows.migrations.test_rule import chain as in_a_row
+from tests.support.rigs.saga_rig import SagaDriver, step, workflow
 from tests.transcripts import transcribed
 from tests.unit.coordinator.executions.test_retry_skip_fork import fork, revive
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, failed, make_plan, start, waits
@@ -107,6 +108,19 @@ def test_a_budget_blocks_only_its_tenant_or_workflow_and_priorities_below_the_ex
         m.start(PLAN, id, **fields)
     m.start(PLAN, "notice", passes_budgets=True)
     assert running_ids(m) == ["8", "9", *others, "notice"]
+
+
+def test_a_notice_passes_its_budget_after_a_debounce_window():
+    driver = SagaDriver()
+    driver.apply(PutBudget(KEY, BudgetTerms("1"), 0, "ann"))
+    budget = BUDGETS.of(driver.state)[KEY]
+    BUDGETS.of(driver.state)[KEY] = replace(budget, status="used_up", until=MIDNIGHT)
+    alert = workflow([step("page")], debounce={"wait": "1s", "max_wait": "1s"})
+    for id, passes in (("1", False), ("2", False), ("3", True), ("4", False)):
+        driver.start(alert, id=id.zfill(26), passes_budgets=passes)
+        driver.wait(1 if id in "14" else 0)
+    driver.run()
+    assert ([x.gate for x in driver.state.executions.values()], driver.written) == ([Gate.BUDGET], ["page"])
 
 
 def test_an_execution_under_two_budgets_waits_for_both():

@@ -189,7 +189,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
             if (signal := options.signal) is not None:
                 accept_signal(t, x, program, signal.name, signal.payload, key=signal.key, by=signal.by)
                 remember_signal(state, key, signal.key, x.id)
-            begin_keyed(t, x, program, key[2], options)
+            begin_keyed(t, x, program, key[2], options, passes_budgets=self.passes_budgets)
         else:
             is_unlimited = program.workflow_concurrency is None and program.workflow_rate is None
             is_plain = (
@@ -226,6 +226,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
             if not is_batch:
                 pending.inputs_key = self.row.id
         x.by_admin |= self.by_admin
+        pending.passes_budgets |= self.passes_budgets
         record_initiator(t, x)
         if not is_batch:
             x.tags, x.priority = self.tags, self.priority

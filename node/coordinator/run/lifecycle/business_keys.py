@@ -68,10 +68,13 @@ def key_refusal(
     return CommandRefused(KEY_IN_USE, in_use) if in_use else None
 
 
-def begin_keyed(t: Transition, x: Execution, program: Program, key: str, options: StartOptions) -> None:
+def begin_keyed(
+    t: Transition, x: Execution, program: Program, key: str, options: StartOptions, *, passes_budgets: bool
+) -> None:
     """Begin an execution that has just been accepted, and whose recording has not started."""
     x.business_key = key
     x.pending_start = pending = PendingStart(options.conflict_rule(program), options.start_at)
+    pending.passes_budgets = passes_budgets
     suspend_timeout(t, x)
     x.deadline_left = 0.0
     if program.plan.window is None:
@@ -188,10 +191,10 @@ def _take_key(t: Transition, x: Execution, program: Program) -> None:
         _wait(t, x, Gate.DELAY, x.pending_start.start_at)
         return
     leave_gate(t, x)
-    x.pending_start = None
+    is_admitted, x.pending_start = x.pending_start.passes_budgets, None
     if x.starter is None:  # Otherwise the timeout starts on admission.
         start_timeout(t, x)
-    begin(t, x, program)
+    begin(t, x, program, is_admitted=is_admitted)
 
 
 def gate_time_reached(t: Transition, x: Execution, program: Program) -> None:

@@ -96,6 +96,7 @@ class PendingStart(Struct, array_like=True):
     batch: list[bytes] = []  # the inputs of each start of an open batch
     batch_bytes: int = 0
     inputs_key: bytes = b""  # the key row that only the current inputs of a debounced execution need
+    passes_budgets: bool = False  # one of its starts skips every `StartAdmission`
 
 
 class LoopState(Struct, array_like=True):
