@@ -356,6 +356,8 @@ class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):
             leader.authorizer.check_workflow(workflow, also=Permission.START)
         if body.operates:
             leader.authorizer.check_workflow(body.workflow, also=Permission.OPERATE)
+        if body.on_conflict == "use_existing":  # A webhook can respond with that execution's result.
+            leader.authorizer.check_workflow(body.workflow, also=Permission.READ)
         if body.signal is not None:
             version = leader.workflows.version_for_start(self.tenant, body.workflow, body.version)
             leader.signal_steps.readers([version.plan], body.signal.name, required=version.plan)

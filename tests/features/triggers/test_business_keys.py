@@ -165,6 +165,17 @@ def test_a_webhook_signals_once_and_rejects_a_delivery_without_a_receiver(cluste
     assert [each["what"] for each in log_of(cluster, to)][-2:] == ["signalled"] * 2
 
 
+def test_a_webhook_signals_although_the_tenant_may_start_nothing(cluster: Cluster) -> None:
+    flow = keyed(cluster)
+    to, id = webhook(cluster, workflow=flow, signal=SIGNAL), start(cluster, flow, "1")
+    quota = f"/v1/access/quotas/{TENANT}"
+    assert at_leader(cluster, "PUT", quota, {"executions_live_max": 0}).status == 200
+    try:
+        assert deliver(to)["execution_id"] == id
+    finally:
+        at_leader(cluster, "PUT", quota, {"executions_live_max": None})
+
+
 def test_an_event_starts_the_receiver_of_its_signal(cluster: Cluster) -> None:
     flow = keyed(cluster, PAID, PAID)
     signal = {
@@ -206,6 +217,15 @@ def test_the_owner_of_a_trigger_must_be_allowed_to_signal(cluster: Cluster) -> N
     assert at_leader(cluster, "PUT", "/v1/access/rules", {"text": text}).status == 200
     assert call(url, {"order": "1"}).status == 503
     assert at_leader(cluster, "PUT", f"/v1/webhooks/{flow}-2", body, token).status == 403
+
+
+def test_the_owner_of_a_trigger_must_be_allowed_to_read_an_existing_execution(cluster: Cluster) -> None:
+    flow = keyed(cluster)
+    rule = f'forbid (WHO, action == Action::"executions:read", resource == Workflow::"{flow}");'
+    token, body = restricted_token(cluster, rule, "admin"), {"workflow": flow, "inputs": ORDER}
+    assert at_leader(cluster, "PUT", f"/v1/webhooks/{flow}", body, token).status == 200
+    body["on_conflict"] = "use_existing"
+    assert at_leader(cluster, "PUT", f"/v1/webhooks/{flow}", body, token).status == 403
 
 
 @pytest.mark.parametrize(

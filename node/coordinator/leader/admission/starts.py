@@ -147,8 +147,11 @@ class StartHandler:
         finally:
             release_client()
 
-    def refusal(self, tenant: str) -> ThaiyyalError | None:
-        """Return the error that currently rejects a start of this tenant, if any."""
+    def refusal(self, tenant: str, *, only_signals: bool = False) -> ThaiyyalError | None:
+        """Return the error that currently rejects a start of this tenant, if any.
+
+        A request that only signals has the limits of a signal, because it may be what lets a live execution end.
+        """
         if not self._leadership.is_leading:
             if self._commands.is_closed:
                 return Unavailable("the node is stopping; nothing was accepted")
@@ -157,6 +160,8 @@ class StartHandler:
             return self._proposer.disk_full_error(
                 f"the store cannot be written ({self._stores.problem}); free some space"
             )
+        if only_signals:
+            return self._admission.signal_refusal(self._replica.state)
         return self._admission.start_refusal(self._replica.state, tenant, self._stores.unwritten)
 
     def admit_waiting_client(self, requests: Sequence[StartRequest], wait_s: float) -> Callable[[], None]:
@@ -188,7 +193,7 @@ class StartHandler:
         call = PendingCall(len(requests), self._loop, waits=wait_s > 0, watch=self._waiters.watch)
         for slot, request in enumerate(requests):
             try:
-                refusal = self.refusal(request.tenant)
+                refusal = self.refusal(request.tenant, only_signals=request.only_signals)
                 if refusal is not None:
                     raise refusal
                 await self._submit_start(call, slot, request)

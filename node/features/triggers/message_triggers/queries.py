@@ -102,9 +102,10 @@ class GetReadSessionProgress(Query[ReadSessionProgress | None], frozen=True, tag
             return ReadSessionProgress(
                 steps, 0, "the schedule is paused, or has changed", messages=row.messages
             )
-        if (refusal := leader.starts.refusal(self.tenant)) is not None:
-            return ReadSessionProgress(steps, 0, refusal.message, messages=row.messages)
         definition = definition_of(SCHEDULES.of(state)[key].definition)
+        only_signals = definition.body.signal is not None and not definition.body.signal.start
+        if (refusal := leader.starts.refusal(self.tenant, only_signals=only_signals)) is not None:
+            return ReadSessionProgress(steps, 0, refusal.message, messages=row.messages)
         concurrency = definition.body.concurrency
         waiting = count_waiting_runs(state, key, concurrency.max if concurrency.key is None else None)
         why = f"{waiting_max} runs are already queued (concurrency.max: {concurrency.max})"
