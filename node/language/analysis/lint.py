@@ -70,6 +70,12 @@ _NEEDS_INPUT: Final = frozenset(
 _NEEDS_INPUT_LEVEL1: Final = frozenset(
     {"condition", "expression", "switch", "while_loop", "retry", "timeout", "try_catch"}
 )
+_IGNORED_ON_A_STEP: Final = {
+    "resources": "no resources are reserved",
+    "undo": "the step is never compensated",
+    "undo_if_in_doubt": "an in-doubt write waits for a person",
+}
+"""Policy fields that users put next to a step's `id` by mistake, each with the consequence."""
 
 
 def lint_workflow(plan: Plan) -> list[ValidationIssue]:
@@ -84,7 +90,7 @@ def lint_workflow(plan: Plan) -> list[ValidationIssue]:
         *islice(unknown_results(definition), findings_max),
         *_check_zero_timeouts(definition),
         *_check_resources(plan),
-        *_check_misplaced_resources(definition),
+        *_check_misplaced_policy_fields(definition),
         *check_classification(plan),
         *check_facts(plan),
     ]
@@ -292,16 +298,20 @@ def _late_references(plan: Plan) -> Iterable[ValidationIssue]:
                 yield ValidationIssue(f"nodes[{step.step.index}].data", text)
 
 
-def _check_misplaced_resources(definition: Definition) -> Iterable[ValidationIssue]:
-    """Warn about `resources` outside `policy`, where it does not make the reservation that the author expects."""
-    if b'"resources"' not in definition.canonical:
+def _check_misplaced_policy_fields(definition: Definition) -> Iterable[ValidationIssue]:
+    """Warn about policy fields outside `policy`, where they are ignored."""
+    names = (*LIFECYCLE_FIELDS, *_IGNORED_ON_A_STEP)
+    if not any(f'"{name}"'.encode() in definition.canonical for name in names):
         return
-    for index, node in enumerate(json.loads(definition.canonical, parse_int=float).get("nodes") or ()):
-        if isinstance(node, dict) and "resources" in node:
-            yield ValidationIssue(
-                f"nodes[{index}].resources",
-                "is ignored here, so no resources are reserved; move it into `policy`",
-            )
+    tree = json.loads(definition.canonical, parse_int=float)
+    for name in LIFECYCLE_FIELDS:
+        if name in tree:
+            yield ValidationIssue(name, "is ignored here; move it into `policy`")
+    for index, node in enumerate(tree.get("nodes") or ()):
+        for name, effect in _IGNORED_ON_A_STEP.items():
+            if isinstance(node, dict) and name in node:
+                text = f"is ignored here, so {effect}; move it into `policy`"
+                yield ValidationIssue(f"nodes[{index}].{name}", text)
 
 
 def _ignored_labels(definition: Definition) -> Iterable[ValidationIssue]:

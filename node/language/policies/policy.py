@@ -52,7 +52,7 @@ KEY_NAMES: Final = frozenset({"inputs", "tenant", "execution"})
 _RETRY_FIELDS = frozenset(
     {"max_attempts", "initial_interval_s", "max_interval_s", "multiplier", "jitter", "non_retryable"}
 )
-_FIELDS = frozenset(
+STEP_FIELDS: Final = frozenset(
     {
         "retry",
         "timeout_s",
@@ -87,7 +87,7 @@ def parse_policy(data: Any) -> StepPolicy:
     """Parse a step policy. Raises `PolicyInvalid` for unknown fields, wrong types and out-of-range values."""
     if not isinstance(data, dict):
         raise PolicyInvalid("", "must be an object")
-    _reject_unknown_fields(data, _FIELDS, "")
+    _reject_unknown_fields(data, STEP_FIELDS, "", _STEP_ADVICE)
     effect = data.get("effect")
     if effect not in (None, "pure", "read", "write"):
         raise PolicyInvalid("effect", f"must be pure, read or write, not {effect!r}")
@@ -146,12 +146,23 @@ NO_POLICY: Final = WorkflowPolicy()
 LIFECYCLE_FIELDS: Final = ("key", "debounce", "batch", "deadline", "on_failure", "finally")
 WORKFLOW_FIELDS: Final = (*LIFECYCLE_FIELDS, "concurrency", "rate", "labels", *PLACE_FIELDS)
 
+_STEP_ADVICE: Final = {
+    **dict.fromkeys(LIFECYCLE_FIELDS, "it belongs in the workflow's top-level `policy`"),
+    "deadline": "it belongs in the workflow's top-level `policy`; to limit one attempt of a step, use timeout_s",
+    **dict.fromkeys(("compensate", "compensation"), "to name the step's compensation, use undo"),
+}
+_WORKFLOW_ADVICE: Final = {
+    **dict.fromkeys(STEP_FIELDS, "it belongs in the `policy` of a step"),
+    **dict.fromkeys(("timeout", "timeout_s"), 'to limit the whole execution, use deadline, such as "24h"'),
+    "on_conflict": "set it when you start the workflow (`run --on-conflict`), or in its trigger",
+}
+
 
 def parse_workflow_policy(data: Any) -> WorkflowPolicy:
     """Parse the top-level `policy` of a workflow. Raises `PolicyInvalid`."""
     if not isinstance(data, dict):
         raise PolicyInvalid("", "must be an object")
-    _reject_unknown_fields(data, frozenset(WORKFLOW_FIELDS), "")
+    _reject_unknown_fields(data, frozenset(WORKFLOW_FIELDS), "", _WORKFLOW_ADVICE)
     return WorkflowPolicy(
         _parse_concurrency(data["concurrency"]) if data.get("concurrency") is not None else None,
         _parse_rate(data["rate"]) if data.get("rate") is not None else None,
@@ -358,12 +369,14 @@ def _parse_retry(data: Any) -> RetryPolicy:
     )
 
 
-def _reject_unknown_fields(data: Mapping[str, Any], known: frozenset[str], prefix: str) -> None:
+def _reject_unknown_fields(
+    data: Mapping[str, Any], known: frozenset[str], prefix: str, advice: Mapping[str, str] | None = None
+) -> None:
+    """Reject the first unknown field. `advice` has the hints for fields that users often put here by mistake."""
     for key in data:
         if key not in known:
-            raise PolicyInvalid(
-                prefix + key, f"unknown field; the valid fields are {', '.join(sorted(known))}"
-            )
+            hint = (advice or {}).get(key) or f"the valid fields are {', '.join(sorted(known))}"
+            raise PolicyInvalid(prefix + key, f"unknown field; {hint}")
 
 
 def _number(data: Mapping[str, Any], path: str, low: float, high: float) -> float | None:

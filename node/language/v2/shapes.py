@@ -19,6 +19,13 @@ from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError
 from thaiyyal.api.workflows.names import LABEL_PATTERN
 
+_MISPLACED_FIELDS: Final = {
+    "class": "next to the step's id and type",
+    "undo": "in the step's `policy`",
+    "undo_if_in_doubt": "in the step's `policy`",
+}
+"""The correct locations of fields that users put in a step's `data` by mistake."""
+
 
 @dataclass(frozen=True, slots=True)
 class DataField:
@@ -203,11 +210,8 @@ def validate_step_data(type_name: str, shape: StepShape, data: Mapping[str, Any]
                     if suggestions
                     else f"; {type_name} has {_listed(known)}"
                 )
-                hint = (
-                    "; it belongs next to the step's id and type, not in its data"
-                    if name == "class"
-                    else hint
-                )
+                if name in _MISPLACED_FIELDS:
+                    hint = f"; it belongs {_MISPLACED_FIELDS[name]}, not in its data"
                 found.append((name, f"unknown field {name!r}{hint}"))
         elif value is not None:
             text = _problem(field, value)
