@@ -102,7 +102,9 @@ def command(
     signal = execution.raw.get("signal")
     if signal is None:  # Older nodes, --start and a repeated signal by key omit this field.
         return
-    waits = f"; the execution now waits for {', '.join(signal['waits'])}" if signal["waits"] else ""
+    # The delivery may be about to decide a race, which ends the other waits.
+    verb = "was also waiting" if signal["taken"] and name not in signal["waits"] else "now waits"
+    waits = f"; the execution {verb} for {', '.join(signal['waits'])}" if signal["waits"] else ""
     note(
         f"delivered to the waiting step{waits}"
         if signal["taken"]

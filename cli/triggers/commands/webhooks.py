@@ -184,7 +184,8 @@ def set_command(
         return
     _print_status(webhook, problem)
     if "signature" not in webhook.definition:
-        note("anyone who knows this URL can start the workflow:")
+        action = "send the signal" if "signal" in webhook.definition else "start the workflow"
+        note(f"anyone who knows this URL can {action}:")
     click.echo(full_url(webhook.url or "", addresses))
 
 

@@ -250,6 +250,7 @@ def test_the_command_creates_a_webhook_that_signals(tenant: Tenant) -> None:
         options = ("--signal", "paid", "--signal-key", "request.body.order", "--signal-start")
         done = tenant.cli("webhooks", "set", "paid", "--workflow", "order", *options)
         assert "paid sends the signal paid to order" in done.stderr
+        assert "can send the signal" in done.stderr
         assert call(done.stdout.strip(), {"order": 7}).status == 202
         assert client.wait("order/7").final_output["payload"] == {"order": 7}
 

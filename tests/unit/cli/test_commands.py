@@ -214,6 +214,22 @@ async def test_a_signal_says_whether_a_step_has_taken_it(served: Served, command
     assert (taken.status, taken.err) == (0, transcribed())
 
 
+async def test_a_signal_that_decides_a_race_does_not_say_that_the_loser_is_awaited(
+    served: Served, command: Command
+) -> None:
+    names = ("paid", "withdrawn")
+    race = {
+        "language": 2,
+        "nodes": [
+            *({"id": name, "type": "wait_signal", "data": {"name": name}} for name in names),
+            {"id": "first", "type": "race"},
+        ],
+        "edges": [{"source": name, "target": "first"} for name in names],
+    }
+    taken = await command("signal", await started(served, race), "paid", "--node", served.address)
+    assert (taken.status, taken.err) == (0, transcribed("withdrawn"))
+
+
 async def test_operations_record_the_actor_and_reason(served: Served, command: Command) -> None:
     waiting, failed = await started(served, HOLD), await started(served, FAIL)
     for name in ("pause", "resume", "retry", "terminate"):
