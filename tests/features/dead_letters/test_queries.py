@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.coordinator.leader.workers.task_builder import _with_item
+from node.coordinator.run.encoded_values import with_item
 from node.coordinator.settings import Settings
 from node.coordinator.state.executions.deadletters import DeadLetterLimits
 from node.coordinator.state.invariants import check_invariants
@@ -314,7 +314,7 @@ def test_editing_an_item_leaves_the_rest_of_the_iteration_context_unchanged() ->
     item = codec.encode({"item": 1.0, "index": 3.0, "outer": "OUTER"}).replace(
         codec.encode("OUTER"), big.encoded()
     )
-    edited = _with_item(item, codec.encode({"n": 2.0}))
+    edited = with_item(item, codec.encode({"n": 2.0}))
     assert edited is not None
     assert big.encoded() in edited
     plain = edited.replace(big.encoded(), codec.encode("OUTER"))
