@@ -111,7 +111,7 @@ def view_of(
         starter=x.starter,
         label=x.label,
         business_key=x.business_key,
-        starts_at=x.pending_start and starts_at(x),
+        starts_at=None if x.pending_start is None else starts_at(x),
         combines_starts=plan.window is not None,
     )
     if (saga := x.saga) is None:
