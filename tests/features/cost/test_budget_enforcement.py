@@ -123,6 +123,16 @@ def test_a_notice_passes_its_budget_after_a_debounce_window():
     assert ([x.gate for x in driver.state.executions.values()], driver.written) == ([Gate.BUDGET], ["page"])
 
 
+def test_a_used_up_budget_stops_an_endless_chain_of_restarts():
+    driver = SagaDriver()
+    driver.apply(PutBudget(KEY, BudgetTerms("1"), 0, "ann"))
+    driver.start(workflow([step("work"), step("again", "restart")], "work again", key="'one'"))
+    BUDGETS.of(driver.state)[KEY] = replace(BUDGETS.of(driver.state)[KEY], status="used_up", until=MIDNIGHT)
+    for id in ("work", "again"):
+        driver.report(driver.dispatch(id))
+    assert [(x.gate, x.business_key) for x in driver.state.executions.values()] == [(Gate.BUDGET, "one")]
+
+
 def test_an_execution_under_two_budgets_waits_for_both():
     m, month = machine(), ("default", "", "month")
     use_up(m)

@@ -103,13 +103,13 @@ def begin(t: Transition, x: Execution, program: Program, *, is_admitted: bool = 
         t.state.add_waiting_run(x)
         x.parked += 1
         update_stopwatch(x, t.now)
-    elif is_admitted or x.parent is not None or not _is_delayed(t, x):
+    elif is_admitted or x.parent is not None or not is_delayed(t, x):
         _apply_workflow_limits(t, x, program)
 
 
 def begin_fork(t: Transition, x: Execution, program: Program) -> None:
     """Start a fork, which waits for extensions and for the limits of its workflow."""
-    if _is_delayed(t, x):
+    if is_delayed(t, x):
         x.unresolved = sum([phase & PHASE_MASK == SegmentPhase.UNRESOLVED for phase in x.phases])
     else:
         begin_again(t, x, program)
@@ -146,7 +146,8 @@ def admission_refusal(t: Transition, tenant: str, workflow_id: str, priority: in
     return None
 
 
-def _is_delayed(t: Transition, x: Execution) -> bool:
+def is_delayed(t: Transition, x: Execution) -> bool:
+    """Let each `StartAdmission` delay the execution, and return whether one does."""
     return any(not each.is_idle(t.state) and each.delay(t, x) for each in t.state.extensions[StartAdmission])
 
 
@@ -219,7 +220,7 @@ def check_dependencies(t: Transition, x: Execution, program: Program) -> None:
         return
     x.gate = Gate.OPEN
     x.parked -= 1
-    if not _is_delayed(t, x):
+    if not is_delayed(t, x):
         start_timeout(t, x)
         _apply_workflow_limits(t, x, program)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from node.coordinator.run.lifecycle.activation import accept
-from node.coordinator.run.lifecycle.admission import open_roots
+from node.coordinator.run.lifecycle.admission import is_delayed, open_roots
 from node.coordinator.run.lifecycle.children import derived_id
 from node.coordinator.run.lifecycle.termination import finish
 from node.coordinator.run.lifecycle.timeouts import start_timeout
@@ -25,7 +25,8 @@ def restart(t: Transition, x: Execution, program: Program) -> None:
     if x.starter is not None:
         trigger_rows_of(t.state, x.starter).restarted(t, x, successor, x.starter)
     end_before_restart(t, x)
-    open_roots(t, successor, program)
+    if successor.parent is not None or not is_delayed(t, successor):
+        open_roots(t, successor, program)
 
 
 def end_before_restart(t: Transition, x: Execution) -> None:
