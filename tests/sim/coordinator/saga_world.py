@@ -10,6 +10,7 @@ import dataclasses
 import json
 import random
 from collections import Counter
+from itertools import takewhile
 
 from node.coordinator.engine import StartOptions
 from node.coordinator.leader.reads.cleanup_views import cleanup_view
@@ -114,7 +115,10 @@ class SagaWorld(PaymentWorld):
             self.sagas.effects[site] = now
             return
         generation = len(self.sagas.runs[owner.id].endings)
-        self.sagas.handlers.setdefault(owner, HandlerRun(generation)).times.append(now)
+        times = self.sagas.handlers.setdefault(owner, HandlerRun(generation)).times
+        # The operator may retry a handler's child after the handler was given up, so the order does not apply to it.
+        children = takewhile(lambda each: each.id != owner.id, self.sagas.lineage(site))
+        times.append(times[-1] if any(each.id in self.retried for each in children) else now)
 
     def _check_input(self, owner, given):
         if owner.step == FINALLY:
