@@ -9,8 +9,6 @@ import json
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from node.language.versions.calls import find_handlers
-
 
 class ClassificationTag(NamedTuple):
     """One `class` or `subject` declaration in a payload."""
@@ -67,6 +65,8 @@ def _edges_into(workflow: Any) -> dict[str, list[Any]]:
     for edge in _array(workflow, "edges"):
         source = [_at(edge, key) for key in ("source", "sourceHandle", "condition")]
         found.setdefault(str(_at(edge, "target")), []).append(source)
+    from node.language.versions.calls import find_handlers  # The CLI imports this module at startup.
+
     for owner, first in find_handlers(workflow):
         found.setdefault(first, []).append([owner, found.get(owner, [])[:]])
     return found

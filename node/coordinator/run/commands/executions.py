@@ -313,6 +313,9 @@ class SignalByKey(Signal, frozen=True, tag=510):
             remember_signal(t.state, business_key_of(response), self.key, response.id)
         return response
 
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("signalExecution", self.id, self.name)
+
 
 def _vote_refusal(
     x: Execution, program: Program, command: Signal, to: tuple[Scope, Attempt] | None, bytes_max: int

@@ -46,7 +46,7 @@ class PendingFailure(Struct, frozen=True, array_like=True):
     problem: str = ""  # why the last attempt to start the handler failed
 
 
-class HandlerSettings(Struct, frozen=True, array_like=True):
+class TenantHandler(Struct, frozen=True, array_like=True):
     """A tenant's default failure handler, and the count of its failures whose handler never started."""
 
     default: str = ""
@@ -56,7 +56,7 @@ class HandlerSettings(Struct, frozen=True, array_like=True):
     last_given_up: str = ""  # the ID of the failed execution
 
 
-class _SettingsRows(Rows[str, HandlerSettings]):
+class _SettingsRows(Rows[str, TenantHandler]):
     __slots__ = ()
 
     def calls(self, tenant: str) -> Iterable[tuple[str, SubWorkflowCall]]:
@@ -94,9 +94,9 @@ PENDING_FAILURES: Final = Table(
 )
 
 
-def settings_of(state: State, tenant: str) -> HandlerSettings:
+def settings_of(state: State, tenant: str) -> TenantHandler:
     """Return a tenant's row, or the defaults."""
-    return HANDLER_SETTINGS.of(state).get(tenant) or HandlerSettings()
+    return HANDLER_SETTINGS.of(state).get(tenant) or TenantHandler()
 
 
 def give_up(context: ApplyContext, tenant: str, id: str) -> None:

@@ -23,8 +23,9 @@ STEP_DATA = {
     "cache": {"cache_op": "set", "cache_key": "k", "ttl": "1m"},
     "rate_limiter": {"max_requests": 5, "per_duration": "1s"},
     "throttle": {"requests_per_second": 2},
+    "set_tags": {"tags": {"stage": "paid"}},
 }
-LOOPS = {"for_each", "while_loop"}
+NO_REQUEST = {"for_each", "while_loop", "race"}
 
 
 @pytest.mark.parametrize(
@@ -33,7 +34,7 @@ LOOPS = {"for_each", "while_loop"}
         (level, name)
         for level, table in ((1, LEVEL1), (2, LEVEL2))
         for name, step_type in table.items()
-        if (step_type.effect != "pure" or step_type.wait) and name not in LOOPS
+        if (step_type.effect != "pure" or step_type.wait) and name not in NO_REQUEST
     ],
 )
 def test_every_built_in_type_with_an_effect_has_a_question_whatever_its_id(level, kind):

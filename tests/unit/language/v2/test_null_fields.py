@@ -32,6 +32,7 @@ OWN = {"charge": StepType("charge", (), "pure", lambda step, inputs, state, serv
 
 REQUIRED: Mapping[str, Any] = {
     "expression.expression": "1",
+    "set_tags.tags": {"stage": "paid"},
     "condition.condition": "true",
     "switch.cases": [{"when": "true", "output_path": "a"}],
     "filter.condition": "true",
