@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import json
 import os
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -158,6 +158,11 @@ class Stream:
 
 def resolver_pid(node: NodeProcess) -> int | None:
     """Return the PID of the node's GraphQL resolver process, or `None` if it is not running."""
+    return next(resolver_pids(node), None)
+
+
+def resolver_pids(node: NodeProcess) -> Iterator[int]:
+    """Yield the PIDs of the GraphQL resolver processes that are children of this process."""
     for task in os.listdir(f"/proc/{node.pid}/task"):
         children = []
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The thread may have ended.
@@ -165,5 +170,4 @@ def resolver_pid(node: NodeProcess) -> int | None:
         for child in children:
             with contextlib.suppress(OSError):
                 if b"node.features.graphql.resolver.process" in Path(f"/proc/{child}/cmdline").read_bytes():
-                    return int(child)
-    return None
+                    yield int(child)

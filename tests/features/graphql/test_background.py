@@ -15,20 +15,27 @@ from node.errors import Unavailable
 from node.features.graphql import background
 from node.features.graphql.background import GraphqlResolverService
 from node.features.graphql.resolver.messages import GraphqlJob
-from tests.features.graphql.raw_client import resolver_pid
+from tests.features.graphql.raw_client import resolver_pids
 from tests.transcripts import transcribed
 from tests.unit.graphql.schema_file import openapi
 from tests.waiting import until
 
 HERE = SimpleNamespace(pid=os.getpid())
+OTHERS = set()
+"""The resolvers of shared nodes, which earlier tests have left running in this process."""
+
+
+def own_resolver() -> int | None:
+    return next((pid for pid in resolver_pids(HERE) if pid not in OTHERS), None)
 
 
 @pytest.fixture
 async def resolvers() -> AsyncIterator[GraphqlResolverService]:
+    OTHERS.update(resolver_pids(HERE))
     part = GraphqlResolverService("cluster")
     yield part
     await part.close()
-    assert resolver_pid(HERE) is None
+    assert own_resolver() is None
 
 
 async def ask(part: GraphqlResolverService, document: bytes = b"") -> bytes:
@@ -39,7 +46,7 @@ async def ask(part: GraphqlResolverService, document: bytes = b"") -> bytes:
 
 
 async def wait_gone() -> None:
-    await until(lambda: resolver_pid(HERE) is None)
+    await until(lambda: own_resolver() is None)
 
 
 async def test_requests_share_one_process_which_is_stopped_when_idle_or_unresponsive(
@@ -53,7 +60,7 @@ async def test_requests_share_one_process_which_is_stopped_when_idle_or_unrespon
     watching.cancel()
 
     assert await ask(resolvers)
-    os.kill(resolver_pid(HERE), signal.SIGSTOP)
+    os.kill(own_resolver(), signal.SIGSTOP)
     monkeypatch.setattr(background, "UNRESPONSIVE_S_MAX", 0.05)
     with pytest.raises(Unavailable, check=transcribed()):
         await ask(resolvers)
