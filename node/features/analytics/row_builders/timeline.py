@@ -53,7 +53,7 @@ class PlanLookup:
         self.types = dict(zip(plan.step_ids, plan.step_types, strict=True))
         """The step types by step ID."""
         self.phases = dict(_phases(plan))
-        """For each step of a handler, its phase and the index in its path that is not a loop item."""
+        """The phase of each handler step, and the index in its path that is not a loop item."""
 
 
 def _phases(plan: ControlPlan) -> Iterator[tuple[str, tuple[str, int]]]:

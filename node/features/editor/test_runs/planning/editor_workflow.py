@@ -155,7 +155,7 @@ class EditorWorkflow:
         self.scope: dict[str, str] = {}
         """The innermost loop that encloses each step, or "" if there is none."""
         self.handler_of: dict[str, str] = {}
-        """For each step of a compensation or of the `finally` steps, the first of those steps."""
+        """The first step of the compensation or `finally` steps that each handler step belongs to."""
         self._find_scopes()
 
     def field(self, found: Mapping[str, Any], name: str) -> Any:
