@@ -92,7 +92,7 @@ def view_of(
         id=x.id,
         workflow_id=x.workflow_id,
         workflow_version=x.workflow_version,
-        status=x.status or status_of(x, is_running),  # type: ignore[arg-type]
+        status=status_of(x, is_running),
         created_at=x.created_at,
         started_at=x.started_at or None,
         finished_at=x.finished_at or None,

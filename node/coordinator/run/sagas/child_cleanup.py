@@ -79,7 +79,8 @@ def report(t: Transition, x: Execution, event: ChildSettled) -> None:
 def child_settled(t: Transition, x: Execution, program: Program, event: ChildSettled) -> None:
     """Continue a cleanup after the child that it waited for has ended."""
     saga = x.saga
-    assert saga is not None and saga.running is not None  # noqa: PT018
+    assert saga is not None
+    assert saga.running is not None
     key = saga.running_key
     entry = saga.stopping.get(key, saga.running)
     if x.retry_state is not None and (link := x.retry_state.children.get(key)) is not None:

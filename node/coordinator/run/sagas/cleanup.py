@@ -181,7 +181,8 @@ def handler_ended(
 ) -> None:
     """Continue the cleanup after a compensation, or the `finally` steps, have completed or were given up."""
     saga = x.saga
-    assert saga is not None and x.scopes is not None  # noqa: PT018
+    assert saga is not None
+    assert x.scopes is not None
     for each in list(subtree(t, x, program, scope)):
         t.count_bytes(x, -partial_body_bytes(each))
         del x.scopes[each.body, each.path]
