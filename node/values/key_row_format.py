@@ -41,6 +41,9 @@ class KeyRow(Struct, array_like=True, frozen=True, gc=False):
     erased: dict[str, int] = {}  # data class -> time of erasure
     is_barred: bool = False  # a legal hold blocks its erasure; decrypting requires `data:held`
     follows: bytes = b""  # the row of a parent or a fork's origin, which feeds this one but cannot list it
+    # The next two fields are from feature level 20.
+    former_feeds: tuple[bytes, ...] = ()  # its `feeds` until its execution restarted
+    signal_rows: dict[bytes, tuple[bytes, ...]] = {}  # payload of an inherited signal -> the rows it may need
 
     @property
     def classes(self) -> DataClasses:
@@ -57,6 +60,7 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(KeyRow).decode
 _IDLE_FIELD_COUNT: Final = KeyRow.__struct_fields__.index("users")
 _COMMON_FIELD_COUNT: Final = KeyRow.__struct_fields__.index("hosts") + 1
+_LEVEL_19_FIELD_COUNT: Final = KeyRow.__struct_fields__.index("former_feeds")
 _UNUSED: Final = astuple(KeyRow(""))
 
 
@@ -65,6 +69,8 @@ def encode_row(row: KeyRow) -> bytes:
     fields = astuple(row)
     if fields[_COMMON_FIELD_COUNT:] == _UNUSED[_COMMON_FIELD_COUNT:]:
         fields = fields[: _COMMON_FIELD_COUNT if row.users or row.hosts else _IDLE_FIELD_COUNT]
+    elif not (row.former_feeds or row.signal_rows):
+        fields = fields[:_LEVEL_19_FIELD_COUNT]
     return _encode(("", *fields[1:]) if row.tenant == DEFAULT_TENANT else fields)
 
 

@@ -80,6 +80,8 @@ class ObstacleFinder:
     def _combine(self, rows: dict[bytes, KeyRow], beyond: dict[bytes, ErasureObstacles]) -> ErasureObstacles:
         state, far = self.state, beyond.values()
         holds = {name for id, row in rows.items() for name in HOLDS.of(state).of_row(id, row)}
+        if HOLDS.of(state):
+            holds.update(*[_inherited_holds(state, row.former_feeds) for row in rows.values()])
         used = [id for id, row in rows.items() if _is_used(state, id, row)]
         ends = [None if row.users else row.ended for row in rows.values()] + [each.ended for each in far]
         return ErasureObstacles(
@@ -104,6 +106,16 @@ def expired_classes(
 ) -> list[str]:
     """Return the data classes whose retention period is over `age_s` seconds after the end."""
     return [name for name in names if retention_s_of(state, tenant, name, history_keep_s) <= age_s]
+
+
+def _inherited_holds(state: State, parents: tuple[bytes, ...]) -> set[str]:
+    """Return the legal holds on the ancestors of a child that has restarted, which cover that child too."""
+    holds, pending = set[str](), list(parents)
+    for id in pending:
+        if (row := key_rows_of(state).get(id)) is not None:
+            holds |= HOLDS.of(state).of_row(id, row)
+            pending += row.feeds + row.former_feeds
+    return holds
 
 
 def _is_used(state: State, id: bytes, row: KeyRow) -> bool:

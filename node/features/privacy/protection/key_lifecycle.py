@@ -45,7 +45,7 @@ from node.values.classified_format import (
 from node.values.classified_inputs import CLASSIFICATION_NEEDED
 from node.values.data_subjects import DIGEST_BYTES, merge_digests, subjects_max
 from node.values.key_row_format import KeyRow
-from node.values.references import REFERENCE_MARKER
+from node.values.references import find_references
 from thaiyyal.api.workflows.names import VersionPin
 
 sent_hosts_max: Final = 64
@@ -156,7 +156,11 @@ class KeyRowLifecycle(ValueProtection):
         return ""
 
     def create_successor_keys(self, t: Transition, x: Execution, successor: Execution) -> None:
-        """Hand over the row of the successor's inputs, and share the rows that the unread signals need."""
+        """Hand over the row of the successor's inputs, and share the rows that the unread signals need.
+
+        The parent receives only the last result of a chain, so the row of `x` stops feeding the parent's row. It could
+        otherwise not expire while the parent waits.
+        """
         rows = key_rows_of(t.state)
         if not x.key_rows:  # The workflow may have been classified since `x` started.
             plan = t.state.definitions[x.plan].plan
@@ -171,11 +175,14 @@ class KeyRowLifecycle(ValueProtection):
         if not earlier or row is None or row.execution != x.id:  # A person has supplied the step's result.
             successor.key_rows = list(x.key_rows)
         else:
-            rows.put(id, replace(row, execution=successor.id))
-            if not any(REFERENCE_MARKER in each for each in signals):  # A payload does not show its row.
-                needed = {scope.row for each in signals for scope in key_scopes_in(each)}
-                earlier = [each for each in earlier if each in needed]
-            successor.key_rows = [id, *earlier]
+            own = rows.get(earlier[0])
+            signal_rows = _rows_of_offloaded(x, signals, earlier, own.signal_rows if own is not None else {})
+            rows.put(id, replace(row, execution=successor.id, signal_rows=signal_rows))
+            if own is not None:
+                rows.put(earlier[0], replace(own, feeds=(), former_feeds=own.feeds, signal_rows={}))
+            needed = {scope.row for each in signals for scope in key_scopes_in(each)}
+            needed.update(*signal_rows.values())
+            successor.key_rows = [id, *[each for each in earlier if each in needed]]
         self.count_users(t, successor, 1)
 
     def attempt_lost(self, t: Transition, x: Execution, program: Program, segment: int) -> None:
@@ -283,6 +290,22 @@ def _create_rows_with_ancestors(t: Transition, x: Execution, seed: bytes) -> Non
         enclosing_row=enclosing_row,
         feeds=bool(enclosing_row),
     )
+
+
+def _rows_of_offloaded(
+    x: Execution, signals: list[bytes], ids: list[bytes], inherited: dict[bytes, tuple[bytes, ...]]
+) -> dict[bytes, tuple[bytes, ...]]:
+    """Return, for each payload in these signals, those of the key rows `ids` that it may be encrypted with.
+
+    A payload does not show its row. A signal that was sent to `x` has the row of `x`. Any row is possible if a fork has
+    copied the signal, or if it was reclassified before a retry.
+    """
+    possible = tuple(ids[:1] if inherited and not x.generation else ids)
+    return {
+        each.hash: inherited.get(each.hash, possible)
+        for signal in signals
+        for each in find_references(signal)
+    }
 
 
 def _with_hosts(known: tuple[str, ...], more: Iterable[str]) -> tuple[str, ...]:

@@ -79,7 +79,8 @@ def ownership_of(rows: KeyRows, id: bytes, digest: bytes) -> Ownership:
         if digest in split_digests(each.subjects):
             if each.is_shared or _has_items_about_others(rows, each_id, each):
                 return "shared"
-            enclosing += [(fed, found) for fed in each.feeds if (found := rows.get(fed)) is not None]
+            outer = each.feeds + each.former_feeds
+            enclosing += [(fed, found) for fed in outer if (found := rows.get(fed)) is not None]
         elif each.erased and not each.subjects and row.subjects != digest:
             return "shared"  # it is no longer known which subjects came from the erased row
     return "own"

@@ -8,6 +8,8 @@ from typing import Any
 
 import pytest
 
+from node.features.privacy.erasure.obstacles import ObstacleFinder
+from node.features.privacy.protection.key_rows import execution_of, key_rows_of
 from tests.process.privacy.test_encryption import found_in_files
 from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node
 from tests.support.rigs.classification_rig import options, person, register, run, step
@@ -339,3 +341,51 @@ def test_a_compensation_reads_the_outcome_of_a_child_that_its_step_never_receive
     served.request("POST", f"/v1/executions/{parent}/cancel", {})
     assert lines(served, parent, 1) == ["ned13@example.org"]
     assert_hidden(served, viewer, "ned13@example.org", parent, child)
+
+
+def retained(node: EmbeddedNode, ids: list[str]) -> list[bool]:
+    """Return for each execution whether the retention period of its keys has yet to start."""
+
+    def read() -> list[bool]:
+        state = node.parts.voter.coordinator.state
+        rows = {execution_of(id, row): id for id, row in key_rows_of(state).page(limit=10_000)}
+        return [ObstacleFinder(state).retention_start(rows[id]) is None for id in ids]
+
+    return node.call(read)
+
+
+def test_the_keys_of_a_restarted_child_expire_while_its_parent_waits(served) -> None:
+    register_counter(served, "rounds", 2, {"who": "{{ inputs.who }}", "n": "{{ inputs.n + 1 }}"}, **OF_WHO)
+    inputs = {"who": "{{ inputs.who }}", "n": 0}
+    register(served, "caller", step("call", "sub_workflow", workflow_id="rounds", inputs=inputs), **OF_WHO)
+    parent = run(served, "caller", 0, who="oz14@example.org")["id"]
+    ids = chain(served, "rounds", 3)
+    assert retained(served, ids) == [False, False, True]
+    assert found(served, "oz14@example.org") == {parent, *ids}
+    hold = "privacy", "legal-holds", "set", "case14", "--execution", parent, "--why", "audit"
+    assert served.cli(*hold).returncode == 0
+    assert retained(served, ids) == [True, True, True]
+
+
+def test_an_unread_offloaded_signal_retains_only_the_keys_of_its_first_receiver(served) -> None:
+    register(
+        served,
+        "offloaded",
+        step("start", "wait_signal", name="start"),
+        step("go", "wait_signal", "health", name="go"),
+        step("more", "condition", condition="input.payload == 'more'"),
+        step("again", "restart"),
+        step("size", "expression", expression="length(input.payload)"),
+        edges="start>more more>again>true more>go>false go>size",
+        **OF_WHO,
+    )
+    run(served, "offloaded", 0, who="pia15@example.org")
+    for count in range(1, 5):
+        url = f"/v1/executions/{chain(served, 'offloaded', count)[-1]}/signals"
+        if count in (1, 3):
+            served.request("POST", f"{url}/go", {"payload": "." * (300_000 + count)})
+        served.request("POST", f"{url}/start", {"payload": "more"})
+    ids = chain(served, "offloaded", 5)
+    assert retained(served, ids) == [True, False, True, False, True]
+    served.request("POST", f"/v1/executions/{ids[-1]}/signals/start", {"payload": "enough"})
+    assert get(served, ids[-1])["final_output"] == 300_001
