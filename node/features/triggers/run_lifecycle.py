@@ -579,12 +579,16 @@ def unblock_runs(t: Transition, key: Key) -> None:
 
 
 def cancel_waiting(t: Transition, key: Key, why: str, backfill_id: str = "") -> None:
-    """Cancel the runs that have not started. If `backfill_id` is given, cancel only that backfill's runs."""
+    """Cancel the runs that have not started. If `backfill_id` is given, cancel only that backfill's runs.
+
+    A run that other callers have joined is spared, because their requests were acknowledged.
+    """
     for x in list(t.state.runs_of(NAME, *key).values()):
         if (
             x.gate == Gate.OPEN
             or decided_status(x)
             or x.starter is None
+            or x.starter.has_other_callers
             or (backfill_id and x.starter.batch != backfill_id)
         ):
             continue

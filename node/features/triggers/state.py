@@ -182,7 +182,7 @@ class RotateWebhookUrlCommand(Command, frozen=True, tag=133):
 
 
 class DeleteScheduleCommand(Command, frozen=True, tag=122):
-    """Deletes a schedule. Started runs continue. Queued runs are cancelled, except those of a message trigger."""
+    """Deletes a schedule. Queued runs are cancelled, unless they hold messages or other callers' starts."""
 
     feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
@@ -196,8 +196,7 @@ class DeleteScheduleCommand(Command, frozen=True, tag=122):
         if dependents:
             names = ", ".join(dependents[:5])
             raise Refusal("conflict", f"it is a dependency of {names}: remove it from `after` there first")
-        has_messages = key in TRIGGERS.of(t.state)  # Acknowledged messages exist only in their runs.
-        if not has_messages:
+        if key not in TRIGGERS.of(t.state):  # Acknowledged messages exist only in their runs.
             cancel_waiting(t, key, f"its schedule {self.name!r} was deleted before it began")
         progress = SCHEDULE_PROGRESS.of(t.state)[key]
         close_log(t, key, progress)
@@ -213,9 +212,8 @@ class DeleteScheduleCommand(Command, frozen=True, tag=122):
             del RESENT_DELIVERIES.of(t.state)[(*key, id)]
         put_trigger(t, key, None)
         del schedules[key]
-        if has_messages:
-            release_backlog(t, key)  # The schedule may have been a webhook before it became a trigger.
-            unblock_runs(t, key)
+        release_backlog(t, key)  # The remaining runs must not wait for a schedule that is gone.
+        unblock_runs(t, key)
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("deleteSchedule", self.name)
@@ -348,10 +346,10 @@ class ChangeBackfillCommand(Command, frozen=True, tag=127):
                 return existing
             raise Refusal("conflict", f"the backfill {self.id} is already {existing.status}")
         backfill = rows[key] = replace(existing, status=self.status)
-        if self.status == "running":
-            unblock_runs(t, key[:2])
-        elif self.status == "cancelled":
+        if self.status == "cancelled":
             cancel_waiting(t, key[:2], f"its backfill {self.id} was cancelled", self.id)
+        if self.status == "running" or (self.status == "cancelled" and t.state.level >= LEVEL_0_23):
+            unblock_runs(t, key[:2])
         return backfill
 
     def audit_description(self) -> AuditDescription:

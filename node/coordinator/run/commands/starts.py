@@ -265,6 +265,10 @@ class Start(Command, frozen=True, tag=1, gc=False):
             if isinstance(claimed, CommandRefused):
                 return claimed
             rows.joined(t, x, claimed)
+        first, is_waiting = x.starter, x.gate != Gate.OPEN
+        if first and is_waiting and not first.has_other_callers and not first.has_same_source(self.starter):
+            t.touch(x)
+            x.starter = replace(first, has_other_callers=True)
         remember_joined(t.state, self, x.id)
         return None
 

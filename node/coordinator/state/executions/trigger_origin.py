@@ -21,3 +21,14 @@ class TriggerOrigin(Struct, array_like=True, frozen=True):
     by: str = ""  # who requested the run, if anyone
     delivery: str = ""  # the external delivery that started it
     is_backlog: bool = False  # The run was delayed because its trigger was paused. From feature level 20 on.
+    has_other_callers: bool = (
+        False  # A start or signal from elsewhere joined it as it waited. Also from level 20.
+    )
+
+    def has_same_source(self, other: TriggerOrigin | None) -> bool:
+        """Return whether another start comes from the same trigger, and belongs to the same `batch`."""
+        return other is not None and (other.table, other.name, other.batch) == (
+            self.table,
+            self.name,
+            self.batch,
+        )
