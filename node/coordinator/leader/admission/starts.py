@@ -41,6 +41,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.extension_points import VersionRouter
 from node.coordinator.run.lifecycle.business_keys import KEY_IN_USE
 from node.coordinator.run.lifecycle.idempotency_keys import dedupe_key_of
+from node.coordinator.run.lifecycle.keyed_signals import NO_RECEIVER
 from node.coordinator.run.lifecycle.version_routing import routing_key_of
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import CommandRefused, StartAccepted
@@ -194,9 +195,10 @@ class StartHandler:
         for slot, request in enumerate(requests):
             try:
                 refusal = self.refusal(request.tenant, only_signals=request.only_signals)
-                if refusal is not None:
-                    raise refusal
-                await self._submit_start(call, slot, request)
+                if refusal is None:
+                    await self._submit_start(call, slot, request)
+                else:
+                    call.settle(slot, await self._signal_without_start(request, refusal))
             except ThaiyyalError as error:
                 call.settle(slot, without_frames(error))
         await self._waiters.wait(call, wait_s)
@@ -204,6 +206,18 @@ class StartHandler:
         for slot, result in enumerate(results):
             results[slot] = await self._start_result(requests[slot], result, wait_s)
         return results
+
+    async def _signal_without_start(self, request: StartRequest, refusal: ThaiyyalError) -> Any:
+        """Deliver the signal of a refused start to an existing execution. Raises `refusal` if that is impossible."""
+        if request.signal is None or self.refusal(request.tenant, only_signals=True) is not None:
+            raise refusal
+        call = PendingCall(1, self._loop, waits=False, watch=None)
+        await self._submit_start(call, 0, request, may_start=False)
+        await self._waiters.wait(call, 0.0)
+        [result] = call.results
+        if type(result) is CommandRefused and result.code in (NO_RECEIVER, "definition_unknown"):
+            raise refusal
+        return result
 
     async def _start_result(
         self, request: StartRequest, result: Any, wait_s: float
@@ -241,7 +255,13 @@ class StartHandler:
         return self._error(result, request)
 
     async def _submit_start(
-        self, call: PendingCall, slot: int, request: StartRequest, *, put: bool = False
+        self,
+        call: PendingCall,
+        slot: int,
+        request: StartRequest,
+        *,
+        put: bool = False,
+        may_start: bool = True,
     ) -> None:
         if request.idempotency_key is not None and request.idempotency_key[:1] == '"':
             request = replace(
@@ -307,6 +327,8 @@ class StartHandler:
         size = len(request.claim) + (len(inputs) if inputs is not None else 0)
         if options is not None and options.signal is not None:
             size += len(options.signal.payload)
+            if not may_start:
+                options = replace(options, signal=replace(options.signal, starts=False))
         first = self._definitions.command_to_put(compiled, anyway=put)
         if first is not None:
             size += len(first.payload) + len(first.control)
