@@ -216,9 +216,9 @@ class ForkPreview(Struct, frozen=True, array_like=True):
     writes_again: Annotated[
         list[RepeatedWrite],
         Doc(
-            "The writes and child executions in `runs` that the original execution also had (at most 1,000). The fork "
-            "sends them with new idempotency keys. `in_doubt`: the write, or a write of the child, is in doubt in the "
-            "original."
+            "The writes and child executions in `runs` that the original execution also had and has not compensated "
+            "(at most 1,000). The fork sends them with new idempotency keys. `in_doubt`: the write, or a write of the "
+            "child, is in doubt in the original."
         ),
     ]
     counts: Annotated[dict[str, int], Convert(_fork_counts)]

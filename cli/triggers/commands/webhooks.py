@@ -379,7 +379,7 @@ async def _repeated_writes(client: Client, delivery: WebhookDelivery) -> str:
     except ApiError:
         return f"All writes of execution {delivery.execution_id} will repeat; they cannot be listed."
     if not (count := preview.counts["writes_again"]):
-        return f"Execution {delivery.execution_id} has sent no writes so far."
+        return f"Execution {delivery.execution_id} has sent no writes so far, or has compensated them."
     steps = ", ".join(dict.fromkeys(write.step for write in preview.writes_again))
     return f"These steps will repeat their writes ({count} in total): {steps}."
 

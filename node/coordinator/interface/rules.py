@@ -89,7 +89,12 @@ from node.coordinator.run.retries.revival import loop_has_written, revive, why_w
 from node.coordinator.run.retries.saved_progress import discard_loop_progress, has_progress, restart_with_edit
 from node.coordinator.run.sagas.child_cleanup import child_settled, reopen_child
 from node.coordinator.run.sagas.compensations import blocking_writes, needs_of
-from node.coordinator.run.sagas.inheritance import compensated_refusal, compensated_steps, handler_refusal
+from node.coordinator.run.sagas.inheritance import (
+    compensated_refusal,
+    compensated_steps,
+    handler_refusal,
+    undone_steps,
+)
 from node.coordinator.run.sagas.races import decided_races, losers_of
 from node.coordinator.run.sagas.restarts import end_before_restart
 from node.coordinator.run.transition import Transition

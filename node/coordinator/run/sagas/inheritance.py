@@ -8,6 +8,8 @@ from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.journal import EntryKind, operation_of
 from node.coordinator.state.executions.program import Program
 
+_Place = tuple[str, tuple[int, ...]]  # (step ID, loop path)
+
 
 def compensated_steps(x: Execution, program: Program) -> Callable[[str, tuple[int, ...] | None], bool]:
     """Return a test for whether a step's compensation has started or is due. A path of None matches any iteration.
@@ -17,8 +19,7 @@ def compensated_steps(x: Execution, program: Program) -> Callable[[str, tuple[in
     saga = x.saga
     if saga is None:
         return lambda id, path: False
-    events = [(operation_of(entry), entry.path) for entry in x.journal if entry.kind == EntryKind.OPERATION]
-    started = [(about["step"], path) for about, path in events if about["event"] == "compensation_started"]
+    started = [place for place, _ in _events(x, "compensation_started")]
     places = {*started, *[(entry.step, entry.path) for entry in saga.entries() if entry.is_due]}
     if len(started) < saga.completed + saga.failed:
         ids, types = program.plan.step_ids, program.plan.step_types
@@ -27,6 +28,20 @@ def compensated_steps(x: Execution, program: Program) -> Callable[[str, tuple[in
         return lambda id, path: id in possible
     steps = {id for id, _ in places}
     return lambda id, path: id in steps if path is None else (id, path) in places
+
+
+def undone_steps(x: Execution) -> set[_Place]:
+    """Return the steps whose own `undo` has completed. A child that compensated itself may have other writes too."""
+    children = {place for place, child in _events(x, "compensation_started") if child}
+    return {place for place, _ in _events(x, "compensation_completed")} - children
+
+
+def _events(x: Execution, name: str) -> list[tuple[_Place, str]]:
+    """Return the step and the child execution, if any, of each compensation event with this name."""
+    events = [(operation_of(entry), entry.path) for entry in x.journal if entry.kind == EntryKind.OPERATION]
+    return [
+        ((about["step"], path), about.get("child", "")) for about, path in events if about["event"] == name
+    ]
 
 
 def compensated_refusal(step: str, restart_from: str, program: Program) -> str:

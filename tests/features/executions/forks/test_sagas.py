@@ -115,7 +115,7 @@ def test_a_fork_at_any_event_of_a_race_ends_alike_or_is_refused():
             continue
         fork, forecast = world.fork(origin, event.seq)
         assert world.end(fork) == world.end(origin), event
-        assert [name for name in sorted(world.sent_by(fork)) if name != "unhold[0]"] == names(
+        assert [name for name in sorted(world.sent_by(fork)) if name not in ("hold", "unhold[0]")] == names(
             forecast.writes_again
         )
         assert ("unhold[0]" in world.sent_by(fork)) == (event.seq < held)
@@ -167,3 +167,12 @@ def test_a_fork_has_a_deadline_of_its_own_and_repeats_a_restart():
     assert world.executions[fork].deadline == world.now + 60
     for each in (fork, world.fork("x0", len(world.events("x0")))[0]):
         assert world.executions[world.run(each)].saga.restarted_as
+
+
+def test_a_preview_does_not_list_a_compensated_write_as_repeated():
+    world = refusing("ship")
+    steps = [post("mail"), step("each", "for_each", items=[1, 2]), *undoable("book"), *undoable("pay")]
+    origin = world.run(
+        world.start(flow([*steps, post("ship")], "mail>each", "each.item>book", "each.done>pay>ship"))
+    )
+    assert names(world.fork(origin, 1)[1].writes_again) == ["mail", "ship"]

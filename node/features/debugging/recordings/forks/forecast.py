@@ -7,6 +7,7 @@ from functools import cache
 from typing import Final, NamedTuple
 
 from node.coordinator.interface.recordings import SpawnedLoop
+from node.coordinator.interface.rules import undone_steps
 from node.coordinator.interface.state import LIVE, PHASE_MASK, LoopBody
 from node.coordinator.interface.views import ForkPreview, RepeatedWrite, ReusedResult, UpcomingStep
 from node.features.debugging.recordings.forks.graph import (
@@ -48,7 +49,7 @@ def forecast_of(
 ) -> ForkPreview:
     """Build the forecast of a fork. `notes` are extra lines for its summary."""
     stale_reads, started = _StaleReadFinder(flow, changes), steps_started_in(timeline)
-    unrecorded = unrecorded_loop_steps(timeline)
+    unrecorded, undone = unrecorded_loop_steps(timeline), undone_steps(timeline.record)
     reused_results = [
         ReusedResult(*place, stale_reads.stale(place), place in changes.results)
         for place, each in reuse.settled.items()
@@ -61,6 +62,7 @@ def forecast_of(
         for each in runs
         if ((each.step, each.path) in started or each.step in unrecorded)
         and (each.step, each.path) not in reuse.resumed
+        and (each.step, each.path) not in undone
         and (flow.effect_of(each.step) == "write" or flow.steps[each.step].type == _CHILD)
     ]
     stale = [each for each in reused_results if each.stale]
