@@ -41,6 +41,7 @@ from node.coordinator.run.lifecycle.attempts import (
 )
 from node.coordinator.run.lifecycle.business_keys import uncombined_inputs
 from node.coordinator.run.lifecycle.children import (
+    compensation_problem,
     derived_id,
     has_compensations,
     may_be_in_doubt,

@@ -18,6 +18,7 @@ from node.coordinator.run.lifecycle.version_routing import record_routing, routi
 from node.coordinator.run.recordings.recorded_events import ChildEnded, LookupKind, WaitRefusal
 from node.coordinator.run.retries.failures import refuse_wait
 from node.coordinator.run.retries.retry_tracking import child_link, retry_state_of
+from node.coordinator.run.sagas.cleanup_records import record_child_failure
 from node.coordinator.run.sagas.compensations import register_compensation, take_compensation
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
@@ -27,7 +28,7 @@ from node.coordinator.state.executions.execution import Attempt, Execution, Pare
 from node.coordinator.state.executions.journal import format_step_error, operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import ChildLink, place_key
-from node.coordinator.state.executions.saga import Saga
+from node.coordinator.state.executions.saga import Compensation, Saga
 from node.coordinator.state.executions.scopes import decided_status, has_next_step, is_compensated, scope_at
 from node.coordinator.state.extensions import Extensions
 from node.coordinator.state.flow_control.slots import Ancestor, ancestors_of_child
@@ -326,6 +327,16 @@ def has_compensations(child: Execution) -> bool:
     return child.status == "completed" and child.saga is not None and bool(child.saga.pending)
 
 
+def compensation_problem(child: Execution) -> str:
+    """Return why an ended child has given up or skipped compensations, or "" if it has not."""
+    saga = child.saga
+    if saga is not None and saga.failed:
+        return f"{saga.failed} of its compensations failed"
+    if saga is not None and child.status == "terminated" and any(saga.entries()):
+        return "it was terminated before its compensations had ended"
+    return ""
+
+
 def deliver_outcome(
     t: Transition,
     x: Execution,
@@ -337,7 +348,12 @@ def deliver_outcome(
 ) -> None:
     """Record the end of a child in its parent, and resume the step that waits for it."""
     outcome = outcome_of(child, definition, t.state.extensions)
-    facts = may_be_in_doubt(child), child.status == "completed", has_compensations(child)
+    facts = (
+        may_be_in_doubt(child),
+        child.status == "completed",
+        has_compensations(child),
+        compensation_problem(child),
+    )
     deliver(
         t, x, program, scope, attempt, ChildEnded(t.now, None, attempt.segment, scope.path, outcome, *facts)
     )
@@ -361,6 +377,9 @@ def resume_with_child_outcome(
     if event.is_completed and not x.ending:
         child = (attempt.name or "") if event.has_compensations else ""
         register_compensation(t, x, program, scope, attempt, result=outcome, child=child)
+    elif event.problem:
+        entry = Compensation(program.first_steps[attempt.segment], scope.path, 0, child=attempt.name or "")
+        record_child_failure(t, x, entry, event.problem)
     if x.ending:  # See `wait_for_stopping_child`.
         x.active -= 1
         report_late(t, x, program, scope, attempt, _STOPPED)
@@ -424,7 +443,9 @@ def outcome_of(child: Execution, definition: StoredDefinition, extensions: Exten
     if child.error is not None:
         why = truncate_error(child.error)
         error = {"code": why.code, "message": format_step_error(why), "node": why.node}
-    compensated = {"compensated": True} if is_compensated(child) else {}
+    compensated = {}
+    if is_compensated(child):
+        compensated["compensated"] = "partly" if compensation_problem(child) else "fully"
     head = codec.encode({"execution_id": child.id, "status": child.status, "error": error, **compensated})
     outcome = bytes((head[0] + 1,)) + head[1:] + _FINAL_OUTPUT + (final if final is not None else NIL)
     if child.key_rows:

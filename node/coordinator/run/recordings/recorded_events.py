@@ -143,8 +143,9 @@ class ChildEnded(_StepEvent, tag=7):
 
     outcome: bytes
     is_in_doubt: bool = False  # a write of the child may be in doubt; from feature level 20
-    is_completed: bool = False  # from feature level 20, like the next field
+    is_completed: bool = False  # from feature level 20, like the next fields
     has_compensations: bool = False
+    problem: str = ""  # why its writes are not all compensated
 
 
 class ChildSettled(RecordedEvent, tag=14):

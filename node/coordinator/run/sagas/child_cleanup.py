@@ -7,10 +7,20 @@ compensations, and waits until the child has run them. That child then ends as `
 from __future__ import annotations
 
 from node.coordinator.run.lifecycle.business_keys import why_key_in_use
-from node.coordinator.run.lifecycle.children import has_compensations, may_be_in_doubt, outcome_of
+from node.coordinator.run.lifecycle.children import (
+    compensation_problem,
+    has_compensations,
+    may_be_in_doubt,
+    outcome_of,
+)
 from node.coordinator.run.recordings.recorded_events import ChildSettled
 from node.coordinator.run.retries.revival import revive
-from node.coordinator.run.sagas.cleanup import advance_cleanup, compensation_ended, conclude, record_failure
+from node.coordinator.run.sagas.cleanup import (
+    advance_cleanup,
+    compensation_ended,
+    conclude,
+)
+from node.coordinator.run.sagas.cleanup_records import child_error, record_failure
 from node.coordinator.run.sagas.compensations import add_compensation, take_compensation
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.effects import EndedChild
@@ -58,11 +68,7 @@ def reopen_child(t: Transition, parent_id: str, child: Execution, definition: St
 
 def report_child(t: Transition, x: Execution, child: Execution, definition: StoredDefinition) -> None:
     """Tell the waiting cleanup how a child has ended."""
-    saga, problem = child.saga, ""
-    if saga is not None and saga.failed:
-        problem = f"{saga.failed} of its compensations failed"
-    elif saga is not None and child.status == "terminated" and any(saga.entries()):
-        problem = "it was terminated before its compensations had ended"
+    saga, problem = child.saga, compensation_problem(child)
     has_result = child.status == "completed" and not (saga is not None and saga.restarted_as)
     outcome = outcome_of(child, definition, t.state.extensions) if has_result else None
     report(
@@ -85,8 +91,7 @@ def child_settled(t: Transition, x: Execution, program: Program, event: ChildSet
     entry = saga.stopping.get(key, saga.running)
     if x.retry_state is not None and (link := x.retry_state.children.get(key)) is not None:
         link.has_ended, link.may_be_in_doubt = True, event.is_in_doubt
-    text = f"the writes of the child execution {entry.child} were not all compensated: {event.problem}"
-    error = StepError("compensation_failed", text, entry.step, retryable=False) if event.problem else None
+    error = child_error(entry, event.problem) if event.problem else None
     if key not in saga.stopping:
         compensation_ended(t, x, program, saga, error)
         return

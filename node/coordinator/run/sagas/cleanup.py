@@ -6,16 +6,15 @@ instead, and handlers are unaffected by that.
 
 from __future__ import annotations
 
-from typing import Any
-
 from node.coordinator.run.encoded_values import error_for_journal, truncate_error
 from node.coordinator.run.interventions.operator_actions import resume_paused_attempts
 from node.coordinator.run.lifecycle.activation import open_segment
 from node.coordinator.run.lifecycle.loop_summaries import summary_threshold
 from node.coordinator.run.lifecycle.termination import finish, settle, stop_scope, subtree
 from node.coordinator.run.lifecycle.timeouts import suspend_timeout
-from node.coordinator.run.retries.retry_tracking import AnyEntry, resolved_by_key
+from node.coordinator.run.retries.retry_tracking import resolved_by_key
 from node.coordinator.run.sagas.cancellation import STOPPED, return_signals, take_unread_signals
+from node.coordinator.run.sagas.cleanup_records import record_event, record_failure
 from node.coordinator.run.sagas.compensations import (
     blocking_writes,
     count_saga_bytes,
@@ -27,10 +26,9 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.effects import EndedChild
 from node.coordinator.state.executions.deadletters import BY_POLICY
 from node.coordinator.state.executions.execution import Execution, LoopBody
-from node.coordinator.state.executions.journal import format_step_error, operation_entry
+from node.coordinator.state.executions.journal import format_step_error
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.saga import (
-    FAILURES_LISTED_MAX,
     PERSON,
     RESTARTED,
     Compensation,
@@ -103,7 +101,7 @@ def advance_cleanup(t: Transition, x: Execution, program: Program) -> None:
         make_due(saga, list(saga.pending))
     if (saga.due or saga.outcome == RESTARTED) and any(blocking_writes(x, program)):
         if saga.waits_for != PERSON:
-            _record(t, x, "cleanup_blocked")
+            record_event(t, x, "cleanup_blocked")
         set_wait(x, saga, PERSON)
         return
     set_wait(x, saga, "")
@@ -119,7 +117,7 @@ def _start_compensation(t: Transition, x: Execution, program: Program, saga: Sag
     saga.running_key, entry = saga.due.popitem()
     saga.running = entry
     saga.is_compensated |= saga.outcome in ("failed", "cancelled")
-    _record(t, x, "compensation_started", entry, child=entry.child)
+    record_event(t, x, "compensation_started", entry, child=entry.child)
     if entry.child:
         _wait_for_child(t, x, saga, entry)
         return
@@ -148,7 +146,7 @@ def _start_finally(t: Transition, x: Execution, program: Program, saga: Saga) ->
         shown = truncate_error(x.error)
         error = {"code": shown.code, "message": format_step_error(shown), "step": shown.node}
     outcome = {"status": saga.outcome, "error": error, "compensation": saga.compensation_status}
-    _record(t, x, "finally_started", status=saga.outcome)
+    record_event(t, x, "finally_started", status=saga.outcome)
     _open_handler(
         t, x, program, saga, body, (), {}, codec.encode({"item": outcome, "index": 0.0, "outer": None})
     )
@@ -190,7 +188,7 @@ def handler_ended(
         compensation_ended(t, x, program, saga, error)
         return
     saga.finally_status = "completed" if error is None else "failed"
-    _record(t, x, f"finally_{saga.finally_status}")
+    record_event(t, x, f"finally_{saga.finally_status}")
     if error is not None:
         saga.failures.append(FailedHandler("", (), error_for_journal(x, error)))
     advance_cleanup(t, x, program)
@@ -207,20 +205,12 @@ def compensation_ended(
     set_wait(x, saga, "")
     if error is None:
         saga.completed += 1
-        _record(t, x, "compensation_completed", entry)
+        record_event(t, x, "compensation_completed", entry)
     else:
         record_failure(t, x, saga, entry, error)
     if error is None and not entry.child:
         resolved_by_key(x, key)  # A write that was in doubt has no effect now.
     advance_cleanup(t, x, program)
-
-
-def record_failure(t: Transition, x: Execution, saga: Saga, entry: Compensation, error: StepError) -> None:
-    """Record that a step's effect was not compensated."""
-    saga.failed += 1
-    if len(saga.failures) < FAILURES_LISTED_MAX:
-        saga.failures.append(FailedHandler(entry.step, entry.path, error_for_journal(x, error)))
-    _record(t, x, "compensation_failed", entry, code=error.code)
 
 
 def resolve_write(t: Transition, x: Execution, key: str, result: bytes | None) -> None:
@@ -240,11 +230,3 @@ def resolve_write(t: Transition, x: Execution, key: str, result: bytes | None) -
     count_saga_bytes(t, x, len(result) - len(entry.values.get(entry.step, b"")))
     t.retain_payloads(x, result)
     entry.values[entry.step] = result
-
-
-def _record(t: Transition, x: Execution, event: str, entry: AnyEntry | None = None, **about: Any) -> None:
-    """Add an event to the history. The events of single steps are omitted from a history that is nearly full."""
-    if entry is None:
-        x.journal.append(operation_entry(t.now, event, **about))
-    elif len(x.journal) <= summary_threshold(t):
-        x.journal.append(operation_entry(t.now, event, path=entry.path, step=entry.step, **about))

@@ -21,7 +21,8 @@ def compensated_steps(x: Execution, program: Program) -> Callable[[str, tuple[in
         return lambda id, path: False
     started = [place for place, _ in _events(x, "compensation_started")]
     places = {*started, *[(entry.step, entry.path) for entry in saga.entries() if entry.is_due]}
-    if len(started) < saga.completed + saga.failed:
+    failed_children = {place for place, _ in _events(x, "compensation_failed")}.difference(started)
+    if len(started) + len(failed_children) < saga.completed + saga.failed:
         ids, types = program.plan.step_ids, program.plan.step_types
         possible = {program.first_steps[segment] for segment in program.undo_of}
         possible.update([id for id, type in zip(ids, types, strict=True) if type == "sub_workflow"])

@@ -23,6 +23,7 @@ from node.coordinator.interface.recordings import NumberedEvent
 from node.coordinator.interface.recordings import recorded_events as m
 from node.coordinator.interface.rules import (
     Transition,
+    compensation_problem,
     has_compensations,
     may_be_in_doubt,
     outcome_of,
@@ -196,7 +197,7 @@ class ReplayDriver:
             self.x.saga and self.x.saga.restarted_as
         ):  # Otherwise its successor ends later.
             x, outcome = self.x, outcome_of(self.x, fx.finished[0].definition, schema().extensions)
-            facts = may_be_in_doubt(x), x.status == "completed", has_compensations(x)
+            facts = may_be_in_doubt(x), x.status == "completed", has_compensations(x), compensation_problem(x)
             self._last_end = m.ChildEnded(self.context.now, None, -1, (), outcome, *facts)
             self._first_end = self._first_end or self._last_end
 

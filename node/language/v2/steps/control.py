@@ -240,7 +240,8 @@ def run_sub_workflow(step: Step, inputs: Sequence[Value], state: RunState, servi
     text = f"sub-workflow {outcome.get('execution_id')} {outcome.get('status')}: {reason}"
     code = _to_text(error.get("code") or "sub_workflow_failed")
     if outcome.get("compensated"):
-        text += "; its writes were compensated, so it cannot be retried"
+        extent = "only partly " if outcome["compensated"] == "partly" else ""
+        text += f"; its writes were {extent}compensated, so it cannot be retried"
     is_final = code in _NOT_RETRIED_BY_POLICY or outcome.get("compensated")
     raise StepFailed(text, code=code, retryable=not is_final)
 

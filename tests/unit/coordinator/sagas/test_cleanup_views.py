@@ -5,7 +5,7 @@ import json
 from node.api.responses.render import execution_json
 from node.coordinator.run import commands as c
 from tests.support.rigs.saga_rig import ROOT, step, undoable, workflow
-from tests.unit.coordinator.sagas.test_compensation import only_dead_letter, resolve, trip
+from tests.unit.coordinator.sagas.test_compensation import call, only_dead_letter, resolve, trip
 
 
 def shown(driver, id=ROOT):
@@ -110,3 +110,22 @@ def test_the_losers_of_a_race_never_look_pending(driver):
     driver.retry()
     assert losers.items() <= statuses(driver).items()
     assert states(driver) == (None, "completed", 1, 0, "none")
+
+
+def test_the_ancestors_of_a_failed_child_show_its_abandoned_compensation_once(driver):
+    driver.register("trip", trip())
+    driver.register("middle", workflow([call()]))
+    driver.start(workflow([step("go", "sub_workflow", workflow_id="middle")]))
+    driver.run(until=["pay"])
+    driver.fail("pay")
+    driver.fail("undo_hotel")
+    driver.apply(c.PurgeDeadLettersCommand([only_dead_letter(driver)]))
+    for _ in range(2):
+        driver.run()
+        cleanup = shown(driver)["cleanup"]
+        assert (driver.root.status, cleanup["compensation"]) == ("failed", "failed")
+        assert [(each["step"], each["error"]["code"]) for each in cleanup["failures"]] == [
+            ("go", "compensation_failed")
+        ]
+        assert "its writes were compensated" not in driver.root.error.message
+        driver.retry()

@@ -180,7 +180,7 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
     "LookupResult": {FieldContent.ANSWER: "answer"},
     "SegmentDone": {FieldContent.STATE: "state", FieldContent.TEXT: "node"},
     "LimitRejected": {FieldContent.ERROR: "why"},
-    "ChildEnded": {FieldContent.VALUE: "outcome"},
+    "ChildEnded": {FieldContent.VALUE: "outcome", FieldContent.OURS: "problem"},
     "ChildSettled": {FieldContent.VALUE: "outcome", FieldContent.OURS: "problem"},
     "RecordSnapshot": {FieldContent.RECORD: "record"},
     "PriorRecord": {FieldContent.RECORD: "record", FieldContent.OURS: "control payload"},
