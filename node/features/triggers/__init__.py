@@ -4,6 +4,7 @@ Every kind of trigger is stored as a schedule, whose `when` says what starts it.
 `rows.py`. On the leader, `background.py` asks `planner.py` what to do with each scheduled time, and `state.py` and
 `run_lifecycle.py` apply the decision.
 
+- `runs/` decides on each run, and tracks its dependencies and its outcome.
 - `recurrence/` computes scheduled times from rules, time zones and calendars.
 - `deliveries/` receives webhooks and events.
 - `message_triggers/` consumes messages from brokers and other sources.

@@ -2,7 +2,7 @@
 
 The replicated state holds the next time of each schedule, and its table sets the alarms that this service handles.
 Every decision is computed from the schedule's watermark (planner.py), so a new leader needs nothing from this service's
-memory. If two decisions race, the first one wins (run_lifecycle.py).
+memory. If two decisions race, the first one wins (runs/claims.py).
 
 Thousands of schedules can be due at once, so they are processed in small batches, with pauses for other work.
 """

@@ -17,7 +17,7 @@ from node.features.triggers.recurrence.clock_changes import local_time_at
 from node.features.triggers.recurrence.scheduled_times import ScheduledTime, next_scheduled_time, spread_delay
 from node.features.triggers.recurrence.watermarks import Watermark, watermark_at
 from node.features.triggers.rows import ScheduleLogEntry, SchedulePosition, ScheduleProgress
-from node.features.triggers.run_lifecycle import paused_text
+from node.features.triggers.runs.claims import paused_text
 from node.features.triggers.time_format import time_text
 from node.language.v2.expressions.time_zones import zone_of
 

@@ -87,8 +87,9 @@ from node.features.triggers.rows import (
     decode_log_entry,
     log_owner_of,
 )
-from node.features.triggers.run_lifecycle import CLASSIFIED_HANDLER_ERROR, SCHEDULES
+from node.features.triggers.run_lifecycle import SCHEDULES
 from node.features.triggers.run_requests import format_local_time, render_inputs, schedule_variables
+from node.features.triggers.runs.failure_handler import CLASSIFIED_HANDLER_ERROR
 from node.features.triggers.views import (
     CalendarView,
     ScheduledTimeView,

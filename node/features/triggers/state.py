@@ -1,6 +1,6 @@
 """The commands that change schedules, backfills and calendars in the replicated state.
 
-The tables are in rows.py, and the handling of runs is in run_lifecycle.py. The leader computes everything that depends
+The tables are in rows.py, and the handling of runs is in runs/. The leader computes everything that depends
 on a calendar or time zone and puts it in the command, because other replicas may have different time zone data.
 """
 
@@ -49,18 +49,11 @@ from node.features.triggers.rows import (
     WebhookDelivery,
     log_number_at,
 )
-from node.features.triggers.run_lifecycle import (
-    SCHEDULES,
-    advance_progress,
-    append_log_entry,
-    cancel_waiting,
-    close_log,
-    record_incomplete,
-    save_progress,
-    start_failure_handler,
-    unblock_dependents,
-    unblock_runs,
-)
+from node.features.triggers.run_lifecycle import SCHEDULES
+from node.features.triggers.runs.failure_handler import start_failure_handler
+from node.features.triggers.runs.incomplete_runs import record_incomplete
+from node.features.triggers.runs.progress import advance_progress, append_log_entry, close_log, save_progress
+from node.features.triggers.runs.waiting import cancel_waiting, unblock_dependents, unblock_runs
 from node.features.triggers.stored_deliveries import delete_requests, store_delivery
 from node.tenants import key_of
 from thaiyyal.api.workflows.names import split_name

@@ -11,11 +11,12 @@ from msgspec.structs import replace
 from node.coordinator.run import commands as c
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.executions.execution import Gate
-from node.features.triggers import backlog, run_lifecycle
+from node.features.triggers import backlog
 from node.features.triggers import queries as q
 from node.features.triggers.definition import definition_of
 from node.features.triggers.deliveries import events as receiving_module
 from node.features.triggers.run_requests import run_request
+from node.features.triggers.runs import claims
 from node.language.messages import Concurrency, StepPolicy
 from tests.features.triggers import state_driver
 from tests.features.triggers.conftest import REPORT
@@ -191,7 +192,7 @@ def test_below_feature_level_20_the_state_machine_behaves_as_in_the_last_release
 
 @pytest.mark.parametrize(
     ("module", "name", "value", "logged"),
-    [(backlog, "BACKLOG_BYTES_MAX", 0, "refused"), (run_lifecycle, "LEVEL_0_23", 1000, "skipped")],
+    [(backlog, "BACKLOG_BYTES_MAX", 0, "refused"), (claims, "LEVEL_0_23", 1000, "skipped")],
     ids=["full", "old cluster"],
 )
 def test_a_delivery_or_event_that_is_not_stored_gets_503_and_can_be_sent_again(

@@ -29,8 +29,8 @@ from node.features.triggers.deliveries.queries import (
     WebhookView,
 )
 from node.features.triggers.rows import RunClaim
-from node.features.triggers.run_lifecycle import NO_BACKLOG, PAUSED_PREFIX
 from node.features.triggers.run_requests import run_request
+from node.features.triggers.runs.claims import NO_BACKLOG, PAUSED_PREFIX
 from node.language import codec
 from node.language.values import Value
 from node.telemetry.trace_ids import current_trace

@@ -32,7 +32,8 @@ from node.features.triggers.message_triggers.wire import (
     PeekRequest,
 )
 from node.features.triggers.message_triggers.workflow_capacity import workflow_capacity
-from node.features.triggers.run_lifecycle import SCHEDULES, count_waiting_runs
+from node.features.triggers.run_lifecycle import SCHEDULES
+from node.features.triggers.runs.claims import count_waiting_runs
 from node.features.triggers.views import ScheduleView, get_authorized_schedule, schedule_view
 from node.values.fields import BigValue, Plain, Value
 from thaiyyal.api.workflows.names import VersionPin
