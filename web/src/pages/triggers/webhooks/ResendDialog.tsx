@@ -73,7 +73,9 @@ function RepeatedWrites({ preview: { data, error } }: { preview: Query<ForkDryRu
       </p>
     )
   if (!data) return <p>Checking for writes…</p>
-  if (!data.counts.writes_again) return <p className="note">The original execution sent no writes.</p>
+  if (!data.counts.writes_again) {
+    return <p className="note">The original execution sent no writes, or has compensated them.</p>
+  }
   const shown = data.writes_again.slice(0, WRITES_SHOWN)
   return (
     <div className="note wait">
