@@ -329,14 +329,17 @@ class Leader:
         self.timers.drop(fx.timers_cleared)
         if fx.timers:
             self.timers.set(fx.timers)
+        current = []
         for ready in fx.ready:
             if is_current(ready):
-                self.dispatcher.push(ready)
+                current.append(ready)
             elif ready.execution.status:
                 continue  # It became ready and was terminated in the same batch.
             elif ready.attempt.number == ready.number and ready.attempt.stage == STAGE_ACTIVE:
                 # It became ready and started ending in the same batch.
                 self.proposer.submit(c.Withdrawn(*key_of(ready)))
+        if current:
+            self.dispatcher.push_all(current, must_queue=bool(fx.cancels or fx.ends or fx.held))
         for key in fx.cancels:
             self.dispatcher.stop(key)
         for key in fx.ends:
@@ -351,5 +354,5 @@ class Leader:
             self.breakers.on_attempts_released(id)
         for id in fx.parked:
             self.breakers.reconcile(id)
-        if fx.ready or fx.parked:
+        if fx.parked:
             self.dispatcher.schedule()

@@ -118,6 +118,29 @@ class Dispatcher:
         self._sized_again = None
         self._heartbeat_check, self._heartbeat_check_at = None, math.inf
 
+    def push_all(self, attempts: list[ReadyAttempt], *, must_queue: bool) -> None:
+        """Dispatch or queue the current attempts that one batch has made ready.
+
+        If slots are free and no rule applies, they skip the ready queues, which saves a sixth of the cost of a task.
+        Pass `must_queue` if the same batch may withdraw some of them.
+        """
+        if (
+            self._is_plain
+            and not must_queue
+            and not self._to_requeue
+            and not self._placement.observes_tasks
+            and self._admission.dispatch_allowance(self._replica.state) is None
+            and _are_alike(attempts)
+        ):
+            first, at = attempts[0], self._loop.time()
+            queue = first.program.queues[first.attempt.segment]
+            batches, attempts = self._scheduler.assign_at_once(attempts, queue, at)
+            self._send(batches, self._cluster_clock.now(), at)
+        for ready in attempts:
+            self.push(ready)
+        if len(self._scheduler):
+            self.schedule()
+
     def push(self, ready: ReadyAttempt, *, again: bool = False) -> None:
         """Queue a ready attempt. With `again`, it goes to the front, because it had its turn and certainly
         did not run.
@@ -329,6 +352,12 @@ class Dispatcher:
             batches, grants = self._scheduler.assign(now, count_max, at=at)
         if self._placement.observes_tasks:
             self._placement.after_dispatch(batches, grants)
+        self._send(batches, now, at)
+        if grants:
+            self._request_grants(grants)
+
+    def _send(self, batches: list[tuple[Worker, list[ReadyAttempt]]], now: float, at: float) -> None:
+        """Send assigned attempts to their workers, unless a circuit breaker blocks them."""
         batches, refused = self._breakers.filter_batches(batches)
         for breaker, keys in refused.items():
             for key in keys:
@@ -366,8 +395,6 @@ class Dispatcher:
                     self.watch_heartbeats(ready)
                     if program.hedged[segment]:
                         self.on_hedgeable(ready)
-        if grants:
-            self._request_grants(grants)
 
     def _request_grants(self, grants: list[AttemptKey]) -> None:
         """Propose grants for writes beyond the window. They are dispatched once the grant is committed."""
@@ -484,3 +511,19 @@ class Dispatcher:
             if state.more[decorator.table]:
                 task = decorator.decorate(task, ready, state, now)
         return TaskFrame(task, effect, x.tenant, workflow, keys, size)
+
+
+def _are_alike(attempts: list[ReadyAttempt]) -> bool:
+    """Return whether there are attempts, and all of them may run and would wait in the same lane and flow."""
+    for ready in attempts:
+        x, first = ready.execution, attempts[0].execution
+        if (
+            ready.program.policies[ready.attempt.segment] is not None
+            or ready.program.plan.packages
+            or x.paused is not None
+            or x.is_migrating
+            or x.priority != first.priority
+            or x.tenant != first.tenant
+        ):
+            return False
+    return bool(attempts)

@@ -22,6 +22,8 @@ docs/internals/adr/0013-priority-scheduling.md explains the design. worker_selec
 a `selector` can replace it. While other lanes have work, a granted write goes to the worker whose slot
 was reserved for it.
 
+`assign_at_once` skips the lanes for attempts that would be next in this order anyway, which is the usual case.
+
 *Sized* attempts, which declare `resources`, use no slot. They follow the same order among themselves, and
 resource_allocator.py chooses their worker. A tenant's attempts wait while its quota is used up (resource_quota.py).
 
@@ -322,13 +324,9 @@ class Scheduler:
 
         `now` is cluster time, and `at` is the event loop time to store in `Worker.dispatched`.
         """
-        batches: dict[str, list[ReadyAttempt]] = {}
+        batches: defaultdict[Worker, list[ReadyAttempt]] = defaultdict(list)
         grants: list[AttemptKey] = []
-        free = []
-        for worker in self.workers.values():
-            worker.left = worker.free
-            if worker.left > 0:
-                free.append(worker)
+        free = self._free_workers()
         horizon = now - self._aging_s
         candidates: dict[LaneKey, Candidates] = {}
         lanes = self._open_lanes() if free else ()
@@ -355,8 +353,7 @@ class Scheduler:
                     if self.selector is None
                     else self.selector.candidates(requirements, now, at)
                 )
-            cost_s = ready.program.costs_s[ready.attempt.segment]
-            best = found.best(ready, cost_s)
+            best = found.best(ready, ready.program.costs_s[key[1]])
             if best is None or (lane.tenant and not self.quotas.admits(entry)):
                 if order is None:
                     break
@@ -378,21 +375,65 @@ class Scheduler:
                 best.reserved[key] = PendingGrant(ready, entry.charged_s)
                 self._awaiting_grant[key] = best
                 continue
-            best.running[key] = ready
-            work_s = 0.0 if ready.program.awaits[ready.attempt.segment] else cost_s
-            best.dispatched[key] = at, work_s
-            best.work_s += work_s
-            self.assignments.assigned[key] = best
-            self.dispatched_total += 1
-            lane.queue.dispatched_total += 1
+            self._record_dispatch(best, key, ready, lane.queue, at)
             if entry.charged_s is not None:
                 self.assignments.charged[key] = entry
-            batch = batches.get(best.id)
-            if batch is None:
-                batches[best.id] = [ready]
+            batches[best].append(ready)
+        return list(batches.items()), grants
+
+    def assign_at_once(
+        self, attempts: list[ReadyAttempt], queue_name: str, at: float
+    ) -> tuple[list[tuple[Worker, list[ReadyAttempt]]], list[ReadyAttempt]]:
+        """Assign the attempts that need not wait. Returns each worker's batch, and the attempts to `push`.
+
+        The attempts must be current, belong to one flow and priority, and have no labels and no claim. A granted write
+        gets the slot that was reserved for it. Other attempts get a slot only while nothing waits, so their flow has no
+        competitors and is not charged.
+        """
+        queue = self._queues.get(queue_name)
+        if queue is None or queue_name in self.paused_queues or self.selector is not None:
+            return [], attempts
+        batches: defaultdict[Worker, list[ReadyAttempt]] = defaultdict(list)
+        rest: list[ReadyAttempt] = []
+        free = () if self._waiting else self._free_workers()
+        candidates = WorkerCandidates(free, (queue_name, (), (), None)) if free else None
+        for key, ready in {key_of(ready): ready for ready in attempts}.items():  # Drops duplicates.
+            worker = self._awaiting_grant.get(key) if self._awaiting_grant else None
+            if worker is not None:
+                if worker.free >= 0 and worker.reserved[key].charged_s is None and worker.accepts(queue_name):
+                    self._release_grant_reservation(key)
+                else:
+                    worker = None
+            elif candidates is not None and not rest and ready.attempt.stage != STAGE_QUEUED:
+                worker = candidates.best(ready, ready.program.costs_s[key[1]])
+                if worker is not None:
+                    worker.left -= 1
+            if worker is None:
+                rest.append(ready)
             else:
-                batch.append(ready)
-        return [(self.workers[worker_id], batch) for worker_id, batch in batches.items()], grants
+                self._record_dispatch(worker, key, ready, queue, at)
+                batches[worker].append(ready)
+        return list(batches.items()), rest
+
+    def _free_workers(self) -> list[Worker]:
+        """Start a scheduling pass, and return the workers that have a free slot."""
+        free = []
+        for worker in self.workers.values():
+            worker.left = worker.free
+            if worker.left > 0:
+                free.append(worker)
+        return free
+
+    def _record_dispatch(
+        self, worker: Worker, key: AttemptKey, ready: ReadyAttempt, queue: ReadyQueue, at: float
+    ) -> None:
+        work_s = 0.0 if ready.program.awaits[key[1]] else ready.program.costs_s[key[1]]
+        worker.running[key] = ready
+        worker.dispatched[key] = at, work_s
+        worker.work_s += work_s
+        self.assignments.assigned[key] = worker
+        self.dispatched_total += 1
+        queue.dispatched_total += 1
 
     def assign_sized(
         self, now: float = float("-inf"), count_max: int | None = None, *, at: float = 0.0
