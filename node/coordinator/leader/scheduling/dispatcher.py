@@ -14,6 +14,7 @@ from node.coordinator.leader.admission.controller import AdmissionController
 from node.coordinator.leader.leadership import Leadership
 from node.coordinator.leader.proposer import Proposer
 from node.coordinator.leader.scheduling.breaker_controller import BreakerController
+from node.coordinator.leader.scheduling.constant_delays import delay_report
 from node.coordinator.leader.scheduling.lanes import (
     NON_PREEMPTIBLE_LABEL,
     PACKAGE_LABEL,
@@ -124,22 +125,28 @@ class Dispatcher:
         If slots are free and no rule applies, they skip the ready queues, which saves a sixth of the cost of a task.
         Pass `must_queue` if the same batch may withdraw some of them.
         """
-        if (
-            self._is_plain
-            and not must_queue
-            and not self._to_requeue
-            and not self._placement.observes_tasks
-            and self._admission.dispatch_allowance(self._replica.state) is None
-            and _are_alike(attempts)
-        ):
-            first, at = attempts[0], self._loop.time()
-            queue = first.program.queues[first.attempt.segment]
-            batches, attempts = self._scheduler.assign_at_once(attempts, queue, at)
-            self._send(batches, self._cluster_clock.now(), at)
+        if self._is_plain and not (must_queue or self._to_requeue or self._placement.observes_tasks):
+            attempts = [
+                ready
+                for ready in attempts
+                if ready.program.writes[ready.attempt.segment] or not self._start_delay(ready)
+            ]
+            if _are_alike(attempts) and self._admission.dispatch_allowance(self._replica.state) is None:
+                first, at = attempts[0], self._loop.time()
+                queue = first.program.queues[first.attempt.segment]
+                batches, attempts = self._scheduler.assign_at_once(attempts, queue, at)
+                self._send(batches, self._cluster_clock.now(), at)
         for ready in attempts:
             self.push(ready)
         if len(self._scheduler):
             self.schedule()
+
+    def _start_delay(self, ready: ReadyAttempt) -> bool:
+        """Start the attempt's timer if it is a constant delay, and return whether it is one."""
+        report = delay_report(self._replica.state, ready)
+        if report is not None:
+            self._submit(report)
+        return report is not None
 
     def push(self, ready: ReadyAttempt, *, again: bool = False) -> None:
         """Queue a ready attempt. With `again`, it goes to the front, because it had its turn and certainly

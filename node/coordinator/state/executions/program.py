@@ -91,6 +91,7 @@ class Program:
         "bodies_with_loops",
         "chooses",
         "costs_s",
+        "delays_s",
         "destinations",
         "edges_out",
         "exhausted",
@@ -174,6 +175,8 @@ class Program:
         self.is_keyed: Final = plan.key is not None or plan.window is not None
         self.destinations: tuple[tuple[str, str] | None, ...] | None = None
         """The external destination of each segment, for circuit breakers. It is computed lazily."""
+        self.delays_s: dict[int, float] | None = None
+        """The leader's cache of the duration of each segment that starts with a constant `delay`."""
         self._check(plan)
         self.reminders: Final = frozenset(
             body

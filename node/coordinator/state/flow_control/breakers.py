@@ -309,13 +309,13 @@ def destinations(payload: bytes, plan: ControlPlan) -> tuple[tuple[str, str] | N
         if segment.effect not in ("read", "write") or segment.body is not None:
             found.append(None)
         elif segment.package:
-            data = _data_of_steps(payload) if data is None else data
+            data = data_of_steps(payload) if data is None else data
             found.append((kind, _connection_destination(kind, data.get(plan.step_ids[step])) or nodes))
         elif kind != "http":
             found.append((kind, nodes))
         else:
             if data is None:
-                data = _data_of_steps(payload)
+                data = data_of_steps(payload)
             id = plan.step_ids[step]
             host = _http_destination(data.get(id))
             found.append((kind, host or f"{plan.hash.hex()[:12]}/{id}"[:DESTINATION_CHARS_MAX]))
@@ -333,7 +333,8 @@ def _label_destination(payload: bytes) -> str:
     return labels_text(code_labels(labels))[:DESTINATION_CHARS_MAX]
 
 
-def _data_of_steps(payload: bytes) -> dict[str, Any]:
+def data_of_steps(payload: bytes) -> dict[str, Any]:
+    """Return the `data` of each step of a stored definition, by step ID."""
     try:
         nodes = json.loads(payload)["nodes"]
         return {node["id"]: node.get("data") for node in nodes}
