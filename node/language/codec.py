@@ -6,6 +6,7 @@ for the extension types. Two limits protect readers: `depth_max` for nesting and
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Callable, Iterable
 from contextvars import ContextVar
 from datetime import datetime
@@ -29,6 +30,7 @@ from node.language.values import (
 
 depth_max: Final = 250  # Keeps recursive traversals far below Python's recursion limit.
 size_max: Final = 64 * 1024 * 1024  # The largest payload that the API accepts.
+_FLOAT: Final = struct.Struct(">Bd")
 opaque_depth_max: Final = 24  # Each nested opaque container uses C stack when it is decoded.
 
 _NIL_SLICE, _INT64, _JSON_NUMBER, _TIME, _MAP_SLICE, _SLICE_MAP, _STRING_SLICE, _STRING_PTR = range(1, 9)
@@ -52,6 +54,8 @@ class CodecError(WorkflowError):
 
 def encode(value: Value) -> bytes:
     """Encode a value. Raises `CodecError` if its type is outside the value model or it exceeds a limit."""
+    if type(value) is float:  # Setting up a msgpack packer takes five times as long.
+        return _FLOAT.pack(0xCB, value)
     try:
         data: bytes = _pack(value, 0)
     except CodecError:

@@ -56,8 +56,7 @@ class PayloadExchange(ABC):
 
     def resolve_references(self, task: Task) -> Task:
         """Return the task with each reference replaced by its value. Raises PayloadLost."""
-        values = [*task.inputs.values(), task.context, task.item, task.resume]
-        if not any(REFERENCE_MARKER in value for value in values if value is not None):
+        if not values_with_references(task):
             return task
         return replace(
             task,
@@ -91,7 +90,7 @@ class PayloadExchange(ABC):
             items = [self._offload_fields(item, tenant) for item in spawn.items]
             result = replace(result, spawn=replace(spawn, items=items))
         outputs = result.outputs
-        if not any(len(output) > VALUE_INLINE_MAX for output in outputs.values()):
+        if not outputs or max(map(len, outputs.values())) <= VALUE_INLINE_MAX:
             return result
         return replace(
             result,
@@ -170,11 +169,19 @@ class RunnerPayloads(PayloadExchange):
 def task_payload_hashes(task: Task) -> list[bytes]:
     """Return the hashes of the payloads that a task refers to. Malformed values are left to the runner."""
     found: dict[bytes, None] = {}
-    for value in (*task.inputs.values(), task.context, task.item, task.resume):
-        if value is not None and REFERENCE_MARKER_BYTE in value and REFERENCE_MARKER in value:
-            with contextlib.suppress(ReferenceInvalid):
-                found.update(dict.fromkeys(reference.hash for reference in find_references(value)))
+    for value in values_with_references(task):
+        with contextlib.suppress(ReferenceInvalid):
+            found.update(dict.fromkeys(reference.hash for reference in find_references(value)))
     return list(found)
+
+
+def values_with_references(task: Task) -> list[bytes]:
+    """Return the task's values that may refer to payloads."""
+    found = []
+    for value in (*task.inputs.values(), task.context, task.item, task.resume):
+        if value and REFERENCE_MARKER_BYTE in value and REFERENCE_MARKER in value:
+            found.append(value)
+    return found
 
 
 def outbox_path(outbox: Path, digest: bytes) -> Path:

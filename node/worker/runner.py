@@ -389,7 +389,7 @@ class RunnerRuntime:
             cpu_us,
             peak_memory_bytes() if wall_us > MEMORY_MEASURED_FROM_US else 0,
             task_input_size(attempt.task),
-            sum([full_size(value) for value in outcome.outputs.values()]),
+            full_size(outcome.outputs.values()),
             attempt.calls,
             # Copied, because a step's thread may still run.
             tuple(attempt.meters.copy().items()) if attempt.meters else (),

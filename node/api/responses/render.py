@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 import time
+from functools import lru_cache
 from typing import Annotated, Any, Final
 
 from msgspec import json as msgspec_json
@@ -32,12 +33,10 @@ from node.values.json_references import with_json_references
 
 # Only values up to this size are cached, because larger ones rarely repeat.
 _cached_value_bytes_max: Final = 64
-# Limits the cache to a few megabytes. A full cache is cleared, which is cheaper than tracking ages.
+# Limits the cache to a few megabytes.
 _cached_values_max: Final = 8192
 
 _encode = msgspec_json.encode
-_small_value_cache: dict[bytes, bytes] = {}
-_second: tuple[int, bytes] = (-1, b"")
 
 
 def value_json(encoded: bytes) -> bytes:
@@ -45,17 +44,14 @@ def value_json(encoded: bytes) -> bytes:
 
     Infinities use the same `$float` form.
     """
-    small = len(encoded) <= _cached_value_bytes_max
-    if small:
-        known = _small_value_cache.get(encoded)
-        if known is not None:
-            return known
-    text = _encode(to_json_data(decode(with_json_references(encoded))))
-    if small:
-        if len(_small_value_cache) >= _cached_values_max:
-            _small_value_cache.clear()
-        _small_value_cache[encoded] = text
-    return text
+    return (_cached_value_json if len(encoded) <= _cached_value_bytes_max else _value_json)(encoded)
+
+
+def _value_json(encoded: bytes) -> bytes:
+    return _encode(to_json_data(decode(with_json_references(encoded))))
+
+
+_cached_value_json: Final = lru_cache(maxsize=_cached_values_max)(_value_json)
 
 
 def to_json_data(value: Any) -> Any:
@@ -90,24 +86,17 @@ def range_object(times: tuple[float, float] | None) -> Annotated[dict[str, str],
     return None if times is None else {"earliest": time_text(times[0]), "latest": time_text(times[1])}
 
 
+@lru_cache(maxsize=256)  # Executions that start or end in the same batch have the same time.
 def _time_json(timestamp: float | None) -> bytes:
-    global _second
     if timestamp is None:
         return b"null"
-    milliseconds = math.floor(timestamp * 1000 + 0.5)
-    second, known = milliseconds // 1000, _second
-    if known[0] != second:
-        known = _second = second, time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(second)).zfill(19).encode()
-    return b'"%b.%03dZ"' % (known[1], milliseconds % 1000)
+    second, millisecond = divmod(math.floor(timestamp * 1000 + 0.5), 1000)
+    return b'"%b.%03dZ"' % (_second_text(second), millisecond)
 
 
-def _duration_or_null(execution: ExecutionView) -> float | None:
-    return None if execution.finished_at is None else duration_s(execution.created_at, execution.finished_at)
-
-
-def error_json(error: StepError | None) -> bytes:
-    """Render an error as JSON, with its type and loop item if known, or `null` if there is no error."""
-    return b"null" if error is None else _encode(error_object(error))
+@lru_cache(maxsize=16)
+def _second_text(second: int) -> bytes:
+    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(second)).zfill(19).encode()
 
 
 def error_object(error: StepError) -> Annotated[dict[str, Any], Ref("ExecutionError")]:
@@ -141,7 +130,7 @@ def execution_json(view: ExecutionView) -> bytes:
         b'},"final_output":',
         b"null" if view.final_output is None else value_json(view.final_output),
         b',"error":',
-        error_json(view.error),
+        b"null" if view.error is None else _encode(error_object(view.error)),
         b',"created_at":',
         _time_json(view.created_at),
         b',"started_at":',
@@ -149,7 +138,7 @@ def execution_json(view: ExecutionView) -> bytes:
         b',"finished_at":',
         _time_json(view.finished_at),
         b',"duration_s":',
-        _encode(_duration_or_null(view)),
+        b"null" if view.finished_at is None else _encode(duration_s(view.created_at, view.finished_at)),
         b',"priority":%d,"tags":' % view.priority,
         _encode(view.tags) if view.tags else b"{}",
         b',"steps_total":%d,"steps_done":%d' % (view.steps_total, view.steps_done),

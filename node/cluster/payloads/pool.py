@@ -26,7 +26,7 @@ from node.values.references import (
     ReferenceInvalid,
     find_references,
 )
-from node.values.runner_payloads import task_payload_hashes
+from node.values.runner_payloads import task_payload_hashes, values_with_references
 from node.worker.agent import key_of_outcome
 from node.worker.messages import AttemptLoss, LostCode, TaskFrame, TaskKey, TaskOutcome
 from node.worker.scheduling.handover import NODE_LEAVING_REASON
@@ -218,7 +218,7 @@ class PayloadPool:
     # ---- before a task runs --------------------------------------------------------------------------------
 
     def _needs_fetch(self, frame: TaskFrame) -> bool:
-        return bool(task_payload_hashes(frame.task)) or (
+        return bool(values_with_references(frame.task)) or (
             self._vault is not None and self._vault.is_behind(frame.tenant)
         )
 

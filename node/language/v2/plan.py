@@ -77,20 +77,33 @@ def compile_layout(definition: Definition) -> PlanLayout:
     return LayoutBuilder(graph, guards, references, state, number).build(order)
 
 
-def gather(sources: Sequence[tuple[str, str | None]], results: Mapping[str, Value]) -> list[Value] | None:
+def gather(
+    sources: Sequence[tuple[str, str | None]], results: Mapping[str, Value], takes_errors: bool = False
+) -> list[Value] | None:
     """Return the results that reach a step over live edges, in edge order, or None if the step is skipped.
 
     A port that was not taken contributes nothing, even though its step has run. This differs from version 1
     (`graph.inputs_of`). A failed source delivers its error value on the error port.
     """
-    return _gather(sources, results, takes_errors=False)
+    inputs = []
+    for source, handle in sources:
+        if source not in results:
+            continue
+        result = results[source]
+        if type(result) is dict and result.get("failed_step") == source and caught_error(result) is not None:
+            is_live = takes_errors or handle == ERROR_PORT
+        else:
+            is_live = handle is None or (handle != ERROR_PORT and is_satisfied(handle, result))
+        if is_live:
+            inputs.append(result)
+    return inputs if inputs or not sources else None
 
 
 def gather_guarded(
     sources: Sequence[tuple[str, str | None]], results: Mapping[str, Value]
 ) -> list[Value] | None:
     """Return the input of a guard: the result or the error value of the guarded step."""
-    return _gather(sources, results, takes_errors=True)
+    return gather(sources, results, takes_errors=True)
 
 
 def gather_compensation(
@@ -105,20 +118,3 @@ def gather_compensation(
     if is_child and type(result) is dict and "final_output" in result:
         result = child_result(result)
     return [{"input": inputs[0] if inputs else None, "result": None if caught_error(result) else result}]
-
-
-def _gather(
-    sources: Sequence[tuple[str, str | None]], results: Mapping[str, Value], *, takes_errors: bool
-) -> list[Value] | None:
-    inputs = [
-        results[source]
-        for source, handle in sources
-        if source in results and _is_live(source, handle, results[source], takes_errors)
-    ]
-    return inputs if inputs or not sources else None
-
-
-def _is_live(source: str, handle: str | None, result: Value, takes_errors: bool) -> bool:
-    if type(result) is dict and result.get("failed_step") == source and caught_error(result) is not None:
-        return takes_errors or handle == ERROR_PORT
-    return handle is None or (handle != ERROR_PORT and is_satisfied(handle, result))

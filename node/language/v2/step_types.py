@@ -423,7 +423,9 @@ def with_templates(step_type: StepType, shape: StepShape, args: str | None = Non
         return StepType(step_type.name, (), step_type.effect, run_async, wait=waits, needs_data=False)
 
     def run_sync(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-        return run(prepared(step, inputs, state, services), inputs, state, services)
+        if args is not None or (isinstance(step.data, StepData) and step.data.template is not None):
+            step = prepared(step, inputs, state, services)
+        return run(step, inputs, state, services)
 
     return StepType(step_type.name, (), step_type.effect, run_sync, wait=waits, needs_data=False)
 

@@ -108,49 +108,28 @@ class HttpConnectionGrant(NamedTuple):
 class AccessSession:
     """The broker's state for one attempt, from the time its plan is known until its outcome."""
 
-    __slots__ = (
-        "__weakref__",
-        "_at_end",
-        "_background_tasks",
-        "_reported",
-        "_waits",
-        "_waits_since",
-        "client",
-        "connections",
-        "fetched_secrets",
-        "hints",
-        "hosts",
-        "is_cancelled",
-        "is_over",
-        "key",
-        "kind",
-        "on_wait",
-        "refused",
-        "tenant",
-        "waited_before",
-        "workflow",
-    )
+    # Most attempts never use the broker, so the defaults are class attributes and cost nothing to set.
+    is_over = False
+    is_cancelled = False  # The execution is cancelled, and waits for this attempt to finish.
+    client: HttpConnectionGrant | None = None
+    connections = 0  # open egress proxy connections that count toward its limit
+    refused: tuple[str, ...] = ()  # distinct endpoints that it was refused
+    hints = 0  # number of access hints from its runner
+    waited_before = 0.0  # seconds spent in completed waits
+    on_wait: Callable[[AccessSession], None] | None = None  # called when `waits_for` changes
+    _waits_since = 0.0
 
     def __init__(self, frame: TaskFrame, key: TaskKey, kind: SegmentKind) -> None:
         self.key = key
         self.tenant = frame.tenant
         self.workflow = frame.workflow
         self.kind = kind
-        self.is_over = False
-        self.is_cancelled = False  # The execution is cancelled, and waits for this attempt to finish.
         self.fetched_secrets: list[tuple[str, Any]] = []  # (name, value) pairs
-        self.client: HttpConnectionGrant | None = None
-        self.connections = 0  # open egress proxy connections that count toward its limit
         self.hosts: set[str] = set()  # hosts that it has requested
-        self.refused: tuple[str, ...] = ()  # distinct endpoints that it was refused
-        self.hints = 0  # number of access hints from its runner
         self._at_end: list[Callable[[], None]] = []
         self._reported: set[tuple[str, str, str]] = set()
         self._background_tasks: set[asyncio.Task[None]] = set()
         self._waits: dict[object, str] = {}
-        self._waits_since = 0.0
-        self.waited_before = 0.0  # seconds spent in completed waits
-        self.on_wait: Callable[[AccessSession], None] | None = None  # called when `waits_for` changes
 
     def name(self, step: str) -> StepPrincipal:
         """Return the workload identity of one of the attempt's steps."""

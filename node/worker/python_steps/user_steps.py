@@ -461,6 +461,8 @@ def _from_result(value: Any, location: _ValuePath) -> Value:
         return value
     if kind is str:
         return _text(value, location)
+    if kind is int:
+        return _number(value, location)
     if kind is dict:
         return {_key(key, location): _from_result(item, (location, key)) for key, item in value.items()}
     if isinstance(value, list | tuple):

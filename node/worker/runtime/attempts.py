@@ -73,36 +73,20 @@ class RunnerOutbox:
 class RunningAttempt:
     """One task in this runner, from its arrival until its result is sent."""
 
-    __slots__ = (
-        "__weakref__",
-        "_heartbeat_at",
-        "_heartbeat_merged",
-        "_log_bytes_left",
-        "_outbox",
-        "_seen",
-        "_settings",
-        "_waited_s",
-        "_waits",
-        "_waits_since",
-        "access",
-        "calls",
-        "cancelled",
-        "has_egress_policy",
-        "interrupted",
-        "is_deferred",
-        "is_over",
-        "is_write_cancelled",
-        "kind",
-        "loaded",
-        "meters",
-        "sockets",
-        "start_by",
-        "step",
-        "stop",
-        "task",
-        "ticket",
-        "wall_s",
-    )
+    # Most attempts never change these, so the defaults are class attributes and cost nothing to set.
+    cancelled = False
+    is_write_cancelled = False  # The write may finish, but must not start.
+    has_egress_policy = False  # Its `http` step needs permission from the access broker.
+    is_over = False
+    calls = 0  # number of outgoing requests
+    stop: ToStop | None = None  # set when the node requests a stop
+    interrupted: ToStop | None = None  # set if that stop interrupted a wait for a secret
+    is_deferred = False  # A repeatable step did not get a secret in time.
+    _seen: tuple[FromAccessHint, ...] = ()
+    _heartbeat_at = 0.0
+    _heartbeat_merged: bytes | None = None
+    _waits = 0  # number of current waits for secrets
+    _waits_since = _waited_s = 0.0
 
     def __init__(
         self,
@@ -123,25 +107,12 @@ class RunningAttempt:
         self.loaded = loaded
         self.kind = loaded.kinds[task.segment]
         self.step = self.kind.step_id  # The segment's last step, unless an earlier Python step is running.
-        self.cancelled = False
-        self.is_write_cancelled = False  # The write may finish, but must not start.
-        self.has_egress_policy = False  # Its `http` step needs permission from the access broker.
-        self.is_over = False
         # In a sandbox: the descriptors that it has connected, and their source address tags.
         self.sockets: dict[int, str] = {}
-        self.calls = 0  # number of outgoing requests
         self.meters: dict[str, float] = {}
-        self.stop: ToStop | None = None  # set when the node requests a stop
-        self.interrupted: ToStop | None = None  # set if that stop interrupted a wait for a secret
-        self.is_deferred = False  # A repeatable step did not get a secret in time.
         self._outbox = outbox
         self._settings = settings
         self._log_bytes_left = settings.log_bytes_per_attempt_max
-        self._seen: tuple[FromAccessHint, ...] = ()
-        self._heartbeat_at = 0.0
-        self._heartbeat_merged: bytes | None = None
-        self._waits = 0  # number of current waits for secrets
-        self._waits_since = self._waited_s = 0.0
 
     @property
     def is_late(self) -> bool:

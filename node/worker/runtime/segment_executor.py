@@ -188,7 +188,7 @@ class SegmentExecutor:
         if result.spawn is not None:
             result = _with_item_keys(result, result.spawn, loaded.plan, task, access.tenant)
         try:
-            if access is not NO_ACCESS:
+            if access.has_secrets or access.is_encrypted:
                 segment = loaded.plan.segments[task.segment]
                 last = loaded.plan.steps[segment.steps[-1]]
                 restart = last.index if is_built_in(last.step, RESTART, loaded.plan.level) else None

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import os
 import resource
+from collections.abc import Iterable
 from typing import Final
 
 from node.language.messages import Task
-from node.values.references import REFERENCE_MARKER, find_references
+from node.values.references import REFERENCE_MARKER, REFERENCE_MARKER_BYTE, find_references
 
 _PEAK: Final = b"VmHWM:"
 _STATUS_BYTES_MAX: Final = 4096
@@ -33,14 +34,17 @@ def _read(path: str) -> bytes:
         os.close(descriptor)
 
 
-def full_size(value: bytes) -> int:
-    """Return the size of an encoded value, including the offloaded payloads that it refers to."""
-    if REFERENCE_MARKER not in value:
-        return len(value)
-    return len(value) + sum(reference.size for reference in find_references(value))
+def full_size(values: Iterable[bytes | None]) -> int:
+    """Return the total size of encoded values, including the offloaded payloads that they refer to."""
+    size = 0
+    for value in values:
+        if value:
+            size += len(value)
+            if REFERENCE_MARKER_BYTE in value and REFERENCE_MARKER in value:
+                size += sum(reference.size for reference in find_references(value))
+    return size
 
 
 def task_input_size(task: Task) -> int:
     """Return the size of a task's values: upstream results, execution inputs, loop item and resume data."""
-    values = (*task.inputs.values(), task.context, task.item, task.resume)
-    return sum([full_size(value) for value in values if value])
+    return full_size((*task.inputs.values(), task.context, task.item, task.resume))

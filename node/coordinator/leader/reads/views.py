@@ -13,6 +13,7 @@ from node.coordinator.leader.reads.cleanup_views import cleanup_view, handler_st
 from node.coordinator.run.lifecycle.loop_summaries import PROGRESS
 from node.coordinator.state.cost.usage import decode_usage, sum_usages
 from node.coordinator.state.executions.deadletters import letter_id
+from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE
 from node.coordinator.state.executions.execution import PHASE_MASK, AttemptKey, Execution, SegmentPhase, Stage
 from node.coordinator.state.executions.journal import (
     MIGRATED,
@@ -47,17 +48,16 @@ def status_of(x: Execution, is_running: IsRunning) -> Status:
         return "paused"
     if x.gate:
         return "queued"
-    if x.active == 0 and all(
-        a.stage not in (Stage.QUEUED, Stage.ACTIVE) for scope in scopes_of(x) for a in scope.attempts.values()
-    ):
-        return "waiting"
-    if x.started_at:
+    if x.active and x.started_at:
         return "running"
+    status: Status = "queued" if x.active else "waiting"
     for scope in scopes_of(x):
         for attempt in scope.attempts.values():
-            if is_running((x.id, attempt.segment, scope.path, attempt.number)):
-                return "running"
-    return "queued"
+            if attempt.stage <= STAGE_ACTIVE:
+                if x.started_at or is_running((x.id, attempt.segment, scope.path, attempt.number)):
+                    return "running"
+                status = "queued"
+    return status
 
 
 def view_of(

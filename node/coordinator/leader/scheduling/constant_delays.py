@@ -1,7 +1,7 @@
 """Starts the timer of a `delay` step with a constant duration, without sending a task to a worker.
 
-A wait step normally takes two tasks: one reports what it waits for, and one builds its result afterwards. For a constant
-delay, the first report follows from the definition, so the leader proposes it itself. `apply` treats it like any other.
+A wait step normally takes two tasks. One reports what the step waits for, and one builds its result afterwards. For a
+constant delay, the first report follows from the definition, so the leader proposes that report itself.
 """
 
 from __future__ import annotations

@@ -183,11 +183,7 @@ def record_end(
 
 def duration_s(result: SegmentResult) -> float:
     """Return how long the steps of a result ran."""
-    last: int | None = None
-    for start, duration in result.timings.values():
-        if last is None or start + duration > last:
-            last = start + duration
-    return 0.0 if last is None else last / 1e6
+    return max(map(sum, result.timings.values())) / 1e6 if result.timings else 0.0
 
 
 def take_dead_letter(

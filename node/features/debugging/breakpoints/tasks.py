@@ -41,7 +41,7 @@ def with_breakpoints(task: Task, ready: ReadyAttempt, state: State, now: float) 
     ]
     named = {ids.index(id) for _, row in found for id in row.results if id in ids}
     lent = results_for(ready, sorted(named - program.step_sets[task.segment] - task.inputs.keys()))
-    if sum(map(full_size, lent.values())) > condition_inputs_bytes_max:
+    if full_size(lent.values()) > condition_inputs_bytes_max:
         lent = {}
     lends_state = task.state is None and x.shared is not None and any(row.reads_state for _, row in found)
     stops = replace(

@@ -40,7 +40,8 @@ def scope_of(inputs: Sequence[Value], state: RunState, services: Services, **nam
     if loop is not None:
         scope["loop"] = loop
         scope["index"] = loop["index"]
-    scope.update(names)
+    if names:
+        scope.update(names)
     return ExpressionScope(
         scope,
         current=current,
