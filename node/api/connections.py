@@ -88,14 +88,24 @@ class HttpServer(web.Server):
 class _Connection(RequestHandler):
     """Handles one client connection, and limits the size of each request head."""
 
-    __slots__ = ("_common_lines", "_head_bytes", "_head_bytes_max", "_is_refused")
+    __slots__ = ("_common_lines", "_has_paused", "_head_bytes", "_head_bytes_max", "_is_refused")
 
     def __init__(self, server: HttpServer, **others: Any) -> None:
         super().__init__(server, **others)
         self._head_bytes = 0
         self._common_lines = server.common_lines
         self._head_bytes_max = server.head_bytes_max
-        self._is_refused = False
+        self._is_refused = self._has_paused = False
+
+    def pause_reading(self) -> None:
+        """Stop reading, because a large body fills the buffer."""
+        self._has_paused = True
+        super().pause_reading()
+
+    def resume_reading(self, *arguments: Any, **options: Any) -> None:
+        """Continue reading after a pause. aiohttp calls this twice for every body, and runs its parser again."""
+        if self._has_paused:
+            super().resume_reading(*arguments, **options)
 
     def data_received(self, data: bytes) -> None:
         """Pass data to aiohttp, and reject a request whose unfinished head exceeds the limit."""
