@@ -29,7 +29,8 @@ def bind_opaque_inputs(bind: InputBinder, given: bytes | None) -> bytes | None:
     if fields is None:
         return bind(given)
     opaque = {key: value for key, value in fields if is_opaque(value)}
-    bound = bind(object_of([(key, blank_opaque_values(value)) for key, value in fields]), opaque)
-    if bound is None:
+    blanked = object_of([(key, blank_opaque_values(value)) for key, value in fields])
+    bound = bind(blanked, opaque)
+    if bound is None or bound == blanked:
         return object_of(fields)
     return object_of([(key, opaque.get(key, value)) for key, value in fields_of(bound) or ()])

@@ -14,6 +14,7 @@ from __future__ import annotations
 import hashlib
 import struct
 from collections.abc import Callable, Iterable, Iterator
+from itertools import chain
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -227,11 +228,8 @@ def fields_of(data: bytes) -> list[tuple[bytes, bytes]] | None:
         list(_spans(data, 0, len(data), 1))  # raises if the value is malformed
         return None
     size, children = _head(data, 0)
-    spans = list(_spans(data, size, len(data), children))
-    return [
-        (data[key[0] : key[1]], data[value[0] : value[1]])
-        for key, value in zip(spans[::2], spans[1::2], strict=True)
-    ]
+    parts = [data[at:end] for at, end in _spans(data, size, len(data), children)]
+    return list(zip(parts[::2], parts[1::2], strict=True))
 
 
 def is_object(data: bytes | None) -> bool:
@@ -274,7 +272,7 @@ def object_of(fields: list[tuple[bytes, bytes]]) -> bytes:
         head = b"\xde" + count.to_bytes(2, "big")
     else:
         head = b"\xdf" + count.to_bytes(4, "big")
-    return head + b"".join(key + value for key, value in fields)
+    return head + b"".join(chain.from_iterable(fields))
 
 
 def text_of_element(element: bytes) -> str | None:
