@@ -54,6 +54,41 @@ def test_the_worker_with_the_most_free_capacity_gets_the_next_attempt():
     assert made.running == 4
 
 
+def test_an_attempt_skips_the_queue_only_while_nothing_waits():
+    plan = chain(1)
+    machine = Machine(plan)
+    made = scheduler(a=3)
+    made.push(ready(machine, plan, "first"), "default", 5)
+    assert assigned(made) == {"a": ["first"]}
+    one, two, three, four = (ready(machine, plan, str(number)) for number in range(4))
+    worker = made.workers["a"]
+    assert made.assign_at_once([one, one, two, three], "default", 0.0) == ([(worker, [one, two])], [three])
+    made.push(three, "default", 5)
+    made.assignments.release("a", key_of(one))
+    assert made.assign_at_once([four], "default", 0.0) == ([], [four])
+    assert assigned(made) == {"a": ["2"]}
+    made.assignments.release("a", key_of(two))
+    made.paused_queues = ["default"]
+    assert made.assign_at_once([four], "default", 0.0) == ([], [four])
+
+
+@pytest.mark.parametrize("capacity", [1, 0])
+def test_a_granted_write_skips_the_queue_if_its_slot_still_exists(capacity):
+    plan = chain(1)
+    machine = Machine(plan)
+    made = scheduler(a=1)
+    write, other = ready(machine, plan, "write"), ready(machine, plan, "other")
+    write.attempt.stage = Stage.QUEUED
+    made.push(write, "default", 5)
+    made.push(other, "default", 5)
+    assert made.assign() == ([], [key_of(write)])
+    write.attempt.stage, worker = Stage.ACTIVE, made.workers["a"]
+    worker.capacity = capacity
+    expected = ([(worker, [write])], []) if capacity else ([], [write])
+    assert made.assign_at_once([write], "default", 0.0) == expected
+    assert worker.free == capacity - 1
+
+
 def local_and_remote_workers(far: int = 1000, near: int = 100):
     """Return a one-step plan, a machine, and a scheduler with two workers. The worker `near` is on the
     leader's node.
