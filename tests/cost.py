@@ -1,6 +1,7 @@
 """Measures the cost of an execution, in units that do not depend on the load of the machine.
 
-An in-process node runs one execution after another, while function calls, log entries and log bytes are counted.
+An in-process node runs one execution after another, while function calls, log entries and log bytes are counted. Calls
+are counted on the node's event loop, in its runner, and in its analytics ingester (see support/call_probe/).
 `python -m tests.cost` writes the counts to tests/data/cost.json, and test_execution_budget.py compares against them.
 
 The node's timers also fire during a round, more often on a slow machine, so the cheapest of several rounds is used.
@@ -10,23 +11,30 @@ Timers only ever add to the cost, so the test continues until a round is within 
 from __future__ import annotations
 
 import json
+import shutil
+import socket
+import sys
 import tempfile
 from collections import Counter
+from collections.abc import Mapping
+from contextlib import suppress
 from cProfile import Profile
 from pathlib import Path
 from typing import Final
+from unittest.mock import patch
 
 import msgspec
 import uvloop
 from msgspec import Struct
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from benchmarks.harness.engine_run import register
-from benchmarks.harness.load_client import Load, post
+from benchmarks.harness.load_client import Load, post, send_request
 from benchmarks.harness.node_under_test import Node
 from benchmarks.harness.workloads import Workload, effectful_chain, one_task, start_body
 from node.process.peer import Peer
 from node.process.settings import NodeSettings
+from tests.support.call_probe import sitecustomize as call_probe
 
 RECORD: Final = Path(__file__).parent / "data" / "cost.json"
 ROOT: Final = Path(__file__).parents[1]
@@ -37,6 +45,10 @@ ROUNDS: Final = 6
 ROUNDS_MAX: Final = 100
 EXECUTIONS: Final = 5
 """The number of executions per round."""
+BATCH_ROUNDS: Final = 3
+BATCH_ROUNDS_MAX: Final = 6
+BATCH: Final = 100
+"""The number of executions per round of the ingester, which works in batches."""
 
 CALLS_TOLERANCE: Final = 1.04
 """Rounds differ by 1%, because events that arrive in the same event loop iteration are handled as a batch."""
@@ -48,11 +60,13 @@ class Cost(Struct):
     """The mean cost of one execution."""
 
     calls: float
-    """Calls of the project's functions, plus their direct calls of built-in functions."""
+    """The event loop's calls of the project's functions, plus their direct calls of built-in functions."""
+    runner_calls: float
+    ingester_calls: float
     entries: float
     log_bytes: float
     files: dict[str, float]
-    """`calls` by file."""
+    """The calls by file. The files of a runner or ingester have its name as a prefix."""
 
 
 async def measure(data_dir: Path, budget: dict[str, Cost]) -> dict[str, Cost]:
@@ -60,17 +74,20 @@ async def measure(data_dir: Path, budget: dict[str, Cost]) -> dict[str, Cost]:
     settings = NodeSettings.from_options(
         data_dir=data_dir, api_port=0, cluster_port=0, slots=1, load=("benchmarks.steps",)
     )
-    peer = Peer(settings)
-    await peer.start()
-    try:
-        return {
-            name: await _cheapest(peer, workload, budget.get(name)) for name, workload in WORKLOADS.items()
-        }
-    finally:
-        await peer.stop()
+    with tempfile.TemporaryDirectory() as probes, patch.object(sys, "path", [probes, *sys.path]):
+        shutil.copy(call_probe.__file__, probes)
+        peer = Peer(settings)
+        await peer.start()
+        try:
+            return {
+                name: await _cheapest(peer, Path(probes), workload, budget.get(name))
+                for name, workload in WORKLOADS.items()
+            }
+        finally:
+            await peer.stop()
 
 
-async def _cheapest(peer: Peer, workload: Workload, budget: Cost | None) -> Cost:
+async def _cheapest(peer: Peer, probes: Path, workload: Workload, budget: Cost | None) -> Cost:
     host, port = peer.address
     await register(Node(host, port, (), 0.0), workload)
     load = Load(
@@ -79,40 +96,78 @@ async def _cheapest(peer: Peer, workload: Workload, budget: Cost | None) -> Cost
     await load.run(host, port, in_flight=1, requests=WARM_UP)
     rounds = []
     for _ in range(ROUNDS if budget is None else ROUNDS_MAX):
-        cost = await _round(peer, load)
-        if budget is not None and not excess("", cost, budget):
-            return cost
-        rounds.append(cost)
-    return min(rounds, key=lambda cost: cost.calls)
+        rounds.append(await _round(peer, probes, load))
+        if budget is not None and not excess("", rounds[-1], budget):
+            del rounds[:-1]
+            break
+    cost = min(rounds, key=lambda cost: cost.calls + cost.runner_calls)
+    await _wait_for_ingester(peer)
+    batches = []
+    for _ in range(BATCH_ROUNDS if budget is None else BATCH_ROUNDS_MAX):
+        batches.append(await _ingester_round(peer, probes, load))
+        if budget is not None and _total(batches[-1]) <= budget.ingester_calls * CALLS_TOLERANCE:
+            break
+    files = min(batches, key=_total)
+    return replace(cost, ingester_calls=_total(files), files=cost.files | files)
 
 
-async def _round(peer: Peer, load: Load) -> Cost:
+async def _round(peer: Peer, probes: Path, load: Load) -> Cost:
+    """Measure everything but the ingester."""
     assert peer._running is not None
     assert peer._running.node.voter is not None
     journal = peer._running.node.voter.log._journal
-    before = journal.last_index
+    before, runner_before = journal.last_index, _child_calls(probes, "runner")
     with Profile() as profile:
         await load.run(*peer.address, in_flight=1, requests=EXECUTIONS)
-    files = _calls(profile)
+    node = _per_execution(call_probe.calls_by_file([profile]), EXECUTIONS)
+    runner = _per_execution(_child_calls(probes, "runner") - runner_before, EXECUTIONS, "runner ")
     return Cost(
-        round(files.total() / EXECUTIONS, 1),
+        _total(node),
+        _total(runner),
+        0.0,
         round((journal.last_index - before) / EXECUTIONS, 1),
         round(journal.bytes_after(before) / EXECUTIONS),
-        {file: count / EXECUTIONS for file, count in sorted(files.items())},
+        node | runner,
     )
 
 
-def _calls(profile: Profile) -> Counter[str]:
-    """Count the function calls for each source file of the project."""
+async def _ingester_round(peer: Peer, probes: Path, load: Load) -> dict[str, float]:
+    before = _child_calls(probes, "ingester")
+    await load.run(*peer.address, in_flight=10, requests=BATCH)
+    await _wait_for_ingester(peer)
+    return _per_execution(_child_calls(probes, "ingester") - before, BATCH, "ingester ")
+
+
+async def _wait_for_ingester(peer: Peer) -> None:
+    """Send a query, which waits until all ended executions are ingested."""
+    query = post("/v1/analytics/sql", b'{"sql": "SELECT count(*) FROM executions"}')
+    status, body = await send_request(*peer.address, query)
+    assert status == 200, body
+
+
+def _child_calls(probes: Path, kind: str) -> Counter[str]:
+    """Return the calls by file that the running processes of this kind have made so far."""
     found: Counter[str] = Counter()
-    for entry in profile.getstats():
-        if isinstance(entry.code, str) or not entry.code.co_filename.startswith(str(ROOT)):
-            continue
-        file = entry.code.co_filename.removeprefix(f"{ROOT}/")
-        if file.split("/")[0] in PARTS:
-            found[file] += entry.callcount
-            found[file] += sum([call.callcount for call in entry.calls or () if isinstance(call.code, str)])
+    for address in probes.glob(f"{kind}-*"):
+        with socket.socket(socket.AF_UNIX) as client, suppress(ConnectionError):  # It may have exited.
+            client.connect(str(address))
+            with client.makefile("rb") as reply:
+                found.update(json.load(reply))
     return found
+
+
+def _per_execution(calls: Counter[str], executions: int, prefix: str = "") -> dict[str, float]:
+    """Return the mean calls of each source file of the project."""
+    files = {file.removeprefix(f"{ROOT}/"): count for file, count in calls.items()}
+    return {
+        prefix + file: count / executions
+        for file, count in sorted(files.items())
+        if file.split("/")[0] in PARTS
+    }
+
+
+def _total(files: Mapping[str, float]) -> float:
+    return round(sum(files.values()), 1)
 
 
 def excess(name: str, now: Cost, budget: Cost) -> str:
@@ -121,6 +176,8 @@ def excess(name: str, now: Cost, budget: Cost) -> str:
         f"{getattr(now, field):g} {what} an execution, budget {getattr(budget, field):g}"
         for field, what, tolerance in (
             ("calls", "function calls", CALLS_TOLERANCE),
+            ("runner_calls", "function calls in the runner", CALLS_TOLERANCE),
+            ("ingester_calls", "function calls in the ingester", CALLS_TOLERANCE),
             ("entries", "log entries", 1.0),
             ("log_bytes", "bytes of log", BYTES_TOLERANCE),
         )
@@ -147,4 +204,7 @@ if __name__ == "__main__":
         costs = uvloop.run(measure(Path(directory), {}))
     RECORD.write_text(json.dumps({name: asdict(cost) for name, cost in costs.items()}, indent=1) + "\n")
     for name, cost in costs.items():
-        print(f"{name}: {cost.calls:g} calls, {cost.entries:g} entries, {cost.log_bytes:g} bytes of log")
+        calls = (
+            f"{cost.calls:g} + {cost.runner_calls:g} + {cost.ingester_calls:g} calls (node, runner, ingester)"
+        )
+        print(f"{name}: {calls}, {cost.entries:g} entries, {cost.log_bytes:g} bytes of log")

@@ -11,4 +11,5 @@ async def test_an_execution_costs_no_more_calls_entries_and_bytes_than_its_budge
     budget = recorded()
     costs = await measure(tmp_path, budget)
     assert costs.keys() == budget.keys()
+    assert all(cost.runner_calls and cost.ingester_calls for cost in costs.values())
     assert [text for name, cost in costs.items() if (text := excess(name, cost, budget[name]))] == []
