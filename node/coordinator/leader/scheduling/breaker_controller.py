@@ -153,21 +153,19 @@ class BreakerController:
         if name is None:
             return
         program, x = ready.program, ready.execution
-        of_package = bool(program.segments[key[1]].package)
-        outcome = classify_outcome(
-            name.step_type, result.error, program.last_steps[key[1]], of_package=of_package
-        )
+        segment, outcome = program.segments[key[1]], ANSWERED
+        if result.error is not None:
+            step = program.last_steps[key[1]]
+            outcome = classify_outcome(name.step_type, result.error, step, of_package=bool(segment.package))
         if x.tags and is_test_run(x.workflow_id, x.tags):
             outcome = NOT_CALLED  # A test run may be faulty, so it says nothing about the service.
         stop = ready.attempt.stop
         if result.wait is not None or (stop is not None and program.last_steps[key[1]] in stop.results):
             outcome = NOT_CALLED  # Paused or skipped at a breakpoint, so nothing was sent.
-        slow = outcome == ANSWERED and (
-            step_duration_s(result, program.segments[key[1]].steps[-1]) >= self._rules.slow_s
-        )
+        slow = outcome == ANSWERED and step_duration_s(result, segment.steps[-1]) >= self._rules.slow_s
         if slow and program.resources[key[1]] is not None and name.step_type != "http":
             slow = False  # The step's own work is slow, so every probe would be too.
-        rows = self._state.breakers.rows
+        rows = self._replica.state.breakers.rows
         row = rows.get(name.id) if rows else None  # Avoid hashing the id in the usual case of no rows.
         if row is None:
             if outcome != NOT_CALLED:

@@ -102,8 +102,7 @@ class ReportHandler:
                 lost_us = self.count_lost(worker, key, entry)
             ready = self._assignments.release(worker_id, key)
             details, silent = None, False
-            elsewhere = self._assignments.is_running(key)  # If so, its heartbeats are still monitored.
-            if not elsewhere:
+            if key not in self._assignments.assigned:  # Otherwise it is hedged, and is still monitored.
                 details, silent = self._dispatcher.heartbeats.pop(key)
             if not self._leadership.is_leading:
                 continue

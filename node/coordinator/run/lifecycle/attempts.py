@@ -183,7 +183,11 @@ def record_end(
 
 def duration_s(result: SegmentResult) -> float:
     """Return how long the steps of a result ran."""
-    return max(map(sum, result.timings.values())) / 1e6 if result.timings else 0.0
+    last: int | None = None
+    for start, duration in result.timings.values():
+        if last is None or start + duration > last:
+            last = start + duration
+    return 0.0 if last is None else last / 1e6
 
 
 def take_dead_letter(

@@ -58,7 +58,7 @@ class AuditChain(Struct):
         """Append a record, which already has its number, and return the row to store."""
         text = text_of(record)
         self.number = record.number
-        self.hash = link(self.hash, digest(text))
+        self.hash = extend_chain(self.hash, (text,))
         return AuditRow(record.number, record.at, record.tenant, text, self.hash)
 
 

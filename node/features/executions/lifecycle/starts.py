@@ -245,15 +245,15 @@ class StartBatcher:
     """Collects the starts of one event loop iteration, and sends them to the engine together."""
 
     def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
         self._requests: list[StartRequest] = []
         self._futures: list[asyncio.Future[ExecutionView]] = []
 
     def submit(self, server: ApiServer, request: StartRequest) -> asyncio.Future[ExecutionView]:
         """Queue a start. The future resolves when it is durable, or fails with this request's `ThaiyyalError`."""
-        loop = asyncio.get_running_loop()
-        future: asyncio.Future[ExecutionView] = loop.create_future()
+        future: asyncio.Future[ExecutionView] = self._loop.create_future()
         if not self._requests:
-            loop.call_soon(self._flush, server)
+            self._loop.call_soon(self._flush, server)
         self._requests.append(request)
         self._futures.append(future)
         return future
