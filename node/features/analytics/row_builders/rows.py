@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from operator import itemgetter
 from typing import Final
 
 from node.coordinator.interface.executions import EntryKind, timings_of
@@ -25,6 +26,8 @@ from node.language.policies.resources import SLOTS
 
 CODE_CHARS_MAX: Final = 200
 """The longest stored error code. Steps can choose their own codes."""
+_DONE: Final = int(EntryKind.DONE)
+_START: Final = itemgetter(1)
 _NO_USAGE: Final = Usage()
 _RETRIED_STATUSES: Final = ("retried", "dead_letter")
 _StepTimings = list[tuple[str, int, int]]
@@ -106,18 +109,22 @@ def _add_span(
     ran_us = ran[-1][1] + ran[-1][2]
     ended = _micros(span.ended_at)
     ready = min(_micros(span.ready_at), ended - ran_us) if span.is_stray else _micros(span.ready_at)
-    attempt = entry.attempt or 1
+    attempt, node = entry.attempt or 1, None if end is None else end.node
     queue = layout.queues[entry.segment] if entry.segment >= 0 else None
     phase, depth = layout.phases.get(span.steps[0][1], (None, 0))
     path = entry.path if phase is None else entry.path[:depth] + entry.path[depth + 1 :]
-    step_rows = [
-        StepRow(
-            execution_row.id,
-            execution_row.tenant,
-            execution_row.workflow,
-            execution_row.version,
-            execution_row.kind,
-            execution_row.ended_at,
+    step_rows: list[StepRow] = []
+    of, seq, started = execution_row, execution_row.attempts, ended - ran_us
+    for step, start, duration in ran:
+        seq += 1
+        step_ended = started + start + duration
+        row = StepRow(
+            of.id,
+            of.tenant,
+            of.workflow,
+            of.version,
+            of.kind,
+            of.ended_at,
             seq,
             step,
             layout.types.get(step),
@@ -125,17 +132,13 @@ def _add_span(
             attempt,
             "completed",
             ready,
-            max(ready, ended - ran_us + start + duration),
+            step_ended if step_ended > ready else ready,
             duration / 1e6,
-            critical=span.is_critical,
-            node=None if end is None else end.node,
-            queue=queue,
-            in_summed_loop=span.is_stray,
-            phase=phase,
         )
-        for seq, (step, start, duration) in enumerate(ran, execution_row.attempts + 1)
-    ]
-    execution_row.attempts += len(step_rows)
+        row.critical, row.in_summed_loop = span.is_critical, span.is_stray
+        row.node, row.queue, row.phase = node, queue, phase
+        step_rows.append(row)
+    execution_row.attempts = seq
     rows.steps += step_rows
     last = step_rows[-1]
     last.status = span.status
@@ -162,8 +165,11 @@ def _add_span(
     has_started = span.status != "stopped" or usage is not _NO_USAGE or span.waits or span.items is not None
     if has_started and phase is None:
         for at, row in enumerate(step_rows):
-            position = span.end_place if at and span.items is not None else span.place
-            began.setdefault(row.step, ((position, at), set()))[1].add(entry.path)
+            if row.step in began:
+                began[row.step][1].add(entry.path)
+            else:
+                position = span.end_place if at and span.items is not None else span.place
+                began[row.step] = (position, at), {entry.path}
 
 
 def _set_occupancy(row: StepRow, occupied: tuple[AttemptOccupancy, ...], *, is_loop: bool) -> None:
@@ -190,12 +196,14 @@ def _set_occupancy(row: StepRow, occupied: tuple[AttemptOccupancy, ...], *, is_l
 def _step_timings(span: AttemptSpan, usage: Usage) -> _StepTimings:
     """Return the timings of a span's steps. If a step failed, it comes last."""
     end, ids = span.end, dict(span.steps)
-    timings = timings_of(end) if end is not None else {}
-    ran = [(ids[step], *times) for step, times in timings.items() if step in ids]
-    if len(ran) > 1:
-        ran.sort(key=lambda each: each[1])
-    if end is not None and end.kind == EntryKind.DONE and ran:
-        return ran
+    ran: _StepTimings = []
+    if end is not None:
+        for step, (start, duration) in timings_of(end).items():
+            if step in ids:
+                ran.append((ids[step], start, duration))
+        ran.sort(key=_START)
+        if ran and end.kind == _DONE:
+            return ran
     is_blocked = span.items is not None or any(wait.name or wait.what == "timer" for wait in span.waits or ())
     blamed = end.error.node if end is not None and end.error is not None else None
     if blamed not in ids.values():
@@ -251,7 +259,7 @@ def _assign_queue_time(step_rows: list[StepRow], own_s: float) -> None:
     If their run times exceed `own_s`, scale them down to fit. This can happen because the runner's clock differs from
     the cluster's, or because a task ran before its journal entry.
     """
-    ran_s = sum([row.ran_s for row in step_rows])
+    ran_s = step_rows[0].ran_s if len(step_rows) == 1 else sum([row.ran_s for row in step_rows])
     if ran_s <= own_s:
         step_rows[-1].queued_s = round(own_s - ran_s, 6)
     elif ran_s:
@@ -283,14 +291,16 @@ def _wait_row(
 
 def _sum_steps(execution_row: ExecutionRow, steps: list[StepRow]) -> None:
     queued = limited = waited = ran = retried = 0.0
+    wall_us = cpu_us = memory = bytes_in = bytes_out = calls = 0
     for row in steps:
         if row.wall_us or row.bytes_out:
-            execution_row.wall_us = min(execution_row.wall_us + row.wall_us, USAGE_AMOUNT_MAX)
-            execution_row.cpu_us = min(execution_row.cpu_us + row.cpu_us, USAGE_AMOUNT_MAX)
-            execution_row.memory_peak_bytes = max(execution_row.memory_peak_bytes, row.memory_peak_bytes)
-            execution_row.bytes_in = min(execution_row.bytes_in + row.bytes_in, USAGE_AMOUNT_MAX)
-            execution_row.bytes_out = min(execution_row.bytes_out + row.bytes_out, USAGE_AMOUNT_MAX)
-            execution_row.calls = min(execution_row.calls + row.calls, USAGE_AMOUNT_MAX)
+            wall_us += row.wall_us
+            cpu_us += row.cpu_us
+            bytes_in += row.bytes_in
+            bytes_out += row.bytes_out
+            calls += row.calls
+            if row.memory_peak_bytes > memory:
+                memory = row.memory_peak_bytes
         if not row.critical:
             continue
         if row.status in _RETRIED_STATUSES:
@@ -300,10 +310,13 @@ def _sum_steps(execution_row: ExecutionRow, steps: list[StepRow]) -> None:
             limited += row.limited_s
             waited += row.waited_s
             ran += row.ran_s
-    execution_row.queued_s, execution_row.waited_s, execution_row.ran_s = (
-        round(queued, 6),
-        round(execution_row.waited_s + waited, 6),
-        round(ran, 6),
-    )
-    execution_row.limited_s = round(execution_row.limited_s + limited, 6)
-    execution_row.retried_s = round(execution_row.retried_s + retried, 6)
+    total, amounts = execution_row, [wall_us, cpu_us, bytes_in, bytes_out, calls]
+    if sum(amounts) > USAGE_AMOUNT_MAX:
+        amounts = [min(amount, USAGE_AMOUNT_MAX) for amount in amounts]
+    total.wall_us, total.cpu_us, total.bytes_in, total.bytes_out, total.calls = amounts
+    total.memory_peak_bytes = memory
+    total.queued_s, total.ran_s = round(queued, 6), round(ran, 6)
+    if limited or waited or retried or total.limited_s or total.waited_s or total.retried_s:
+        total.limited_s = round(total.limited_s + limited, 6)
+        total.waited_s = round(total.waited_s + waited, 6)
+        total.retried_s = round(total.retried_s + retried, 6)

@@ -227,11 +227,10 @@ class JournalTimeline:
 
     def _set_last(self, span: AttemptSpan, entry: JournalEntry) -> None:
         last = self._last
-        has_failed = last is not None and last.status in ("failed", "dead_letter")
         if (
-            entry.kind == EntryKind.STOPPED
-            and last is not None
-            and has_failed
+            last is not None
+            and last.status in ("failed", "dead_letter")
+            and entry.kind == EntryKind.STOPPED
             and _resumed_at(last) == entry.at
         ):
             return  # This span was stopped because the last one failed.
@@ -304,7 +303,8 @@ class JournalTimeline:
             self._add_cleanup_wait(entry.at)
         is_cut_off = self._last is None or _resumed_at(self._last) < entry.at
         left = [self._end_retry_wait(key, entry.at) for key in list(self._failed)] if self._failed else []
-        left += [self._close(key, entry.at, position) for key in list(self._open)]
+        if self._open:
+            left += [self._close(key, entry.at, position) for key in list(self._open)]
         if is_cut_off:
             for span in [span for span in left if not span.is_stray]:
                 self._set_last(span, entry)
@@ -321,7 +321,7 @@ class JournalTimeline:
 
 
 def _resumed_at(span: AttemptSpan) -> float:
-    return max([span.ended_at, *(wait.until for wait in span.waits or ())])
+    return max([span.ended_at, *(wait.until for wait in span.waits)]) if span.waits else span.ended_at
 
 
 def _end_wait(span: AttemptSpan, at: float) -> None:
