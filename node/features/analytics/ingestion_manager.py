@@ -51,6 +51,10 @@ It no longer applies once `START_AT_EXECUTIONS` executions are waiting.
 START_AT_EXECUTIONS: Final = 5000
 MAINTENANCE_EVERY_S: Final = 6 * 3600.0
 """The interval between maintenance jobs. Maintenance also runs after each ingested batch."""
+LOW_PRIORITY_LAG_S_MAX: Final = 30.0
+"""The ingester yields the CPU to the node only while it lags less than this, so that a busy node cannot starve it."""
+REPLACE_AFTER_S: Final = 30.0
+"""The minimum interval between two replacements of an ingester that has loaded DuckDB."""
 JOB_S_MAX: Final = 300.0
 """An ingester that takes longer than this for one job is considered stuck, and is killed."""
 _INGESTER_BYTES_MAX: Final = 2 * limits.query_memory_bytes_max
@@ -73,6 +77,8 @@ class IngestionManager:
         self._is_requested = False
         self._ingest_attempted = asyncio.Event()  # Replaced after each attempt.
         self._reader_start_times: list[float] = []  # One entry for each read in progress.
+        self._has_duckdb = False
+        self._replaced_at = time.monotonic()
         self.bytes = 0
         self.ingested_total = 0
         self.problem = ""
@@ -149,11 +155,18 @@ class IngestionManager:
                 raise
             self._notify_waiters()
             backlog = self._stores.analytics_backlog
-            has_more = (
-                await self.run_job(jobs.MaintainParts())
-                or backlog.older_below > 0
-                or backlog.executions > 10_000
-            )
+            has_more = await self.run_job(jobs.MaintainParts())
+            if not has_more:
+                await self._free_duckdb()
+            has_more = has_more or backlog.older_below > 0 or backlog.executions > 10_000
+
+    async def _free_duckdb(self) -> None:
+        """Replace an ingester that has loaded DuckDB, for example to merge parts, with a much smaller new one."""
+        if self._has_duckdb and time.monotonic() >= self._replaced_at + REPLACE_AFTER_S:
+            async with self._job_lock:
+                self._has_duckdb, self._replaced_at = False, time.monotonic()
+                await self.ingester.stop()
+                await self.ingester.prepare()
 
     def _notify_waiters(self) -> None:
         self._ingest_attempted.set()
@@ -194,9 +207,13 @@ class IngestionManager:
             min(self._reader_start_times, default=time.time()),
             self._history_until,
         )
+        is_lagging = self._stores.analytics_backlog.since < context.now - LOW_PRIORITY_LAG_S_MAX
+        # A starved merge would hold its memory, and block ingestion, for minutes.
+        is_urgent = is_lagging or isinstance(job, jobs.MaintainParts)
         try:
             async with work_folder(self.folder) as work:
-                result = await self.ingester.run_job(IngesterRequest(job, context, str(work)), JOB_S_MAX)  # type: ignore[arg-type]
+                request = IngesterRequest(job, context, str(work), is_urgent)  # type: ignore[arg-type]
+                result = await self.ingester.run_job(request, JOB_S_MAX)
             if result.failure is not None:
                 await self.ingester.stop()  # Its database may be unusable now.
                 raise deserialize_error(result.failure)
@@ -207,6 +224,7 @@ class IngestionManager:
         [kind] = get_args(type(job).__orig_bases__[0])  # type: ignore[attr-defined]
         done: IngesterResult[T] = msgspec.msgpack.decode(result.value, type=IngesterResult[kind])  # type: ignore[valid-type]
         self.problem, self.is_open, self.bytes, self.copy_request = "", True, done.bytes, done.copy_request
+        self._has_duckdb = done.has_duckdb
         self._maintenance_at = time.monotonic() + (
             INGEST_EVERY_S if done.has_retired else MAINTENANCE_EVERY_S
         )

@@ -23,8 +23,7 @@ def by_tenant_and_day(rows):
 def write_parts(rows):
     """Write the rows as parts into the working directory, as the ingester does."""
     Path("work").mkdir(exist_ok=True)
-    with contextlib.closing(connect()) as connection:
-        written = [write_rows(connection, Path("work"), some) for some in by_tenant_and_day(rows)]
+    written = [write_rows(Path("work"), some) for some in by_tenant_and_day(rows)]
     for each in written:
         move_into_place(each)
     return [each.part for each in written]

@@ -184,7 +184,7 @@ async def test_a_damaged_file_of_the_voter_does_not_get_into_the_copy(node, tmp_
     async with Client(node.address) as client:
         [name, *_] = [file.name for file in (await client.analytics.files()).files if file.day > "2012"]
     file = next(node.data_dir.rglob(name))
-    file.write_bytes(rotten := file.read_bytes().replace(b"default", b"DEFAULT"))
+    file.write_bytes(rotten := file.read_bytes().replace(b"tenant", b"TENANT"))
     await sync(node, tmp_path)
     assert rotten not in copied(tmp_path).values()
     assert next(node.data_dir.rglob(name)).parent.name == "damaged"

@@ -25,10 +25,10 @@ def convert_xes(tables: AnalyticsViews, file: Path, *, tenant: str, workflow: st
     for trace in reader.traces():
         cases.add(trace, rows)
         if cases.events - written_events >= _EVENTS_PER_BATCH:
-            pieces.append(write_rows(tables.connection, tables.work, rows, log=id).part)
+            pieces.append(write_rows(tables.work, rows, log=id).part)
             rows, written_events = RowBatch(), cases.events
     if rows.executions:
-        pieces.append(write_rows(tables.connection, tables.work, rows, log=id).part)
+        pieces.append(write_rows(tables.work, rows, log=id).part)
     selects = {table.name: select_from_parts(table, pieces, tables.work) for table in TABLES}
     written = write_selected(tables.connection, tables.work, selects, log=id)
     if written is None:

@@ -1,6 +1,7 @@
 """DuckDB setup and SQL helpers for the analytics processes.
 
 Every database has one thread and limited memory, downloads nothing, and reads its tables from Parquet files.
+DuckDB is imported on first use, because most of the ingester's jobs do not need it.
 """
 
 from __future__ import annotations
@@ -8,18 +9,29 @@ from __future__ import annotations
 from collections.abc import Iterable
 from itertools import groupby
 from pathlib import Path
-
-import duckdb
+from typing import TYPE_CHECKING, TypeAlias
 
 from node.features.analytics import limits
 from node.features.analytics.schema import TableSchema
 from node.features.analytics.store.parts import TablePart
 
-Connection = duckdb.DuckDBPyConnection
+if TYPE_CHECKING:
+    import duckdb
+
+Connection: TypeAlias = "duckdb.DuckDBPyConnection"
+
+
+def duckdb_error() -> type[Exception]:
+    """Return `duckdb.Error`. An `except` clause calls this only after an exception was raised."""
+    import duckdb
+
+    return duckdb.Error
 
 
 def connect() -> Connection:
     """Open an in-memory database. It cannot spill to disk until `spill_into` is called."""
+    import duckdb
+
     connection = duckdb.connect(
         config={
             "threads": 1,
@@ -66,12 +78,15 @@ def select_from_parts(table: TableSchema, parts: Iterable[TablePart], folder: Pa
 
     Pass `folder` if the files are not in their final location.
     """
-    files = sorted(
+    files = [
         (file.columns, str(part.path(table.name) if folder is None else folder / part.file_name(table.name)))
         for part in parts
         for file in part.files
         if file.table == table.name
-    )
+    ]
+    files.sort(
+        key=lambda file: file[0]
+    )  # Otherwise the parts stay in order, so that a merge need not sort them.
     selects = [
         f"SELECT {_first_columns(table, count)} FROM read_parquet([{sql_literals(path for _, path in alike)}], "  # noqa: S608
         "hive_partitioning = false)"

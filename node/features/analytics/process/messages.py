@@ -35,11 +35,12 @@ class ReaderResult(Struct, frozen=True):
 
 
 class IngesterRequest(Struct, frozen=True):
-    """A job for the ingester."""
+    """A job for the ingester. It runs at a low CPU priority unless it `is_urgent`."""
 
     job: AnyIngesterJob = msgspec.field(name="chore")
     bounds: IngesterContext
     work: str
+    is_urgent: bool = False
 
 
 class JobResponse(Struct, frozen=True):

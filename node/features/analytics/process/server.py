@@ -20,18 +20,18 @@ import sqlite3
 import sys
 import traceback
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-import duckdb
 import msgspec
 
 from node.errors import StorageFull, ThaiyyalError, TooLarge, Unavailable
 from node.failure import serialize_error
 from node.features.analytics import limits
 from node.features.analytics.analytics_queries import Select, decode_analytics_query
-from node.features.analytics.process.engine import Connection, connect
+from node.features.analytics.process.engine import Connection, connect, duckdb_error
 from node.features.analytics.process.messages import (
     INGESTER,
     IngesterRequest,
@@ -91,8 +91,8 @@ class AnalyticsReader:
             )
             value = query.answer(tables)
             withheld = query.withheld(tables, value)
-        except (duckdb.Error, ThaiyyalError) as error:
-            if _may_indicate_damage(error if isinstance(error, duckdb.Error) else error.__cause__):
+        except (duckdb_error(), ThaiyyalError) as error:
+            if _may_indicate_damage(error if isinstance(error, duckdb_error()) else error.__cause__):
                 _check_parts(
                     parts,
                     lambda part: all(is_file_intact(part.path(each.table), each) for each in part.files),
@@ -115,6 +115,8 @@ def _may_indicate_damage(error: BaseException | None) -> bool:
 
     Common SQL mistakes are excluded, because verifying all files is slow.
     """
+    import duckdb
+
     query_errors = (
         duckdb.ParserException,
         duckdb.BinderException,
@@ -135,15 +137,21 @@ def run_to_response(work: Callable[[], object]) -> JobResponse:
     try:
         return JobResponse(msgspec.Raw(_encode(work())))
     except _DamagedParts as damaged:
-        failure: ThaiyyalError = Unavailable(
-            "an analytics file is damaged and is being rebuilt; try again in a moment"
-        )
+        failure = Unavailable("an analytics file is damaged and is being rebuilt; try again in a moment")
         return JobResponse(failure=serialize_error(0, failure), damaged=damaged.args)
     except ThaiyyalError as error:
         return JobResponse(failure=serialize_error(0, error))
-    except (duckdb.OutOfMemoryException, MemoryError) as error:
+    except Exception as error:
+        return _failure_response(error)
+
+
+def _failure_response(error: Exception) -> JobResponse:
+    import duckdb
+
+    if isinstance(error, duckdb.OutOfMemoryException | MemoryError):
         return JobResponse(failure=serialize_error(0, _limit_error(error)))
-    except (OSError, sqlite3.Error, duckdb.IOException) as error:
+    failure: ThaiyyalError
+    if isinstance(error, OSError | sqlite3.Error | duckdb.IOException):
         if type(error) is sqlite3.DatabaseError:
             failure = Unavailable(
                 f"a database that analytics reads is damaged ({error}); try again in a moment"
@@ -161,11 +169,10 @@ def run_to_response(work: Callable[[], object]) -> JobResponse:
         return JobResponse(
             failure=serialize_error(0, Unavailable(f"the analytics files cannot be used: {error}"))
         )
-    except Exception as error:
-        failure = ThaiyyalError("analytics failed with an internal error; see the node's log")
-        # The message is omitted because it may contain user data.
-        where = "".join(traceback.format_tb(error.__traceback__)) + type(error).__name__
-        return JobResponse(failure=serialize_error(0, failure), fault=where)
+    failure = ThaiyyalError("analytics failed with an internal error; see the node's log")
+    # The message is omitted because it may contain user data.
+    where = "".join(traceback.format_tb(error.__traceback__)) + type(error).__name__
+    return JobResponse(failure=serialize_error(0, failure), fault=where)
 
 
 def _limit_error(error: Exception) -> TooLarge:
@@ -184,12 +191,16 @@ def _serve_ingester() -> None:
     ingester = AnalyticsIngester()
     gc.freeze()
     gc.set_threshold(200_000, 20, 50)
+    # A thread cannot raise its priority again, so urgent jobs use a thread that starts before it is lowered.
+    urgent = ThreadPoolExecutor(1)
+    urgent.submit(os.nice, 0).result()
     os.nice(_NICE)
     report_ready()
     while message := read_frame(node_stream()):
         request = msgspec.msgpack.decode(message, type=IngesterRequest)
+        job = partial(ingester.run_job, request.job, request.bounds, Path(request.work))
         write_to_node(
-            run_to_response(partial(ingester.run_job, request.job, request.bounds, Path(request.work)))
+            urgent.submit(run_to_response, job).result() if request.is_urgent else run_to_response(job)
         )
     ingester.close()
 

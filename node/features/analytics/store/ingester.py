@@ -11,13 +11,12 @@ import sqlite3
 from pathlib import Path
 from typing import Any
 
-import duckdb
 from msgspec.structs import astuple
 
 from node.analytics_query import DataGap
 from node.coordinator.interface.sqlite import StoreDamaged
 from node.disk import sha256_of
-from node.features.analytics.process.engine import connect, spill_into
+from node.features.analytics.process.engine import Connection, connect, duckdb_error, spill_into
 from node.features.analytics.schema import TABLES, day_of
 from node.features.analytics.store import jobs
 from node.features.analytics.store.catalog import WANTS_COPIES, WANTS_HISTORY, WritablePartCatalog
@@ -37,6 +36,7 @@ from node.features.analytics.store.parts import (
     CATALOG_FILE,
     QUARANTINE_FOLDER,
     TABLES_FOLDER,
+    WORK_FOLDER,
     PartFile,
     TablePart,
 )
@@ -53,37 +53,47 @@ class AnalyticsIngester:
 
     def __init__(self) -> None:
         self._catalog: WritablePartCatalog | None = None
-        self._connection = connect()
-        self._has_spill = False
+        self._connection: Connection | None = None
+
+    def _connect(self) -> Connection:
+        if self._connection is None:
+            self._connection = connect()
+            spill_into(self._connection, WORK_FOLDER)
+        return self._connection
 
     def close(self) -> None:
         """Close DuckDB and the catalog."""
-        self._connection.close()
+        if self._connection is not None:
+            self._connection.close()
         if self._catalog is not None:
             self._catalog.connection.close()
 
     def run_job(self, job: AnyIngesterJob, context: IngesterContext, work: Path) -> IngesterResult[Any]:
         """Run a job, using the empty folder `work` for temporary files."""
-        if not self._has_spill:
-            spill_into(self._connection, work.parent)
-            self._has_spill = True
         store = self._open_store(context, work)
         catalog = store.catalog
         try:
             value = _dispatch(store, job)
-        except duckdb.Error:
+        except duckdb_error():
             if store.verify(catalog.parts()):
                 raise
             value = _dispatch(store, job)  # Retry now that the damaged part is quarantined.
         delete_retired(store, context.unread_before)
         wants = bool(catalog.value(WANTS_HISTORY)), int(catalog.value(WANTS_COPIES))
-        return IngesterResult(value, store.log_messages, catalog.size(), bool(catalog.retired()), *wants)
+        return IngesterResult(
+            value,
+            store.log_messages,
+            catalog.size(),
+            bool(catalog.retired()),
+            *wants,
+            has_duckdb=self._connection is not None,
+        )
 
     def _open_store(self, context: IngesterContext, work: Path) -> PartStore:
         if self._catalog is not None:
-            return PartStore(self._catalog, self._connection, context, work)
+            return PartStore(self._catalog, self._connect, context, work)
         log_messages: list[IngesterLogMessage] = []
-        store = PartStore(_open_catalog(context.cluster_id, log_messages), self._connection, context, work)
+        store = PartStore(_open_catalog(context.cluster_id, log_messages), self._connect, context, work)
         store.log_messages = log_messages
         delete_orphan_files(store)
         _recover_parts(store)
@@ -91,7 +101,7 @@ class AnalyticsIngester:
             _switch_cluster(store)
         try:
             suspend_unchecked_removals(store)
-        except duckdb.Error:
+        except duckdb_error():
             if store.verify(store.catalog.parts()):
                 raise
             suspend_unchecked_removals(store)  # The damaged part has been quarantined.
@@ -207,7 +217,7 @@ def _recover_parts(store: PartStore) -> None:
             part = _rebuild_part(store, path.name.partition(".")[0])
             if part is not None:
                 adopt_part(store, jobs.AdoptPart(part, str(_RECOVERY_FOLDER)))
-        except (duckdb.Error, StoreDamaged):
+        except (duckdb_error(), StoreDamaged):
             with store.catalog.transaction():
                 store.catalog.add_gap(DataGap(0.0, path.stat().st_mtime, "not_taken"))
     shutil.rmtree(_RECOVERY_FOLDER, ignore_errors=True)

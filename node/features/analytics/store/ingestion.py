@@ -6,6 +6,7 @@ import contextlib
 import json
 import math
 import sqlite3
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -33,18 +34,20 @@ from node.features.analytics.store.jobs import AdoptPart, IngestBatch, IngesterL
 from node.features.analytics.store.number_set import ExecutionNumberSet
 from node.features.analytics.store.part_store import PartStore, fact_removal_sql
 from node.features.analytics.store.part_writer import (
+    PartBuilder,
     StagedPart,
     rewrite_parts,
     summarize_executions_file,
-    write_rows,
 )
 from node.features.analytics.store.parts import TablePart, is_file_intact
 
 EXECUTIONS_PER_BATCH: Final = 20_000
 BUFFERED_ROWS_MAX: Final = 120_000
-"""The most rows held in memory, about 60 MB. They are then written, even in the middle of a job."""
+"""The most rows held in memory. They are then written, even in the middle of a job."""
+UNCOMPRESSED_ROWS_MAX: Final = 4000
+"""The number of buffered rows of one tenant and day at which they are compressed. They take about 4 MB."""
 _RECORDS_PER_READ: Final = 500  # Long read transactions make the history's WAL grow.
-_READ_BYTES_MAX: Final = 8 * 1024 * 1024
+_READ_BYTES_MAX: Final = 1024 * 1024
 _PLANS_MAX: Final = 256
 
 
@@ -118,7 +121,9 @@ class _Batch:
         self._first_day = store.first_day
         self._has_retried = store.catalog.connection.execute("SELECT 1 FROM retried").fetchone() is not None
         self._plans: dict[bytes, _Plan] = {}
-        self._rows: dict[tuple[str, int], RowBatch] = {}
+        self._rows: defaultdict[tuple[str, int], RowBatch] = defaultdict(RowBatch)
+        self._builders: defaultdict[tuple[str, int], PartBuilder] = defaultdict(PartBuilder)
+        self._retried: defaultdict[tuple[str, int], list[tuple[str, int, float]]] = defaultdict(list)
         self._updates: dict[tuple[str, int], list[ExecutionRow]] = {}  # for rows that are already stored
         self._suspended = store.catalog.suspended_removals()
         self._removals: dict[tuple[str, str, str, bytes], tuple[float, float]] = {}
@@ -152,14 +157,16 @@ class _Batch:
         if rows.executions[0].retries and x.id in self._ids:  # Its earlier run is still in the buffer.
             self.write()
         self._ids.add(x.id)
-        known = self._rows.setdefault((x.tenant, day), rows)
-        if known is not rows:
-            known.executions += rows.executions
-            known.steps += rows.steps
-            known.waits += rows.waits
+        known = self._rows[x.tenant, day]
+        known.executions += rows.executions
+        known.steps += rows.steps
+        known.waits += rows.waits
         self._count += 1 + len(rows.steps) + len(rows.waits)
         if self._count >= BUFFERED_ROWS_MAX:
             self.write()
+        elif len(known.executions) + len(known.steps) + len(known.waits) >= UNCOMPRESSED_ROWS_MAX:
+            self._apply_removals()
+            self._compress(x.tenant, day)
 
     def _plan(self, name: bytes) -> _Plan:
         if name not in self._plans:
@@ -214,20 +221,36 @@ class _Batch:
             )
 
     def write(self) -> None:
-        store = self._shelf
-        for key, times in self._removals.items():
-            store.remove_classified_fact(key, *times)
+        self._apply_removals()
         for (tenant, day), updates in self._updates.items():
             self._drop_classified(tenant, RowBatch(updates, [], []))
-            update_facts(store, tenant, day, updates)
+            update_facts(self._shelf, tenant, day, updates)
+        for tenant, day in list(self._rows):
+            self._compress(tenant, day)
+        self._store_compressed()
+        self._updates, self._ids, self._count = {}, set(), 0
+
+    def _apply_removals(self) -> None:
+        for key, (rewritten_at, ended_at) in self._removals.items():
+            if not self._shelf.is_removed(key, rewritten_at):
+                self._store_compressed()  # A removal can change stored rows, but not compressed ones.
+                self._shelf.remove_classified_fact(key, rewritten_at, ended_at)
+        self._removals.clear()
+
+    def _compress(self, tenant: str, day: int) -> None:
+        rows = self._rows.pop((tenant, day))
+        self._drop_classified(tenant, rows)
+        self._builders[tenant, day].add(rows)
+        self._retried[tenant, day] += [
+            (each.id, each.number, each.accepted_at / 1e6) for each in rows.executions if each.retries
+        ]
+
+    def _store_compressed(self) -> None:
+        store = self._shelf
         plain: list[StagedPart] = []
-        for (tenant, _), rows in self._rows.items():
-            self._drop_classified(tenant, rows)
-            written = write_rows(store.connection, store.work, rows)
-            retried = [
-                (each.id, each.number, each.accepted_at / 1e6) for each in rows.executions if each.retries
-            ]
-            if retried:
+        for (tenant, day), builder in self._builders.items():
+            written = builder.write(store.work)
+            if retried := self._retried.pop((tenant, day)):
                 old, new = store.rewrite_without_superseded(tenant, retried)
                 store.replace_parts(old, [*new, written])
                 self._has_retried = True
@@ -235,7 +258,7 @@ class _Batch:
                 plain.append(written)
         if plain:
             store.replace_parts([], plain)
-        self._rows, self._updates, self._removals, self._ids, self._count = {}, {}, {}, set(), 0
+        self._builders.clear()
 
     def _drop_classified(self, tenant: str, rows: RowBatch) -> None:
         with_facts = [row for row in rows.executions if row.facts]

@@ -50,6 +50,7 @@ class IngesterResult(Struct, Generic[A], frozen=True):
     has_retired: bool  # Some retired files are waiting to be deleted.
     wants_history: bool  # Data was lost that history.db may still have.
     copy_request: int  # the ID of the pending request for copies from other voters, or 0
+    has_duckdb: bool = False  # The process has loaded DuckDB, whose memory is only freed when it exits.
 
 
 class IngesterJob(Struct, Generic[A], frozen=True, tag=True, tag_field="chore"):

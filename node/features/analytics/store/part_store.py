@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from node.features.analytics.process.engine import Connection, select_from_parts, sql_literal
@@ -22,14 +22,23 @@ class PartStore:
     """
 
     def __init__(
-        self, catalog: WritablePartCatalog, connection: Connection, context: IngesterContext, work: Path
+        self,
+        catalog: WritablePartCatalog,
+        connect: Callable[[], Connection],
+        context: IngesterContext,
+        work: Path,
     ) -> None:
         self.catalog = catalog
-        self.connection = connection
+        self._connect = connect
         self.context = context
         self.work = work
         self.log_messages: list[IngesterLogMessage] = []
         self._numbers: dict[int, ExecutionNumberSet] = {}
+
+    @property
+    def connection(self) -> Connection:
+        """The DuckDB connection. Its first use loads DuckDB, which adding new rows does not need."""
+        return self._connect()
 
     @property
     def first_day(self) -> int:
@@ -102,6 +111,11 @@ class PartStore:
         select = "SELECT fact, max(until) FROM sealed WHERE tenant = ? AND workflow = ? GROUP BY fact"
         return dict(self.catalog.connection.execute(select, (tenant, workflow)).fetchall())
 
+    def is_removed(self, key: tuple[str, str, str, bytes], rewritten_at: float) -> bool:
+        """Return whether `remove_classified_fact` has already been applied for this classification."""
+        select = "SELECT 1 FROM sealed WHERE (tenant, workflow, fact, plan) = (?, ?, ?, ?) AND until >= ?"
+        return self.catalog.connection.execute(select, (*key, rewritten_at)).fetchone() is not None
+
     def remove_classified_fact(
         self, key: tuple[str, str, str, bytes], rewritten_at: float, ended_at: float
     ) -> None:
@@ -112,8 +126,6 @@ class PartStore:
         tenant, workflow, fact, _ = key
         select = "SELECT until FROM sealed WHERE (tenant, workflow, fact, plan) = (?, ?, ?, ?)"
         known = self.catalog.connection.execute(select, key).fetchone()
-        if known is not None and rewritten_at <= known[0]:
-            return
         is_reinstated = known is not None and known[0] < 0
         until = (
             max(-known[0], rewritten_at, ended_at) if is_reinstated else max(self.context.now, rewritten_at)

@@ -1,6 +1,6 @@
 """Writes parts from rows or from other parts.
 
-These functions run in a process with DuckDB, and can raise OSError or duckdb.Error.
+These functions can raise OSError. Those that take a connection can also raise duckdb.Error.
 """
 
 from __future__ import annotations
@@ -10,17 +10,14 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-import msgspec
-
 from node.disk import sha256_of, sync_path
 from node.features.analytics.process.engine import Connection, column_list, select_from_parts, sql_literal
 from node.features.analytics.schema import EXECUTIONS, TABLES, RowBatch, TableSchema, day_of
 from node.features.analytics.store.number_set import ExecutionNumberSet
+from node.features.analytics.store.parquet_writer import ParquetWriter
 from node.features.analytics.store.parts import PartFile, TablePart
 
 _PARQUET: Final = "FORMAT parquet, COMPRESSION zstd, PARQUET_VERSION v2, ROW_GROUP_SIZE 122880"
-_LINE_BYTES_MAX: Final = 64 * 1024 * 1024
-_encode_lines: Final = msgspec.json.Encoder().encode_lines
 
 
 class StagedPart(NamedTuple):
@@ -32,33 +29,50 @@ class StagedPart(NamedTuple):
     folder: Path
 
 
-def write_rows(connection: Connection, folder: Path, rows: RowBatch, *, log: str = "") -> StagedPart:
+class PartBuilder:
+    """Builds a part from rows, which must belong to one tenant and day, or to one log."""
+
+    def __init__(self) -> None:
+        self._writers = [(table, ParquetWriter(table)) for table in TABLES]
+        self._tenant = ""
+        self._numbers: list[int] = []
+        self._workflows: set[str] = set()
+        self._ends: list[int] = []  # The first and the last end time of each call of `add`.
+
+    def add(self, rows: RowBatch) -> None:
+        """Compress the rows of at least one execution."""
+        for table, writer in self._writers:
+            if table_rows := getattr(rows, table.name):
+                writer.add(table_rows)
+        self._tenant = rows.executions[0].tenant
+        self._numbers += [row.number for row in rows.executions]
+        self._workflows |= {row.workflow for row in rows.executions}
+        ends = [row.ended_at for row in rows.executions]
+        self._ends += min(ends), max(ends)
+
+    def write(self, folder: Path, *, log: str = "") -> StagedPart:
+        """Write the part's files to a working folder."""
+        name, files = secrets.token_hex(8), []
+        for table, writer in self._writers:
+            if writer.rows:
+                writer.write(path := folder / f"{name}.{table.name}.parquet")
+                files.append(_describe_file(table, path, writer.rows))
+        since, until = min(self._ends) / 1e6, max(self._ends) / 1e6
+        part = TablePart(
+            name, self._tenant, day_of(since), since, until, sum(self._numbers), tuple(files), log
+        )
+        return StagedPart(part, ExecutionNumberSet(self._numbers), list(self._workflows), folder)
+
+
+def write_rows(folder: Path, rows: RowBatch, *, log: str = "") -> StagedPart:
     """Write rows as a part. They must have at least one execution, and belong to one tenant and day, or to one log."""
-    selects = {}
-    for table in TABLES:
-        if table_rows := getattr(rows, table.name):
-            lines = folder / f"{table.name}.json"
-            lines.write_bytes(_encode_lines(table_rows))
-            selects[table.name] = _read_lines(table, lines)
-    written = write_selected(connection, folder, selects, log=log)
-    for name in selects:
-        (folder / f"{name}.json").unlink()
-    assert written is not None, "there is one"
-    return written
+    builder = PartBuilder()
+    builder.add(rows)
+    return builder.write(folder, log=log)
 
 
-def _read_lines(table: TableSchema, lines: Path) -> str:
-    types = ", ".join(
-        f"'{column.name}': '{'BIGINT' if column.type == 'TIMESTAMPTZ' else column.type}'"
-        for column in table.columns
-    )
-    columns = ", ".join(
-        f'make_timestamptz("{name}") AS "{name}"' if kind == "TIMESTAMPTZ" else f'"{name}"'
-        for name, kind, _ in table.columns
-    )
-    longest = max(min(lines.stat().st_size, _LINE_BYTES_MAX), 1 << 16)  # DuckDB allocates this much memory.
-    options = f"format = 'newline_delimited', hive_partitioning = false, maximum_object_size = {longest}"
-    return f"SELECT {columns} FROM read_json({sql_literal(lines)}, columns = {{{types}}}, {options})"  # noqa: S608
+def _describe_file(table: TableSchema, path: Path, rows: int) -> PartFile:
+    return PartFile(table.name, rows, path.stat().st_size, sha256_of(path), len(table.columns))  # type: ignore[arg-type]
 
 
 def rewrite_parts(
@@ -76,6 +90,8 @@ def rewrite_parts(
     `REPLACE (…)` clause.
     """
     executions = f"({select_from_parts(EXECUTIONS, parts, source_folder)})"
+    # Sorting doubles the time and the memory, and gains nothing if there is only one workflow.
+    [(is_mixed,)] = connection.execute(f"SELECT min(workflow) < max(workflow) FROM {executions}").fetchall()  # noqa: S608
     selects = {}
     for table in TABLES:
         source = f"({select_from_parts(table, parts, source_folder)})"
@@ -84,8 +100,8 @@ def rewrite_parts(
         replaced = (changed or {}).get(table.name)
         columns = f"* REPLACE ({replaced})" if replaced else column_list(table)
         order = "" if table is EXECUTIONS else ", seq"
-        order = f"workflow, {table.ended}, {table.execution}{order}"
-        selects[table.name] = f"SELECT {columns} FROM {source} ORDER BY {order}"  # noqa: S608
+        order = f" ORDER BY workflow, {table.ended}, {table.execution}{order}" if is_mixed else ""
+        selects[table.name] = f"SELECT {columns} FROM {source}{order}"  # noqa: S608
     return write_selected(connection, folder, selects)
 
 
@@ -101,9 +117,7 @@ def write_selected(
             f"COPY ({selects[table.name]}) TO {sql_literal(path)} ({_PARQUET})"
         ).fetchall()
         if count:
-            files.append(
-                PartFile(table.name, count, path.stat().st_size, sha256_of(path), len(table.columns))  # type: ignore[arg-type]
-            )
+            files.append(_describe_file(table, path, count))
         else:
             path.unlink()
         if not files:

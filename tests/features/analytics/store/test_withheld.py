@@ -192,3 +192,23 @@ def test_a_response_lists_the_withheld_values_that_its_query_may_read_and_its_ca
             result = tables.connection.sql(sql)
             columns = list(zip(result.columns, map(str, result.types), strict=True))
             assert [each.name for each in withheld_from_query(tables, sql, columns)] == expected, sql
+
+
+async def test_a_classification_removes_a_fact_from_the_compressed_rows_of_its_own_batch(
+    tmp_path, monkeypatch
+):
+    def facts_of(x):
+        return (
+            EvaluatedFacts({}, {}, ("a",)) if x.id == "classified" else EvaluatedFacts({"a": "5"}, {"a": 5.0})
+        )
+
+    monkeypatch.setattr(ingestion, "UNCOMPRESSED_ROWS_MAX", 4)
+    monkeypatch.setattr(ingestion, "fact_reader", lambda payload, plan: facts_of)
+    monkeypatch.setattr(ingestion.FactClassifier, "classified", lambda self, x, facts, **_: facts)
+    async with voter(tmp_path) as node:
+        ids = ["compressed", "compressed too", "buffered", "classified", "later"]
+        for id in ids:
+            node.run(id, workflow_id="order")
+        await node.take()
+        found = node.sql("SELECT id, facts, withheld FROM executions ORDER BY number")
+        assert found == [(id, {}, ["a"]) for id in ids]
