@@ -93,17 +93,21 @@ def numbers() -> ImportCoverage:
         notes=[
             "In Airflow 2, a run's logical date is the start of the schedule interval that has just ended, so a "
             "daily run's `ds` is the previous day. In Airflow 3, the logical date is the scheduled time.",
-            "The importer recognizes Airflow 2 by names that Airflow 3 removed, such as `schedule_interval` or "
-            "`DummyOperator`, and Airflow 3 by `airflow.sdk`. If the version is unclear, it assumes Airflow 3 and "
-            "reports the schedule as *different*. It always assumes Airflow's default configuration.",
+            "The importer detects which Airflow version a DAG file was written for. Names that Airflow 3 removed, "
+            "such as `schedule_interval` or `DummyOperator`, indicate Airflow 2, and `airflow.sdk` indicates Airflow "
+            "3. If the version is unclear, the importer assumes Airflow 3 and reports the schedule as *different*. "
+            "It always assumes Airflow's default configuration.",
             "An Airflow Python task becomes a stub function, which fails until you implement it. Your "
             "implementation cannot mark the task as skipped.",
-            "The importer reports calls into modules that a DAG file imports, but does not read those modules. A "
-            f"DAG file can be up to 1 MiB, and evaluating it can take up to {WORK_MAX:,} operations.",
-            "The Airflow importer removes strings assigned to names such as `password` or `token`, even in stub "
-            "comments. It does not detect secrets with other names.",
+            "The Airflow importer does not read the Python modules that a DAG file imports. It only lists calls to "
+            f"them in its report. A DAG file can be up to 1 MiB, and evaluating it can take up to {WORK_MAX:,} "
+            "operations.",
+            "To avoid copying secrets, the Airflow importer removes strings that are assigned to names such as "
+            "`password` or `token`. It also removes them from the original code that it quotes in comments. It does "
+            "not detect secrets with other names.",
             f"The tests import {len(dags)} of Airflow's example DAGs ({sum(map(len, dags))} tasks), and compare the "
-            f"tasks, their order, trigger rules and retries with Airflow. They also check that {run} tasks in custom "
-            "DAGs with branches and trigger rules run, skip or fail as in Airflow.",
+            "tasks, their order, trigger rules and retries with Airflow. The tests also run custom DAGs with "
+            f"branches and trigger rules. They check that each of the {run} tasks in those DAGs runs, is skipped or "
+            "fails as in Airflow.",
         ],
     )

@@ -81,34 +81,35 @@ TABLE = [
     Row("Other node types and options, newer major versions, other backward edges", "not_carried_over"),
 ]
 NOTES = [
-    "Each n8n trigger becomes a workflow. Each step returns a list of n8n items (objects with a `json` field), or "
-    "an empty list if n8n would skip the node. The workflow returns the `json` values from the last node that ran. "
-    "n8n's pinned data is not imported.",
-    "A step that [replaces an unsupported n8n node](../guides/importing.md#replace-a-placeholder) receives and "
-    "returns a list of items. If the node has several inputs, `input` has one list per input. To send an item to "
-    'the second output, return it as `{"json": {…}, "output": 1}`.',
-    "n8n's `$('Node').item` finds the earlier item that produced the current item. It works downstream of your own "
-    "step if that step does any of these: returns its input items, receives only one item, or returns one item per "
-    "input item, in order.",
-    "If an n8n edge loops back to an unsupported node, the execution fails when an item follows that edge. Rebuild "
-    "the loop with [`for_each` or `while_loop`](language/loops.md).",
-    "If an n8n node uses `$now`, an extra step reads the time once for all of the node's items and retries.",
+    "The importer creates one workflow for each n8n trigger. Each step returns a list of n8n items (objects with a "
+    "`json` field), or an empty list if n8n would skip the node. The workflow returns the `json` values from the "
+    "last node that ran. n8n's pinned data is not imported.",
+    "If you write a step to [replace an unsupported n8n node](../guides/importing.md#replace-a-placeholder), it must "
+    "receive and return a list of n8n items. If the n8n node has several inputs, `input` has one list for each. To "
+    'send an item to the node\'s second output, return it as `{"json": {…}, "output": 1}`.',
+    "n8n's `$('Node').item` finds the earlier item that produced the current item. If you add your own step to an "
+    "imported workflow, later steps can still use this lookup in three cases. Your step must return its input items, "
+    "receive only one item, or return one item for each input item in the same order.",
+    "The importer cannot convert an n8n loop whose backward edge leads to an unsupported node. The execution fails "
+    "when an item follows that edge. Rebuild the loop with [`for_each` or `while_loop`](language/loops.md).",
+    "If an n8n node uses `$now`, the importer adds a step that reads the clock once. All of the node's items and "
+    "retries then see the same time.",
     "Imported n8n dates support calendar fields, such as `year` and `weekday`, and the methods `plus`, `minus`, "
     "`startOf`, `endOf`, `setZone`, `toUTC`, `toFormat`, `format`, `toISO`, `toISODate`, `toMillis`, `toSeconds`, "
     "`toUnixInteger` and `toJSDate`. Formats and time zones must be string literals. Month and day names are "
     "English.",
-    "The n8n importer uses native expressions for constant fields, and for comparing a field with a constant. "
-    "Everything else runs as JavaScript, which can use `$json`, `$itemIndex`, `$input`, `$node`, `$items`, "
-    "`$('Node')` and `$('Node').item`. Unlike in n8n, an undefined variable fails the step. All items of a step "
-    "share the limits of `javascript.run`: 10 s unless you raise `time_limit`, and a result of 8 MiB.",
+    "The n8n importer converts constants, and comparisons of a field with a constant, to Thaiyyal expressions. All "
+    "other n8n expressions run as JavaScript, which can use `$json`, `$itemIndex`, `$input`, `$node`, `$items`, "
+    "`$('Node')` and `$('Node').item`. Unlike in n8n, an undefined variable fails the step. A JavaScript step has 10 "
+    "s for all of its items together, unless you raise `time_limit`, and can return 8 MiB.",
     "An imported SQL query fails with `value_refused` if it returns a decimal with too many digits, such as the "
     "result of `avg(x)`. Write `round(avg(x), 2)`, or cast the value to a string. See the "
     "[postgres](../../packages/postgres/README.md#values) and [mysql](../../packages/mysql/README.md#values) packages.",
-    "Imported nodes with side effects run in the same order as in n8n. Other nodes run in parallel, so a failure "
-    "can end the execution earlier or later than in n8n.",
-    "An imported HTTP Request node sends up to ten requests at a time, with Thaiyyal Node's `Accept`, `User-Agent` and "
-    "`Idempotency-Key` headers. If a response is a single JSON number or string, it becomes the item's `data` "
-    "field.",
+    "In a workflow imported from n8n, steps with side effects run in their original order. Other steps run in "
+    "parallel. If a step fails, the execution may therefore have run more or fewer steps than n8n would have.",
+    "An HTTP Request node imported from n8n sends up to ten requests at a time, with Thaiyyal Node's `Accept`, "
+    "`User-Agent` and `Idempotency-Key` headers. If a response is a single JSON number or string, the output item "
+    "has that value in its `data` field.",
     "The tests compare each imported workflow with its n8n original: the result, which node fails, the requests "
     "sent, and the output of each node outside loops. They do not compare schedule times or the MySQL, email, Slack "
     "and AI Agent nodes.",

@@ -73,12 +73,14 @@ def numbers() -> ImportCoverage:
         compared_with="Node-RED's `debug` output or HTTP response",
         table=TABLE,
         notes=[
-            f"Node-RED's example flows become {len(workflows)} workflows, one per start node. Of these, {whole} "
-            f"import completely, and {len(workflows) - whole} contain a node that cannot be converted.",
-            "The tests compare each completely imported workflow with its Node-RED original, using a local HTTP "
-            f"server. Another {len(FLOWS)} custom flows test subflows, catch nodes, context and quoting.",
-            "The comparison with Node-RED ignores message IDs, times, stack traces, and everything downstream of "
-            f"`status` and `complete` nodes. For {len(cases.TIMING_DEPENDENT)} timing-dependent workflows, it also "
-            "ignores how messages are grouped.",
+            f"Importing Node-RED's example flows produces {len(workflows)} workflows, one for each node that starts "
+            f"a flow. Of these, {whole} import completely, and {len(workflows) - whole} contain a node that cannot "
+            "be converted.",
+            "The tests run each fully converted example both in Node-RED and in Thaiyyal Node, against a local HTTP "
+            f"server, and compare the results. Another {len(FLOWS)} custom flows test subflows, catch nodes, context "
+            "and quoting.",
+            "When the tests compare an imported workflow with its Node-RED original, they ignore message IDs, times, "
+            "stack traces, and everything downstream of `status` and `complete` nodes. For "
+            f"{len(cases.TIMING_DEPENDENT)} timing-dependent workflows, they also ignore how messages are grouped.",
         ],
     )

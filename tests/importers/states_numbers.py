@@ -71,18 +71,20 @@ def numbers() -> ImportCoverage:
         notes=[
             "An imported state machine receives the execution's inputs as one object. To pass another type, such as "
             "an array, give a single input named `$`: `-i '$=[1, 2]'`.",
-            "A Choice rule does not match a value of the wrong type, and fails if its `Variable` is missing. A "
-            "failing path or intrinsic function raises `States.Runtime`, which Retry and Catch do not handle.",
+            "In an imported state machine, a Choice rule is false if the value has the wrong type. If the rule's "
+            "`Variable` is missing, the state fails. An error in a path or intrinsic function raises "
+            "`States.Runtime`, which Retry and Catch do not handle.",
             "Imported state machines are not subject to Step Functions quotas, and their built-in errors have "
             "different `Cause` messages. Like Step Functions, the importer rejects a definition with an unreachable "
             "state.",
-            "The Step Functions importer is tested against the emulator `moto`, not AWS itself. The tests compare "
-            f"{runs} runs of {len(paths) - len(CANNOT_RUN)} public and {len(OWN)} custom state machines. Both "
-            "engines call the same mock for all services. `moto` lacks JSONata, so the tests add npm's `jsonata` to "
-            "it.",
-            f"In {len(CORRECT_RESULTS)} test runs, `moto` deviates from the Amazon States Language specification or "
-            "the Step Functions manual. `MOTO_DIFFERS` in `tests/importers/states_cases.py` lists their correct "
-            "results. `http:invoke`, nested state machines and time limits are tested without `moto`.",
+            "The Step Functions importer is tested against the AWS emulator `moto`, not AWS itself. The tests "
+            f"compare {runs} runs of {len(paths) - len(CANNOT_RUN)} public and {len(OWN)} custom state machines. In "
+            "these runs, `moto` and Thaiyyal Node call the same mock for all services. `moto` lacks JSONata, so the "
+            "tests add npm's `jsonata` to it.",
+            f"In {len(CORRECT_RESULTS)} test runs, the emulator `moto` contradicts the Amazon States Language "
+            "specification or the Step Functions manual. For these runs, the tests take the correct results from "
+            "`MOTO_DIFFERS` in `tests/importers/states_cases.py`. `http:invoke`, nested state machines and time "
+            "limits are tested without `moto`.",
             f"The tests skip these state machines from `asl-validator`, which use unsupported features: {not_run}.",
         ],
     )
