@@ -72,10 +72,11 @@ class Settings:
     journal."""
 
     snapshot_log_bytes: int = 256 * 1024 * 1024
-    """Size of the log written since the last snapshot that triggers a new snapshot."""
+    """Size of the log written since the last snapshot that triggers a new snapshot. After a snapshot of
+    more than 512 MiB, it grows in proportion to that size."""
     snapshot_log_entries: int = 500_000
     """Number of entries since the last snapshot that triggers a new one, because many tiny entries also slow down a
-    restart."""
+    restart. Large snapshots raise it up to fourfold."""
     snapshot_chunk_bytes: int = 256 * 1024
     """Size of the chunks in which a snapshot is sent to a follower."""
     snapshot_window_chunks: int = 4

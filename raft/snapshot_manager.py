@@ -12,11 +12,14 @@ from raft.errors import SnapshotDamaged, StorageFull, Unavailable
 from raft.journal import FileJournal
 from raft.machine import RaftCounters, StateMachine
 from raft.settings import Settings
+from raft.snapshots import LARGE_BYTES
 from raft.storage_api import Journal, SnapshotMeta, SnapshotReceiver, SnapshotStore
 from raft.workers import WorkerThread
 
 _RECEIVE_JOBS_MAX = 64
 """The limit on incoming chunks that wait for the disk. Further chunks are dropped, and the leader resends them."""
+_ENTRIES_SCALE_MAX = 4
+"""A large snapshot raises `snapshot_log_entries` by at most this factor, because a restart reads every entry."""
 _POLL_INTERVAL_S = 0.005
 log = logging.getLogger("raft")
 
@@ -201,11 +204,12 @@ class SnapshotManager:
         """Count newly applied entries, and start a background snapshot if a threshold is reached."""
         self._log_entries += entries
         self._log_bytes += log_bytes
-        settings = self._settings
-        if (
-            self._log_bytes < settings.snapshot_log_bytes
-            and self._log_entries < settings.snapshot_log_entries
-        ):
+        settings, newest = self._settings, self._core.snapshot
+        scale = newest.size / LARGE_BYTES if newest is not None and newest.size > LARGE_BYTES else 1
+        entries_max = (
+            scale if scale < _ENTRIES_SCALE_MAX else _ENTRIES_SCALE_MAX
+        ) * settings.snapshot_log_entries
+        if self._log_bytes < scale * settings.snapshot_log_bytes and self._log_entries < entries_max:
             return
         if self.background is not None or self._lock.locked() or self.installing:
             return

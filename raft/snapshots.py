@@ -3,6 +3,7 @@
 `FileSnapshotStore` implements `storage_api.SnapshotStore`. Its directory contains:
 
     <index>-<term>.snap       complete; the newest `retained_max` are retained
+    large.digest              the digest of the newest snapshot if that is large, so that opening need not read it
     writing-<index>.tmp       being written; deleted at the next open
     receiving-<digest>.part   being received; survives a restart, so that the transfer can resume
     <index>-<term>.damaged    failed verification at open; the newest is retained for inspection
@@ -19,6 +20,7 @@ synced every few MiB, so that the journal's next sync does not have to wait for 
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import hashlib
 import logging
@@ -37,6 +39,7 @@ from raft.storage_api import Config, SnapshotMeta
 log = logging.getLogger(__name__)
 
 RETAINED_MAX = 3  # the newest, plus two fallbacks in case it is corrupt
+LARGE_BYTES = 512 << 20  # Above this size, a snapshot has no fallbacks, and is verified only when it is read.
 CHUNK_BYTES_MAX = 64 << 20  # a whole chunk is loaded into memory, here and on the receiver
 _SYNC_EVERY_BYTES = 8 << 20
 _DIGEST_BYTES = 16
@@ -52,6 +55,7 @@ _FOOTER = struct.Struct(f"<IQQ{_DIGEST_BYTES}s")
 _FOOTER_BYTES = _FOOTER.size + _CRC.size
 _FOOTER_SENTINEL = 0xFFFFFFFF
 
+_DIGEST_FILE = "large.digest"
 _NAME = re.compile(r"(\d{20})-(\d{20})\.snap")
 
 
@@ -76,7 +80,7 @@ class FileSnapshotStore:
     def open(
         cls, directory: str | Path, *, files: Files | None = None, retained_max: int = RETAINED_MAX
     ) -> FileSnapshotStore:
-        """Open or create `directory`, and verify every snapshot in it. Blocks while it reads them all.
+        """Open or create `directory`, and verify every snapshot in it, except a large one. This blocks.
 
         A corrupt or unreadable snapshot is quarantined with a warning, and the previous one is used. Raises
         `StorageFailed` if the directory itself is unusable.
@@ -158,10 +162,44 @@ class FileSnapshotStore:
         self._files.sync_directory(self._directory)
         others = [stored for stored in self._retained if _name(stored) != _name(meta)]
         retained = sorted([*others, meta], key=_sort_key)
-        self._retained = tuple(retained[-self._retained_max :])
-        for old in retained[: -self._retained_max]:
-            self._files.unlink(self._path(_name(old)))
+        self._retain(retained)
         self._files.sync_directory(self._directory)
+        if meta.size > LARGE_BYTES:
+            with contextlib.suppress(OSError):  # Without the file, the next open only takes longer.
+                self._write_digest(meta)
+
+    def _retain(self, snapshots: list[SnapshotMeta]) -> None:
+        """Retain the newest of these snapshots, which are sorted, and delete the others."""
+        count = 1 if snapshots and snapshots[-1].size > LARGE_BYTES else self._retained_max
+        self._retained = tuple(snapshots[-count:])
+        for old in snapshots[:-count]:
+            self._files.unlink(self._path(_name(old)))
+
+    def _write_digest(self, meta: SnapshotMeta) -> None:
+        """Store a snapshot's digest with its footer, which identifies the content."""
+        data = self._read_at(_name(meta), _FOOTER_BYTES, meta.size - _FOOTER_BYTES) + meta.digest
+        self._discard(self._path(_DIGEST_FILE))
+        descriptor = self._files.open(self._path(_DIGEST_FILE), create=True)
+        try:
+            self._files.write_at(descriptor, [data, _CRC.pack(crc32(data))], 0)
+        finally:
+            self._files.close(descriptor)
+
+    def _stored_digest(self, name: str, size: int) -> bytes | None:
+        """Return what `_write_digest` has stored for this snapshot file, or None."""
+        if size <= LARGE_BYTES or not self._files.exists(self._path(_DIGEST_FILE)):
+            return None
+        stored = self._read_at(_DIGEST_FILE, _FOOTER_BYTES + _DIGEST_BYTES + _CRC.size, 0)
+        digest = stored[_FOOTER_BYTES : _FOOTER_BYTES + _DIGEST_BYTES]
+        data = self._read_at(name, _FOOTER_BYTES, size - _FOOTER_BYTES) + digest
+        return digest if stored == data + _CRC.pack(crc32(data)) else None
+
+    def _read_at(self, name: str, length: int, offset: int) -> bytes:
+        descriptor = self._files.open(self._path(name))
+        try:
+            return self._files.read_at(descriptor, length, offset)
+        finally:
+            self._files.close(descriptor)
 
     def _discard(self, path: str) -> None:
         try:
@@ -237,15 +275,16 @@ class FileSnapshotStore:
                 found.append(self._check(name))
             except (SnapshotDamaged, OSError) as error:
                 self._quarantine(name, str(error))
-        found.sort(key=_sort_key)
-        self._retained = tuple(found[-self._retained_max :])
-        for old in found[: -self._retained_max]:
-            self._files.unlink(self._path(_name(old)))
+        self._retain(sorted(found, key=_sort_key))
 
     def _check(self, name: str) -> SnapshotMeta:
         descriptor = self._files.open(self._path(name))
         try:
-            meta = _check_file(self._files, descriptor, self._path(name))
+            size = self._files.size(descriptor)
+            if (digest := self._stored_digest(name, size)) is not None:
+                meta = SnapshotMeta(*_Reader(self._files, descriptor, self._path(name)).head(), size, digest)
+            else:
+                meta = _check_file(self._files, descriptor, self._path(name))
         finally:
             self._files.close(descriptor)
         if _name(meta) != name:

@@ -677,7 +677,10 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
         },
     },
     "snapshots": {
-        "raft.snapshots": {"RETAINED_MAX": "Snapshots retained on disk"},
+        "raft.snapshots": {
+            "RETAINED_MAX": "Snapshots retained on disk",
+            "LARGE_BYTES": "Size above which snapshots are taken less often, and only the newest is retained",
+        },
     },
     "peer_calls": {
         "node.peers.rpc": {

@@ -141,6 +141,24 @@ async def test_the_log_of_a_node_that_is_often_restarted_is_compacted_too(
     assert snapshot_index > 0
 
 
+async def test_a_large_snapshot_is_not_repeated_until_the_log_has_grown_in_proportion(tmp_path, monkeypatch):
+    raft, _ = await start(tmp_path, snapshot_log_bytes=10_000)
+    await raft.propose(b"x" * 1000)
+    first = await raft.snapshot()
+    monkeypatch.setattr("raft.snapshot_manager.LARGE_BYTES", raft._core.snapshot.size / 3)
+
+    async def snapshot_index_after(commands):
+        for _ in range(commands):
+            await raft.propose(b"x" * 1000)
+        if raft._snapshot_manager.background is not None:
+            await raft._snapshot_manager.background
+        return raft.status().snapshot_index
+
+    assert await snapshot_index_after(28) == first
+    assert await snapshot_index_after(3) > first
+    await raft.close()
+
+
 async def test_a_state_machine_with_its_own_store_gets_only_what_it_lacks(tmp_path: Path) -> None:
     raft, machine = await start(tmp_path)
     await raft.propose(b"a")

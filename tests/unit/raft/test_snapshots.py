@@ -357,3 +357,25 @@ def test_chunks_and_member_lists_that_are_too_large_are_refused(monkeypatch: pyt
 def test_at_least_one_snapshot_must_be_retained() -> None:
     with pytest.raises(ValueError, check=transcribed()):
         FileSnapshotStore("/s", SimulatedDisk(), 0)
+
+
+def test_a_large_snapshot_replaces_all_others_and_is_not_read_at_startup(monkeypatch) -> None:
+    monkeypatch.setattr("raft.snapshots.LARGE_BYTES", 1000)
+    disk = SimulatedDisk()
+    store = opened(disk)
+    store.write(1, 1, CONFIG, [b"small"])
+    large = store.write(2, 1, CONFIG, CHUNKS)
+    assert store.retained() == [large]
+    with monkeypatch.context() as patch:
+        patch.delattr("raft.snapshots._check_file")
+        assert opened(disk).retained() == [large]
+    assert list(opened(disk).chunks(large)) == CHUNKS
+
+
+def test_a_stored_digest_of_other_content_is_ignored(monkeypatch) -> None:
+    monkeypatch.setattr("raft.snapshots.LARGE_BYTES", 1000)
+    disk = SimulatedDisk()
+    opened(disk).write(2, 1, CONFIG, CHUNKS)
+    monkeypatch.setattr(FileSnapshotStore, "_write_digest", lambda self, meta: None)  # as after a crash
+    other = opened(disk).write(2, 1, CONFIG, CHUNKS[::-1])
+    assert opened(disk).retained() == [other]
