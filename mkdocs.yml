@@ -137,6 +137,7 @@ nav: # An entry without a title uses the first heading of its page.
           - operations/spot-nodes.md
           - operations/resource-limits.md
           - operations/backpressure.md
+          - operations/sleeping-executions.md
       - Monitor:
           - operations/monitoring.md
           - operations/runbooks.md

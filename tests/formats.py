@@ -45,7 +45,7 @@ from node.coordinator.state import state
 from node.coordinator.state.auth import access, api_tokens, rbac
 from node.coordinator.state.cluster import members, trust
 from node.coordinator.state.cost import usage
-from node.coordinator.state.executions import compensable_children, deadletters, execution, journal
+from node.coordinator.state.executions import compensable_children, deadletters, execution, journal, sleep
 from node.coordinator.state.flow_control import breakers, keyed_state
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.resources import payloads, vault, workflows
@@ -241,6 +241,7 @@ FAMILIES: Final[dict[str, Family]] = {
             deadletters.DeadLetter,
             deadletters.DeadLetterTotals,
             compensable_children.CompensableChild,
+            sleep.SleepGroup,
             payloads.PayloadRow,
             usage.UsageRow,
             vault.VaultRow,

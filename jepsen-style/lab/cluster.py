@@ -16,7 +16,10 @@ from lab.network import LabRefused, Network, network
 from lab.nodes import ROOT, Nodes, NodeTrouble, wait_until
 from lab.shims import Shim, build
 
-OPTIONS: Final = ("--load", "lab_steps", "--slots", "1", "--allow-http", "--allow-private")
+OPTIONS: Final = (
+    *("--load", "lab_steps", "--slots", "1", "--allow-http", "--allow-private"),
+    *("--limit", "sleep_after_s=0"),  # Every waiting execution leaves memory, however near its timer is.
+)
 FAR_LOG_ENTRIES: Final = 300  # a snapshot must reach another region before three newer ones have replaced it
 WHOLE_S: Final = 60.0  # enough for two new voters in a row, each healthy for 10 s before it votes
 

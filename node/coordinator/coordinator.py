@@ -105,6 +105,7 @@ class Coordinator:
         """Returns the signer for exports of the audit log and of histories."""
         rng = rng or random.SystemRandom()
         self.leader = leader = Leader(self.replica, self.clock, self.cluster_clock, self.settings, rng)
+        self.stores.on_asleep = leader.sleep_timers.on_asleep
         self.definition_cache = DefinitionCache(
             compile_payload,
             count_max=self.settings.compiled_max,
@@ -246,6 +247,7 @@ class Coordinator:
         )
         self.sweeper = Sweeper(
             replica=self.replica,
+            stores=self.stores,
             leadership=leader.leadership,
             timers=leader.timers,
             definition_cleaner=leader.definition_cleaner,
@@ -402,8 +404,8 @@ class Coordinator:
 
     @property
     def storage_problem(self) -> str | None:
-        """The reason why this node's stores cannot be written, such as a full disk, or None."""
-        return self.stores.problem
+        """The reason why this node's disk accepts no further executions, or None."""
+        return self.stores.problem or self.stores.low_space
 
     @property
     def has_keys(self) -> bool:
@@ -450,11 +452,12 @@ class Coordinator:
             "applied_index": self.replica.applied_index,
             "cluster_time": state.now,
             "executions_live": len(state.executions),
+            "executions_sleeping": state.executions.sleeping.count,
             "executions_without_next_step": self.sweeper.without_next_step,
             "attempts_rescued_total": self.sweeper.rescued_total,
             "executions_accepted_total": state.accepted,
             "executions_ended_here": self.starts.counts | self._ended_counts,
-            "state_bytes": state.held,
+            "state_bytes": state.held - state.executions.sleeping.held,
             "admission": leader.admission.stats(state),
             "definitions": len(state.definitions),
             "definitions_compiled": len(self.definition_cache),
@@ -482,7 +485,7 @@ class Coordinator:
             "proposals_total": leader.proposer.proposals_total,
             "commands_total": leader.proposer.commands_total,
             "reports_dropped_total": self.replica.dropped_total,
-            "timers": len(leader.timers),
+            "timers": len(leader.timers) + leader.sleep_timers.pending(),
             "timers_fired_total": leader.timers.fired_total,
             "timer_lag_s": leader.timers.lag_s,
             "waiting_clients": self.waiters.count,

@@ -37,7 +37,7 @@ class Replica:
     """Owns the state, and implements Raft's `StateMachine`."""
 
     def __init__(self, stores: Stores, clock: ClusterClock, settings: Settings, schema: Schema) -> None:
-        """Load the state from the stores. This blocks for about a second per 100,000 live executions."""
+        """Load the state from the stores. This blocks for about a second per 100,000 awake executions."""
         self.schema = schema
         self._stores = stores
         self._clock = clock
@@ -104,6 +104,8 @@ class Replica:
 
     def _apply(self, batch: Batch[Any]) -> list[object]:
         fx = apply(self.state, batch)
+        if damage := self.state.executions.sleeping.damage:
+            raise damage
         check_level_supported(self.state.level, self._settings.feature_level)
         self.dropped_total += fx.dropped
         self.feed.record(self._applying, fx)
@@ -216,6 +218,10 @@ class Replica:
                     async with asyncio.timeout(pause_s):
                         await self._flush_requested.wait()
             await self.flush()
+            if self._stores.low_space is not None:
+                await self._stores.recheck_space()
+            if damage := self.state.executions.sleeping.damage:  # A read outside `apply` has failed.
+                raise damage
 
     async def flush(self) -> None:
         """Write the state to the stores. Returns at once if they are current or another flush is running.
@@ -224,9 +230,8 @@ class Replica:
         """
         self._flush_requested.clear()
         is_unfinished = self._stores.is_flushing
-        if not self._is_consistent or (
-            self._flushers if is_unfinished else self.applied_index == self._last_flush_index
-        ):
+        is_current = self.applied_index == self._last_flush_index and not self.state.changed
+        if not self._is_consistent or (self._flushers if is_unfinished else is_current):
             return
         self._flushers += 1
         try:

@@ -24,27 +24,36 @@ class Settings:
     limits: Limits = field(default_factory=Limits)
     """Limits that this node replicates to the cluster when it becomes the leader."""
 
-    executions_live_max: int = 200_000
-    """Maximum live executions, about 2 KiB each without values; further starts are rejected."""
+    executions_live_max: int = 20_000_000
+    """Maximum live executions, including those that sleep on disk; further starts are rejected."""
+    executions_in_memory_max: int = 200_000
+    """Maximum live executions that do not sleep, about 2 KiB each without values; further starts are rejected. If only
+    `executions_live_max` is set, this limit has the same value."""
+    sleep_after_s: float = 60.0
+    """Time until its next timer from which a waiting execution sleeps on disk. One without a timer always sleeps."""
+    disk_free_bytes_min: int = 1024 * MIB
+    """Free disk space that the leader reserves for running executions, besides space for a snapshot; below it, starts
+    are rejected. At most 5 % of the disk."""
     tasks_queued_max: int = 500_000
     """Maximum tasks that are ready and waiting for a worker. Further starts are rejected."""
     clients_waiting_min: int = 50
     """Number of clients waiting for a result that are admitted despite a backlog. Beyond it, such starts are rejected
     if their task would queue."""
-    executions_live_per_tenant_max: int = 200_000
+    executions_live_per_tenant_max: int = 20_000_000
     """Maximum live executions per tenant; further starts are rejected. Set it below the cluster limit to reserve
     capacity for other tenants."""
     tasks_queued_per_tenant_max: int = 500_000
     """Maximum queued tasks per tenant; further starts are rejected. Set it below the cluster limit to reserve capacity
     for other tenants."""
     state_bytes_per_tenant_max: int = 1024 * MIB
-    """Maximum size of a tenant's live execution values; further starts are rejected. Lower it to reserve capacity for
-    other tenants."""
+    """Maximum size of a tenant's execution values in memory; further starts are rejected. Lower it to reserve
+    capacity for other tenants."""
     reserve_bytes: int = 256 * MIB
     """Headroom above `state_bytes_max` for running executions. Signals may fill half of it, and task results all of
     it."""
     state_bytes_max: int = 1024 * MIB
-    """Maximum total size of live executions' values, which every voter holds in memory. Further starts are rejected."""
+    """Maximum total size of the values of executions that do not sleep, which every voter holds in memory. Further
+    starts are rejected."""
     history_waiting_max: int = 100_000
     """Maximum finished executions not yet written to history.db, about 2 KiB each if small. Further starts are
     rejected."""
@@ -242,6 +251,8 @@ class Settings:
 FLOW_LIMITS: Final = (
     "executions_live_max",
     "executions_live_per_tenant_max",
+    "executions_in_memory_max",
+    "sleep_after_s",
     "tasks_queued_max",
     "tasks_queued_per_tenant_max",
     "clients_waiting_min",
@@ -272,8 +283,8 @@ _DEAD_LETTER_LIMITS: Final = {"dead_letters_keep_s": "keep_s", "dead_letters_max
 def with_limits(settings: Settings, limits: Mapping[str, str]) -> Settings:
     """Return the settings with the given `FLOW_LIMITS` changed.
 
-    Raises ValueError for an unknown name, or a value that is not a number of at least 1. `recordings_bytes_max` may be
-    0.
+    Raises ValueError for an unknown name, or a value that is not a number of at least 1. `recordings_bytes_max` and
+    `sleep_after_s` may be 0.
     """
     changed: dict[str, float | int] = {}
     dead_letter_changes: dict[str, float | int] = {}
@@ -285,7 +296,7 @@ def with_limits(settings: Settings, limits: Mapping[str, str]) -> Settings:
             value = int(text) if is_integer else float(text)
         except ValueError:
             value = -1
-        least = 0 if name == "recordings_bytes_max" else 1
+        least = 0 if name in ("recordings_bytes_max", "sleep_after_s") else 1
         if not least <= value < 2**53:
             raise ValueError(
                 f"{name} must be a {'whole ' if is_integer else ''}number of at least {least}, not {text!r}"
@@ -296,6 +307,8 @@ def with_limits(settings: Settings, limits: Mapping[str, str]) -> Settings:
             dead_letter_changes[_DEAD_LETTER_LIMITS[name]] = value
         else:
             changed[name] = value
+    if "executions_live_max" in changed:  # In release 0.22.0, this was the limit of executions in memory.
+        changed.setdefault("executions_in_memory_max", changed["executions_live_max"])
     replicated = settings.limits
     if dead_letter_changes:
         updated = msgspec.structs.replace(replicated.dead_letters, **dead_letter_changes)

@@ -76,6 +76,13 @@ GROUPS: Final = (
                 "executions_live",
             ),
             Metric(
+                "thaiyyal_executions_sleeping",
+                "gauge",
+                "voter",
+                "Live executions that this node has only on disk.",
+                "executions_sleeping",
+            ),
+            Metric(
                 "thaiyyal_executions",
                 "gauge",
                 "leader",

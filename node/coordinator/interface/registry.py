@@ -1,6 +1,6 @@
 """Looks up registered workflows on the leader, and checks their callers and requirements."""
 
-from node.coordinator.leader.versions.callers import check_no_broken_callers, live_executions_of
+from node.coordinator.leader.versions.callers import belongs_to_workflow, check_no_broken_callers
 from node.coordinator.leader.versions.definition_checks import (
     check_analytics_access,
     check_feature_levels,

@@ -46,4 +46,7 @@ from node.coordinator.state.executions.scopes import (
     times_migrated,
     values_of,
 )
+from node.coordinator.state.executions.sleep import SleepGroup
+from node.coordinator.state.executions.sleeping_rows import SleepingEntry
+from node.coordinator.state.executions.trigger_origin import UNLIMITED
 from node.coordinator.state.state import State, StoredDefinition, decode_control, index_all_slots

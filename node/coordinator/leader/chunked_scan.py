@@ -3,12 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Iterator
 from typing import Final, TypeVar
 
 T = TypeVar("T")
 
 _CHUNK_SIZE: Final = 1000  # Rows per event loop iteration.
+_READ_CHUNK_SIZE: Final = 200  # Rows from disk per event loop iteration, in about 5 ms.
+
+
+async def scan_lazily(items: Iterator[T]) -> AsyncIterator[T]:
+    """Yield the items of an iterator that reads from disk and tolerates changes, such as `LiveExecutions.select`."""
+    for count, item in enumerate(items, 1):
+        yield item
+        if count % _READ_CHUNK_SIZE == 0:
+            await asyncio.sleep(0)
 
 
 async def scan_in_chunks(items: Iterable[T]) -> AsyncIterator[T]:

@@ -10,7 +10,7 @@ The main components are:
 
 - leadership.py: whether this node leads, and callbacks that depend on it
 - proposer.py: the inbox and the log
-- timer_service.py: timers
+- timer_service.py, sleep_timers.py: timers
 - admission/controller.py: overload protection
 - scheduling/dispatcher.py and workers/reports.py: tasks to workers, and results from them
 - workers/roster.py, workers/recovery.py: workers that join or leave, and attempts whose location is unknown
@@ -47,6 +47,7 @@ from node.coordinator.leader.scheduling.placement import (
 from node.coordinator.leader.scheduling.queue_demand import DemandTracker
 from node.coordinator.leader.scheduling.ready_attempts import is_current, key_of
 from node.coordinator.leader.scheduling.scheduler import Scheduler
+from node.coordinator.leader.sleep_timers import SleepTimers
 from node.coordinator.leader.timer_service import TimerService
 from node.coordinator.leader.versions.definition_cleaner import DefinitionCleaner
 from node.coordinator.leader.workers.recovery import AttemptRecovery
@@ -142,6 +143,14 @@ class Leader:
         self.timers = TimerService(
             clock, cluster_clock, self.proposer.submit, per_tick_max=settings.timers_per_tick_max
         )
+        self.sleep_timers = SleepTimers(
+            replica,
+            cluster_clock,
+            self.leadership,
+            self.timers,
+            backlog=lambda: len(self.scheduler) + self.proposer.inbox_commands,
+            in_memory_max=settings.executions_in_memory_max,
+        )
         self.reports = ReportHandler(
             replica=replica,
             settings=settings,
@@ -215,6 +224,7 @@ class Leader:
             },
         )
         self.timers.set(timers)
+        self.sleep_timers.lead()
         now = self._clock.wall()  # The voters' clocks are unknown yet, but this only orders the timers.
         parts = chain.from_iterable(rows.timers(now) for rows in state.more.values())
         self.leadership.later(ROW_TIMERS_DELAY_S, lambda: self._load_row_timers(parts))

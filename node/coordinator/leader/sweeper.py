@@ -18,6 +18,7 @@ from node.coordinator.leader.workers.recovery import AttemptRecovery
 from node.coordinator.replica import Replica
 from node.coordinator.state.executions.execution import AttemptKey
 from node.coordinator.state.executions.scopes import has_next_step
+from node.coordinator.state.store.stores import Stores
 
 log = logging.getLogger(__name__)
 
@@ -31,6 +32,7 @@ class Sweeper:
         self,
         *,
         replica: Replica,
+        stores: Stores,
         leadership: Leadership,
         timers: TimerService,
         definition_cleaner: DefinitionCleaner,
@@ -39,6 +41,7 @@ class Sweeper:
         is_running: IsRunning,
     ) -> None:
         self._replica = replica
+        self._stores = stores
         self._leadership = leadership
         self._timers = timers
         self._definition_cleaner = definition_cleaner
@@ -52,7 +55,7 @@ class Sweeper:
         self.rescued_total = 0
 
     async def run(self) -> None:
-        """Check a slice of the live executions every second, and drop idle definitions every minute or when many are
+        """Check a slice of the awake executions every second, and drop idle definitions every minute or when many are
         new.
         """
         ids: list[str] = []
@@ -63,13 +66,16 @@ class Sweeper:
                 self._definition_cleaner.drop_idle_definitions()
             if not ids:
                 self.begin_round()
-                ids = list(self._replica.state.executions)
+                ids = list(self._replica.state.executions.awake)
             self.check([ids.pop() for _ in range(min(len(ids), _SWEEP_SLICE))])
 
     def begin_round(self) -> None:
         """Publish the counts of the last pass over all live executions, and start a new pass."""
         self.without_next_step = self._found_without_next_step
         self._found_without_next_step = 0
+        if self._leadership.is_leading:
+            for group, count in self._replica.state.executions.sleeping.groups():
+                self._metrics.record_status(group.status, count)
         self._metrics.end_round()
         self._suspects, self._suspects_before = set(), self._suspects
 
@@ -80,9 +86,10 @@ class Sweeper:
         """
         in_transit = self._recovery.attempts_in_transit()
         for id in ids:
-            x = self._replica.state.executions.get(id)
+            x = self._replica.state.executions.awake.get(id)
             if x is None:
                 continue
+            self._stores.offer_sleep(self._replica.state, x)  # It may date from before an upgrade.
             if not has_next_step(x):
                 self._found_without_next_step += 1
                 self.without_next_step = max(self.without_next_step, self._found_without_next_step)

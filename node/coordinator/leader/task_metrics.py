@@ -85,9 +85,9 @@ class TaskMetrics:
         series: TaskSeries = program.series[segment] or self._find(program, segment)
         series.outcomes["lost"] += 1
 
-    def record_status(self, status: str) -> None:
-        """Count a live execution's status in the current scan."""
-        self._seen[status] += 1
+    def record_status(self, status: str, executions: int = 1) -> None:
+        """Count live executions with this status in the current scan."""
+        self._seen[status] += executions
 
     def record_cleanup(self, problem: str) -> None:
         """Count a live execution in the current scan, if its cleanup has a problem."""

@@ -35,10 +35,11 @@ from node.coordinator.state.executions.execution import (
 )
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.executions.sleep import timers_of
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State, StoredDefinition
-from node.coordinator.state.timers import GATE_TIMER, LATE_TIMER, TimerKey, TimerSet
+from node.coordinator.state.timers import TimerSet
 from node.language.messages import StepError
 
 DEDUPE_EXPIRED_PER_BATCH_MAX: Final = 256
@@ -142,27 +143,19 @@ def _forget_old_keys(state: State) -> None:
 
 
 def outstanding(state: State) -> tuple[list[ReadyAttempt], list[TimerSet]]:
-    """Return the work that a new leader takes over: all queued and active attempts, oldest first, and all timers."""
+    """Return the work that a new leader takes over: all queued and active attempts, oldest first, and the timers.
+
+    The timers of sleeping executions are not included.
+    """
     ready: list[ReadyAttempt] = []
     timers = [timer for owner in state.extensions[TimerOwner] for timer in owner.timers(state)]
-    for x in state.executions.values():
-        if x.deadline:
-            timers.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
-        if x.gate_due:
-            timers.append(TimerSet(TimerKey(x.id, GATE_TIMER, (), 0), x.gate_due))
-        if x.late_at:
-            timers.append(TimerSet(TimerKey(x.id, LATE_TIMER, (), 0), x.late_at, True))
+    for x in sorted(state.executions.awake.values(), key=lambda x: x.number):
+        timers += timers_of(x)
         program = state.definitions[x.plan].program
         for scope in scopes_of(x):
             for attempt in scope.attempts.values():
                 if attempt.stage in (Stage.QUEUED, Stage.ACTIVE):
                     ready.append(ReadyAttempt(x, scope, attempt, attempt.number, program))
-                elif attempt.due:
-                    key = TimerKey(x.id, attempt.segment, scope.path, attempt.number)
-                    timers.append(TimerSet(key, attempt.due, attempt.wall))
-                if attempt.asked is not None and attempt.asked.due:
-                    key = TimerKey(x.id, attempt.segment, scope.path, attempt.number)
-                    timers.append(TimerSet(key, attempt.asked.due))
     ready.sort(key=lambda item: item.attempt.since)
     return ready, timers
 

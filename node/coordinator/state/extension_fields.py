@@ -15,13 +15,14 @@ from node.coordinator.state.state import State
 from node.sites import has_site
 
 _IS_IN_USE: Final[Mapping[str, Callable[[State], bool]]] = {
-    "breakpoints": lambda state: any(any(paused_attempts_of(x)) for x in state.executions.values()),
+    "breakpoints": lambda state: any(any(paused_attempts_of(x)) for x in state.executions.awake.values()),
     "release_counts": lambda state: (
-        bool(state.workflows.releasing) or any(x.release for x in state.executions.values())
+        bool(state.workflows.releasing) or any(x.release for x in state.executions.awake.values())
     ),
-    "budgets": lambda state: any(x.gate == Gate.BUDGET for x in state.executions.values()),
+    "budgets": lambda state: any(x.gate == Gate.BUDGET for x in state.executions.awake.values()),
     "key_rows": lambda state: (
-        any(x.key_rows is not None for x in state.executions.values())
+        any(x.key_rows is not None for x in state.executions.awake.values())
+        or any(group.has_keys for group, _ in state.executions.sleeping.groups())
         or any(each.plan.marks is not None for each in state.definitions.values())
     ),
     "home_region": lambda state: any(has_site(each.labels) for each in state.membership.members.values()),

@@ -5,6 +5,7 @@ Tests check them after each entry, and a restore checks them before it accepts t
 
 from __future__ import annotations
 
+from collections import Counter
 from itertools import chain
 
 from node.coordinator.state.executions.active_time import DECLARED_STAGES
@@ -17,14 +18,17 @@ from node.coordinator.state.executions.execution import (
     Stage,
     Stopwatch,
 )
+from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import (
+    has_next_step,
     held_bytes,
     is_doomed,
     parent_scope,
     partial_body_bytes,
     scopes_of,
 )
+from node.coordinator.state.executions.sleep import SleepGroup, group_of, is_only_waiting, timers_of
 from node.coordinator.state.flow_control.breakers import ParkedAttempt
 from node.coordinator.state.flow_control.slots import SlotIndex
 from node.coordinator.state.state import ExecutionIndex, State, executions_without_next_step, index_all_slots
@@ -42,10 +46,13 @@ def check_invariants(state: State) -> None:
     for workflow in state.workflows.values():
         for version in workflow.versions:
             references[version.plan] += 1
-    runs: dict[tuple[str, str, str], list[str]] = {}
-    last_number = 0
-    for key, execution in state.executions.items():
-        assert execution.id == key
+    runs: dict[tuple[str, str, str], set[str]] = {}
+    awake = state.executions.awake
+    sleeping: Counter[SleepGroup] = Counter()
+    last_number = children = 0
+    for execution in state.executions.select():
+        key = execution.id
+        children += execution.depth > 0
         assert last_number < execution.number <= state.accepted
         last_number = execution.number
         references[execution.plan] += 1
@@ -53,9 +60,11 @@ def check_invariants(state: State) -> None:
         usage = tenants.setdefault(execution.tenant, [0, 0])
         usage[0] += 1
         usage[1] += execution.held
-        if execution.starter is not None:
+        if key not in awake:
+            sleeping[_checked_group(state, execution)] += 1
+        elif execution.starter is not None:
             row = (execution.starter.table, execution.tenant, execution.starter.name)
-            runs.setdefault(row, []).append(key)
+            runs.setdefault(row, set()).add(key)
             is_indexed = key in state.runs_maybe_waiting.get(row, ())
             assert is_indexed or execution.gate == Gate.OPEN, f"the waiting run {key} is not indexed"
         _check_execution(execution, state.definitions[execution.plan].program, granted, queued)
@@ -64,17 +73,23 @@ def check_invariants(state: State) -> None:
     assert granted == state.granted, f"granted writes: counted {granted}, kept {state.granted}"
     assert queued == state.queued, f"queued writes: counted {queued}, kept {state.queued}"
     assert held == state.held, f"bytes held: counted {held}, kept {state.held}"
-    assert runs == {row: list(live) for row, live in state.runs.items()}, "the runs of starters are others"
+    assert runs == {row: set(live) for row, live in state.runs.items()}, "the runs of starters are others"
     assert tenants == state.tenants, f"tenants: counted {tenants}, kept {state.tenants}"
+    assert all(id == x.id for id, x in awake.items())
+    assert children == state.children
+    assert sleeping == dict(state.executions.sleeping.groups()), (
+        "the groups have miscounted sleeping executions"
+    )
+    assert state.executions.sleeping.held == held - sum([x.held for x in awake.values()])
     state.keyed.check_invariants()
-    state.business_keys.check_invariants(list(state.executions.values()))
+    state.business_keys.check_invariants(awake.values())
     rebuilt = SlotIndex()
-    for x in state.executions.values():
+    for x in awake.values():
         index_all_slots(rebuilt, x, state.definitions[x.plan].program)
     assert rebuilt.as_compared() == state.slots.as_compared(), "the index of slots is not what the stages say"
     assert breaker_index(state) == state.breakers.parked, "what breakers hold is not what the stages say"
     state.membership.check_invariants()
-    referred = [each.payloads or () for rows in (state.executions, state.packages) for each in rows.values()]
+    referred = [each.payloads or () for rows in (awake, state.packages) for each in rows.values()]
     state.payloads.check_invariants(
         [*referred, *(each for rows in state.more.values() for each in rows.referred_payloads())]
     )
@@ -100,6 +115,18 @@ def check_invariants(state: State) -> None:
     assert set(keys) == set(state.dedupe)
     assert sum(state.dedupe_counts.values()) == len(state.dedupe_order)
     assert executions_without_next_step(state) == 0
+
+
+def _checked_group(state: State, x: Execution) -> SleepGroup:
+    """Assert that no index in memory needs a sleeping execution, and return its group."""
+    program, slots = state.definitions[x.plan].program, SlotIndex()
+    index_all_slots(slots, x, program)
+    assert is_only_waiting(x, state.executions), f"{x.id} sleeps, but has work to do"
+    assert has_next_step(x)
+    assert not slots.involves(x.id), f"{x.id} sleeps with a slot"
+    if x.business_key:
+        state.business_keys.check_key(business_key_of(x))
+    return group_of(x, program, has_timer=any(True for _ in timers_of(x)))
 
 
 def _check_children(state: State, execution: Execution) -> None:
@@ -132,7 +159,7 @@ def _check_dead_letters(state: State) -> None:
     """Assert that dead letters and attempts in `Stage.DEAD` match one to one."""
     waiting = {
         attempt.dead: (x.id, attempt.segment, scope.path)
-        for x in state.executions.values()
+        for x in state.executions.awake.values()
         for scope in scopes_of(x)
         for attempt in scope.attempts.values()
         if attempt.stage == Stage.DEAD
@@ -246,7 +273,7 @@ def _check_execution(
 def breaker_index(state: State) -> dict[str, list[ParkedAttempt]]:
     """Compute the attempts that each breaker blocks, from the stages of the attempts."""
     found: dict[str, list[ParkedAttempt]] = {}
-    for x in state.executions.values():
+    for x in state.executions.awake.values():
         for scope in scopes_of(x):
             for segment, attempt in scope.attempts.items():
                 if attempt.stage == Stage.BREAKER and attempt.name is not None:

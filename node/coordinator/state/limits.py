@@ -137,7 +137,7 @@ class Limits(Struct, array_like=True, frozen=True, kw_only=True):
     nesting_max: int = 16
     """Maximum nesting depth of sub-workflows. A step that would nest deeper fails with `limit_exceeded`."""
     executions_max: int = 200_000
-    """Number of live executions at which starting a sub-workflow fails with a retryable `limit_exceeded` error."""
+    """Number of live sub-workflows at which starting another fails with a retryable `limit_exceeded` error."""
     keyed: KeyedLimits = KeyedLimits()
     losses_max: int = 100
     """Number of times that a task may be lost, for any reason, before it fails."""

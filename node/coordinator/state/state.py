@@ -7,7 +7,7 @@ verified by `check_invariants`.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from sys import intern
 from typing import Any, Final
 
@@ -25,6 +25,7 @@ from node.coordinator.state.cost.usage import UsageTable
 from node.coordinator.state.executions.deadletters import DeadLetters
 from node.coordinator.state.executions.execution import Execution, Gate, Stage, encode_execution
 from node.coordinator.state.executions.key_index import KeyIndex
+from node.coordinator.state.executions.live_executions import LiveExecutions
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.recordings import RulesInForce, rules_in_force
 from node.coordinator.state.executions.scopes import has_next_step, scopes_of
@@ -51,7 +52,7 @@ from node.coordinator.state.tables import (
     TableOwner,
     encode,
 )
-from node.feature_levels import BASE_LEVEL
+from node.feature_levels import BASE_LEVEL, LEVEL_0_23
 from node.language.messages import ControlPlan
 
 
@@ -93,6 +94,7 @@ class State(TableOwner):
         "breakers",
         "business_keys",
         "changed",
+        "children",
         "deadletters",
         "dedupe",
         "dedupe_counts",
@@ -111,6 +113,7 @@ class State(TableOwner):
         "membership",
         "node_time",
         "now",
+        "on_wake",
         "packages",
         "paused_queues",
         "payloads",
@@ -137,7 +140,8 @@ class State(TableOwner):
             rows.link(self)
         self.now: float = 0.0  # cluster time of the last applied batch
         self.accepted: int = 0  # executions ever accepted
-        self.executions: dict[str, Execution] = {}  # in order of acceptance
+        self.executions = LiveExecutions()
+        self.children: int = 0  # live executions that a step has started
         self.definitions: Rows[bytes, StoredDefinition] = Rows()
         self.workflows = WorkflowRows()
         self.deleted_workflows: Rows[str, DeletedWorkflow] = Rows()
@@ -151,9 +155,9 @@ class State(TableOwner):
         self.tenants: dict[str, list[int]] = {}  # tenant -> [live executions, bytes of values they hold]
         self.keyed = KeyedState()
         self.slots = SlotIndex()
-        self.business_keys = KeyIndex()
+        self.business_keys = KeyIndex(self.executions.sleeping)
         self.runs: dict[tuple[str, str, str], dict[str, Execution]] = {}
-        """The live executions of each trigger, oldest first, by (table, tenant, name)."""
+        """The executions in memory of each trigger, by (table, tenant, name). Read it with `awake_runs_of`."""
         self.runs_maybe_waiting: dict[tuple[str, str, str], dict[str, Execution]] = {}
         """A subset of `runs` with all those that wait at a gate. Read it with `waiting_runs_of`, which prunes it."""
         self.membership = MembershipTables()
@@ -176,6 +180,7 @@ class State(TableOwner):
         self.changed: dict[int, Execution] = {}  # ended ones too
         self.frozen: dict[int, Execution] = {}  # rows of the running flush that are not encoded yet
         self.images: list[tuple[int, bytes]] = []  # rows of that flush as they were at its index
+        self.on_wake: Callable[[Execution], None] | None = None  # called before the execution changes
 
     def rules(self) -> RulesInForce:
         """Return the cached rules to record for the current feature level and limits."""
@@ -195,6 +200,11 @@ class State(TableOwner):
         for workflow in self.workflows.values():
             for version in workflow.versions:
                 self.definitions[version.plan].references += 1
+        for group, count in self.executions.sleeping.groups():
+            held = self.executions.sleeping.stored_bytes(group)
+            self.definitions[group.plan].references += count
+            self.held += held
+            self.count_live(group.tenant, count, held, is_child=group.is_child)
         for key in self.dedupe:
             if key[0].endswith(SENDER_KEY_SUFFIX):
                 self.sent.setdefault(key[0], deque()).append(key)
@@ -208,9 +218,9 @@ class State(TableOwner):
         definition.references += 1
         execution.plan = definition.plan.hash
         execution.workflow_id, execution.tenant = intern(execution.workflow_id), intern(execution.tenant)
-        self.executions[execution.id] = execution
+        self.executions.awake[execution.id] = execution
         self.held += execution.held
-        self.count_live(execution.tenant, 1, execution.held)
+        self.count_live(execution.tenant, 1, execution.held, is_child=execution.depth > 0)
         self.add_trigger_run(execution)
         self.business_keys.add(execution)
         if execution.gate != Gate.OPEN:
@@ -231,8 +241,10 @@ class State(TableOwner):
                     queue = program.queues[segment]
                     counts[queue] = counts.get(queue, 0) + 1
 
-    def count_live(self, tenant: str, executions: int, size: int) -> None:
+    def count_live(self, tenant: str, executions: int, size: int, *, is_child: bool = False) -> None:
         """Adjust a tenant's number of live executions and the bytes that they hold."""
+        if is_child:
+            self.children += executions
         usage = self.tenants.get(tenant)
         if usage is None:
             self.tenants[tenant] = [executions, size]
@@ -277,15 +289,60 @@ class State(TableOwner):
             del runs[id]
         return runs.values()
 
-    def runs_of(self, table: str, tenant: str, name: str) -> dict[str, Execution]:
-        """Return the live executions that a trigger has started, oldest first."""
-        return self.runs.get((table, tenant, name), {})
+    def awake_runs_of(self, table: str, tenant: str, name: str) -> Collection[Execution]:
+        """Return a trigger's executions that are in memory.
+
+        The runs that cannot sleep are always included, oldest first: those that have not begun, hold a slot, or belong
+        to a backlog or a backfill. The others differ between replicas.
+        """
+        return self.runs.get((table, tenant, name), {}).values()
+
+    def runs_of(self, table: str, tenant: str, name: str) -> Iterator[Execution]:
+        """Yield all live executions that a trigger has started, oldest first."""
+        return self.executions.select(
+            lambda group: (group.tenant, group.trigger) == (tenant, (table, name)),
+            awake=self.awake_runs_of(table, tenant, name),
+        )
+
+    def count_runs(self, table: str, tenant: str, name: str) -> int:
+        """Return the number of live executions that a trigger has started."""
+        row = table, tenant, name
+        return len(self.awake_runs_of(*row)) + self.executions.sleeping.by_trigger[row]
+
+    def why_no_child_fits(self) -> str:
+        """Return why the limit `executions_max` allows no further child, or "" if it does.
+
+        From feature level 20 on, only children count, because millions of other executions may be sleeping.
+        """
+        if self.level >= LEVEL_0_23:
+            count, what = self.children, "child executions"
+        else:
+            count, what = len(self.executions), "executions"
+        return (
+            f"{count} {what} are live (limit executions_max)" if count >= self.limits.executions_max else ""
+        )
+
+    def evict(self, x: Execution) -> None:
+        """Remove an execution from memory, after `SleepingRows.end_flush` has returned it."""
+        del self.executions.awake[x.id]
+        self.drop_trigger_run(x)
+        if x.business_key:
+            self.business_keys.remove(x)
+
+    def _wake(self, x: Execution) -> None:
+        self.executions.wake(x)
+        self.add_trigger_run(x)
+        self.business_keys.add(x)
+        if self.on_wake is not None:
+            self.on_wake(x)
 
     def before_change(self, execution: Execution) -> None:
         """Mark an execution as changed. Call this before modifying it.
 
-        A running flush then writes the old content, and the next flush the new content.
+        A running flush then writes the old content, and the next flush the new content. A sleeping execution wakes up.
         """
+        if execution.id not in self.executions.awake and self.executions.sleeping.has(execution):
+            self._wake(execution)
         number = execution.number
         if self.frozen and number in self.frozen:
             self.images.append((number, encode_execution(self.frozen.pop(number))))
@@ -357,7 +414,7 @@ def index_all_slots(slots: SlotIndex, execution: Execution, program: Program) ->
 
 def executions_without_next_step(state: State) -> int:
     """Return the number of stuck executions, which must always be 0."""
-    return sum(not has_next_step(execution) for execution in state.executions.values())
+    return sum(not has_next_step(execution) for execution in state.executions.awake.values())
 
 
 def decrement_count(counts: dict[str, int], key: str) -> None:

@@ -105,7 +105,7 @@ class BackupSummary(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def executions_live(self) -> int:
-        return self.rows.get("live.executions", 0)
+        return self.rows.get("live.executions", 0) + self.rows.get("live.sleeping", 0)
 
     @property
     def executions_ended(self) -> int:

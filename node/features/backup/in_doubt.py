@@ -20,7 +20,7 @@ _COMMANDS_PER_BATCH: Final = 1000  # about 200 bytes each, so they fit in one lo
 def lost_write_commands(state: State, reason: str) -> list[c.Command]:
     """Return a `Lost` command for every write attempt that may have been dispatched."""
     found: list[c.Command] = []
-    for x in state.executions.values():
+    for x in state.executions.awake.values():
         program = state.definitions[x.plan].program
         for scope in scopes_of(x):
             for attempt in scope.attempts.values():

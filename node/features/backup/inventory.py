@@ -59,6 +59,7 @@ _NEVER_RESTORED: Final = (
 def inventory(backup: CheckedBackup, *, keep_tokens: bool) -> list[InventoryItem]:
     """Return each kind of data, with the result of restoring it from this backup."""
     rows, header, credentials = backup.rows, backup.header, backup.credentials
+    rows = {**rows, "live.executions": rows.get("live.executions", 0) + rows.get("live.sleeping", 0)}
     items = [InventoryItem(name, "restored", label, rows.get(table, 0)) for table, name, label in _COUNTED]
     items.append(
         InventoryItem("settings", "restored", "quotas, prices, data classes, dashboards and other settings")

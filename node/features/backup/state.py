@@ -26,8 +26,7 @@ class ResumeAfterRestore(InternalCommand, frozen=True, tag=132):
     def apply(self, t: Transition) -> None:
         for rows in t.state.more.values():
             rows.reset_after_recovery(t.now)
-        classified = [x for x in t.state.executions.values() if x.key_rows]  # none below feature level 8
-        for x in sorted(classified, key=lambda x: x.number):
+        for x in t.state.executions.select(lambda group: group.has_keys):
             keys = (classified_data(t.state).key_row(t.state, id) for id in x.key_rows or ())
             if not x.status and not all(row is not None and row.seed for row in keys):
                 _terminate_without_keys(t, x)

@@ -26,7 +26,7 @@ _BEFORE_TURN: Final = (Gate.WINDOW, Gate.KEY, Gate.TURN)
 
 def backlog_of(state: State, key: Key) -> list[Execution]:
     """Return the runs that a pause has delayed and that have not ended, including those that are running."""
-    return [x for x in state.runs_of(NAME, *key).values() if x.starter is not None and x.starter.is_backlog]
+    return [x for x in state.awake_runs_of(NAME, *key) if x.starter is not None and x.starter.is_backlog]
 
 
 def is_too_large(state: State, key: Key) -> bool:

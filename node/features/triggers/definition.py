@@ -13,6 +13,7 @@ from msgspec.structs import force_setattr
 
 from node.api.requests.bodies import InputsObject, ShortText
 from node.api.requests.workflow_names import LabelName, WorkflowName
+from node.coordinator.interface.state import UNLIMITED as UNLIMITED
 from node.features.triggers.message_triggers.subscription import TriggerSubscription, parse_subscription
 from node.features.triggers.recurrence.errors import WhenInvalid
 from node.features.triggers.recurrence.rules import RecurrenceRule, parse_rule
@@ -31,9 +32,8 @@ _DAY_S: Final = 86_400.0
 START_WITHIN_S_MAX: Final = 366 * _DAY_S
 FINISH_WITHIN_S_MAX: Final = 366 * _DAY_S
 SPREAD_S_MAX: Final = _DAY_S
-UNLIMITED: Final = 1_000_000_000
-"""The `concurrency.max` that means no limit. Release 0.22.0 accepts at most `RELEASED_CONCURRENCY_MAX`."""
 RELEASED_CONCURRENCY_MAX: Final = 100_000
+"""The highest `concurrency.max` that release 0.22.0 accepts."""
 
 ScheduleName = Annotated[str, Meta(min_length=1, max_length=100, pattern=r"^[A-Za-z0-9._~-]+$(?!\n)")]
 DurationText = Annotated[str, Meta(min_length=1, max_length=40, examples=["30m", "4h", "7d"])]

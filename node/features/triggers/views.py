@@ -38,6 +38,8 @@ from node.values.fields import Plain, Value
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
 
+_RUNS_CHECKED_MAX: Final = 200
+"""The oldest runs of a schedule whose deadlines its view checks."""
 _ETA_RUNS_MAX: Final = 3  # An ETA is computed only for this many of a schedule's oldest runs.
 
 
@@ -119,7 +121,7 @@ def schedule_view(leader: Coordinator, key: Key, count: int, *, is_detailed: boo
         upcoming = list(islice(scheduled_time_views(timetable, progress.mark), count))
     except ValueError:  # The definition needs a newer release or newer time zone data.
         upcoming = []
-    runs = list(leader.state.runs_of(NAME, *key).values())
+    runs = list(islice(leader.state.runs_of(NAME, *key), _RUNS_CHECKED_MAX))
     return ScheduleView(
         key[1],
         schedule.definition,
@@ -133,7 +135,7 @@ def schedule_view(leader: Coordinator, key: Key, count: int, *, is_detailed: boo
         progress.open,
         progress.failures,
         [x.id for x in runs if x.gate == Gate.OPEN][:10],
-        sum(x.gate != Gate.OPEN for x in runs),
+        len(leader.state.waiting_runs_of(NAME, *key)),
         _deadline_warning(progress, runs, leader.consensus_wall_time())
         or _eta_warning(leader, runs, upcoming),
         (schedule.hook or None)

@@ -340,9 +340,7 @@ class ScheduleDriver:
         for name in schedule.after if schedule is not None else ():
             key = x.tenant, name
             times = set(self.books[key].unsettled)
-            times.update(
-                r.starter.time for r in self.state.runs_of(NAME, *key).values() if r.starter is not None
-            )
+            times.update(r.starter.time for r in self.state.runs_of(NAME, *key) if r.starter is not None)
             place = SCHEDULE_PROGRESS.of(self.state)[key]
             if place.start:
                 times.add(place.time)

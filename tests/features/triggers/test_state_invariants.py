@@ -94,7 +94,7 @@ def pass_time(play: ScheduleDriver, seconds: float, *keys: tuple[str, str]) -> N
 def run_of(play: ScheduleDriver, name: str) -> Execution:
     """Return the schedule's newest unfinished run."""
     runs = play.state.runs_of("schedules", TENANT, name)
-    return list(runs.values())[-1]
+    return list(runs)[-1]
 
 
 def runs(play: ScheduleDriver, name: str) -> list[ScheduleLogEntry]:

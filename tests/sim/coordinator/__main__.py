@@ -123,6 +123,7 @@ def totals_of(world: ClusterWorld) -> Counter[str]:
         states=checks.recordings.seen["states"],
         virtual_s=round(world.ended_at),
         failed=sum(checks.failures.values()),
+        evicted=checks.evictions.total(),
     )
     if isinstance(world, ScheduledWorld):
         found = world.schedules

@@ -2,7 +2,7 @@
 
 Whenever a replica applies an entry:
 - The state's invariants hold: every execution has a next step, and derived counters agree.
-- The state equals that of every other replica at this index.
+- The state equals that of every other replica at this index, although each puts other executions to sleep.
 - No more writes are granted than the window and the slots allow.
 - No report of an attempt is accepted after a later attempt has started.
 
@@ -34,6 +34,7 @@ from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.state import executions_without_next_step
 from node.language.messages import SegmentResult
 from node.worker.messages import TaskFrame, TaskKey
+from tests.sim.coordinator.eviction import evict_at_random
 from tests.sim.coordinator.recording_checks import Recordings
 from tests.sim.coordinator.runtime.processes import Process
 from tests.sim.coordinator.workflows import true_time
@@ -75,6 +76,7 @@ class Checks:
         self.cancel_asked: set[str] = set()
         self.cancelled: set[str] = set()
         self.doubts = 0
+        self.evictions: Counter[str] = Counter()
         self.at_once: dict[TaskKey, set[str]] = {}  # The processes that run an attempt that may be hedged.
         self.hedged = 0
         self.failures: Counter[str] = Counter()
@@ -88,6 +90,7 @@ class Checks:
         """Check everything that this replica applies from now on."""
         world, replica = self._world, coordinator.replica
         self._stores.append(coordinator.stores)
+        evict_at_random(coordinator, f"{world.seed}/{node.name}/{node.life}", self.evictions)
         apply_entry, on_applied = replica.apply, replica.on_applied
         clock = coordinator.cluster_clock
         start = clock.start

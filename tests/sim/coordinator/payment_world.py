@@ -174,7 +174,7 @@ class PaymentWorld(World):
 
     def totals(self):
         counts = Counter(executions=len(self.places), effects=len(self.service.effects), crashes=self.crashes)
-        return counts + self.actions
+        return counts + self.actions + self.evictions
 
     def require(self, condition, message):
         """Record a violation. An exception would be caught as an error of the step."""

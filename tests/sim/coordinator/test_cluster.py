@@ -34,6 +34,7 @@ def test_every_guarantee_holds_for_fixed_seeds(block: int) -> None:
     assert sum(len(world.checks.acked) for world in worlds) > 30
     assert sum(sum(world.checks.runs.values()) for world in worlds) > 60
     assert sum(world.checks.hedged for world in worlds) > 0
+    assert sum(world.checks.evictions.total() for world in worlds) > 0
 
 
 def test_every_guarantee_holds_for_seeds_that_once_failed() -> None:

@@ -33,6 +33,7 @@ from node.language.messages import ControlPlan, SegmentResult, Task
 from node.worker.messages import AttemptLoss, TaskFrame, TaskOutcome
 from raft.driver import LeaderReady
 from raft.errors import Overloaded, Stopped
+from tests.sim.coordinator.eviction import evict_at_random
 from tests.unit.coordinator.plans import Seg, make_plan, retrying, spawns, stopped, waits
 from tests.unit.coordinator.rig import Plans
 
@@ -110,6 +111,7 @@ class World:
         self.cancels: set[str] = set()
         self.plan_of: dict[str, str] = {}
         self.engine: Coordinator | None = None
+        self.evictions: Counter[str] = Counter()
         self.settings = Settings(
             limits=Limits(write_window=3),
             flush_interval_s=0.05,
@@ -169,6 +171,7 @@ class World:
         )
         for store, name in ((engine.stores._history, "write"), (engine.stores._live, "write")):
             setattr(store, name, self.guarded(epoch, getattr(store, name)))
+        evict_at_random(engine, f"{self.seed}/{epoch}", self.evictions)
         background = self.prepare(engine)
         log = SimLog(self, epoch, engine)
         log.open()

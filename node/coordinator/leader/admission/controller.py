@@ -38,6 +38,15 @@ def _effective_limit(own: int | None, default: int) -> int:
     return default if own is None else own
 
 
+def _in_memory(state: State) -> int:
+    """Return the number of executions in memory. A group of sleeping ones counts as one."""
+    return len(state.executions.awake) + state.executions.sleeping.group_count
+
+
+def _bytes_in_memory(state: State) -> int:
+    return state.held - state.executions.sleeping.held
+
+
 class SchedulerLoad(Protocol):
     """The scheduler's counters that admission control reads."""
 
@@ -99,6 +108,10 @@ class AdmissionController:
             return self._refuse(
                 "executions_live_max", f"{live} executions are live", settings.executions_live_max
             )
+        in_memory = _in_memory(state) + commands + inbox.far_requests
+        if in_memory >= settings.executions_in_memory_max:
+            text = f"{in_memory} live executions are in memory"
+            return self._refuse("executions_in_memory_max", text, settings.executions_in_memory_max)
         queued = len(scheduler)
         if queued >= settings.tasks_queued_max:
             return self._refuse(
@@ -107,7 +120,7 @@ class AdmissionController:
         if unwritten >= settings.history_waiting_max:
             text = f"{unwritten} finished executions are waiting to be written"
             return self._refuse("history_waiting_max", text, settings.history_waiting_max)
-        held = state.held + inbox.inbox_bytes
+        held = _bytes_in_memory(state) + inbox.inbox_bytes
         if held >= settings.state_bytes_max:
             return self._refuse(
                 "state_bytes_max", f"live executions hold {held} bytes", settings.state_bytes_max
@@ -127,6 +140,7 @@ class AdmissionController:
             held_max = _effective_limit(quota.state_bytes_max, held_max)
             queued_max = _effective_limit(quota.tasks_queued_max, queued_max)
         live, held = state.tenants.get(tenant, (0, 0))
+        held -= state.executions.sleeping.held_by_tenant.get(tenant, 0)
         if live >= live_max:
             text = f"tenant {tenant!r} has {live} live executions"
             return self._refuse("executions_live_per_tenant_max", text, live_max)
@@ -142,7 +156,10 @@ class AdmissionController:
     def signal_refusal(self, state: State) -> Overloaded | None:
         """Return and count the error that rejects a signal, if any. Signals have higher limits than starts."""
         settings, inbox = self._settings, self._inbox
-        held = state.held + inbox.inbox_bytes
+        if (in_memory := _in_memory(state)) >= (limit := 2 * settings.executions_in_memory_max):
+            text = f"{in_memory} live executions are in memory, and a signal could wake another"
+            return self._count(self._refuse("executions_in_memory_max", text, limit))
+        held = _bytes_in_memory(state) + inbox.inbox_bytes
         limit = settings.state_bytes_max + settings.reserve_bytes // 2
         if held >= limit:
             return self._count(self._refuse("state_bytes_max", f"live executions hold {held} bytes", limit))
@@ -164,7 +181,7 @@ class AdmissionController:
         """Return how many tasks may be dispatched now, or None if only worker capacity limits them."""
         settings = self._settings
         end = settings.state_bytes_max + settings.reserve_bytes
-        left = end - state.held - self._inbox.inbox_bytes - self.reserved_bytes
+        left = end - _bytes_in_memory(state) - self._inbox.inbox_bytes - self.reserved_bytes
         if left >= settings.reserve_bytes:
             return None
         return max(int(left / max(self._report_bytes, 1.0)), 0 if self._scheduler.running else 1)
@@ -183,12 +200,13 @@ class AdmissionController:
         settings, inbox = self._settings, self._inbox
         used = {
             "executions_live_max": (len(state.executions), settings.executions_live_max),
+            "executions_in_memory_max": (_in_memory(state), settings.executions_in_memory_max),
             "tasks_queued_max": (len(self._scheduler), settings.tasks_queued_max),
-            "state_bytes_max": (state.held, settings.state_bytes_max),
+            "state_bytes_max": (_bytes_in_memory(state), settings.state_bytes_max),
             "inbox_commands_max": (inbox.inbox_commands, settings.inbox_commands_max),
             "inbox_bytes_max": (inbox.inbox_bytes, settings.inbox_bytes_max),
             "reserve_bytes": (
-                int(max(state.held - settings.state_bytes_max, 0) + self.reserved_bytes),
+                int(max(_bytes_in_memory(state) - settings.state_bytes_max, 0) + self.reserved_bytes),
                 settings.reserve_bytes,
             ),
         }
@@ -199,7 +217,7 @@ class AdmissionController:
             "tenants": {
                 name: {
                     "executions_live": live,
-                    "state_bytes": held,
+                    "state_bytes": held - state.executions.sleeping.held_by_tenant[name],
                     "tasks_queued": self._scheduler.waiting_of(name),
                 }
                 for name, (live, held) in largest_tenants

@@ -61,8 +61,8 @@ class StartOptionResolver:
     def stored_key(self, tenant: str, workflow: str, key: str, *, is_classified: bool = False) -> str:
         """Return the form in which a live execution of the workflow has a plain key, or else the form to store."""
         forms = self.stored_forms(tenant, key, is_classified=is_classified)
-        in_use = self._state().business_keys
-        return next((form for form in forms if (tenant, workflow, form) in in_use), forms[0])
+        users = self._state().business_keys.users
+        return next((form for form in forms if users((tenant, workflow, form))), forms[0])
 
     def resolve(
         self, request: StartRequest, workflow_id: str, workflow: str, policy_key: str
@@ -110,8 +110,8 @@ class StartOptionResolver:
         """
         if (signal := options.signal) is None:
             return options
-        live = self._state().business_keys.get(
-            (request.tenant, request.workflow_id or "", options.business_key), ()
+        live = self._state().business_keys.users(
+            (request.tenant, request.workflow_id or "", options.business_key)
         )
         plans = dict.fromkeys([plan, *[x.plan for x in live]])
         readers = self._signal_steps.readers(plans, signal.name, required=plan if signal.starts else b"")

@@ -163,6 +163,10 @@ class StartHandler:
             )
         if only_signals:
             return self._admission.signal_refusal(self._replica.state)
+        if self._stores.low_space is not None:
+            return self._proposer.disk_full_error(
+                f"the leader accepts no starts, because {self._stores.low_space}; free some space"
+            )
         return self._admission.start_refusal(self._replica.state, tenant, self._stores.unwritten)
 
     def admit_waiting_client(self, requests: Sequence[StartRequest], wait_s: float) -> Callable[[], None]:

@@ -64,13 +64,13 @@ class ChildContinuation:
             state = self._replica.state
             self.add(
                 EndedChild(x.id, link.step, link.path, link.execution_id)
-                for x in state.executions.values()
+                for x in state.executions.awake.values()
                 if x.retry_state is not None
                 for link in x.retry_state.children.values()
             )
             self.add(
                 EndedChild(x.id, "", (), x.saga.waits_for)
-                for x in state.executions.values()
+                for x in state.executions.awake.values()
                 if x.saga is not None and x.saga.running is not None and x.saga.waits_for
             )
 

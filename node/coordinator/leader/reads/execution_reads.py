@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from bisect import bisect_left
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextvars import ContextVar
-from itertools import islice
 from typing import Final
 
 from msgspec.structs import replace
@@ -15,6 +13,7 @@ from node.authorization.permissions import Permission
 from node.caller import RECOVERY, acting_as, current_caller
 from node.coordinator.clock import ClusterClock
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionSummary, ExecutionView
+from node.coordinator.leader.chunked_scan import scan_in_chunks, scan_lazily
 from node.coordinator.leader.command_log import CommandLog
 from node.coordinator.leader.leadership import Leadership
 from node.coordinator.leader.pending_call import PendingCall
@@ -37,8 +36,9 @@ from node.coordinator.state.effects import StartAccepted
 from node.coordinator.state.executions.execution import AttemptKey, Execution, decode_execution
 from node.coordinator.state.executions.journal import JournalExpander
 from node.coordinator.state.executions.path_meter import PathMeter
+from node.coordinator.state.executions.sleep import BUSINESS_KEY_TAG, SleepGroup, tag_hash
 from node.coordinator.state.state import decode_control
-from node.coordinator.state.store.history import HistoryFilter
+from node.coordinator.state.store.history import SEARCHED_ROWS_MAX, HistoryFilter
 from node.coordinator.state.store.history_copy import decode_record
 from node.coordinator.state.store.stores import Stores
 from node.errors import NotFound, OutcomeUnknown, RequestInvalid, ThaiyyalError
@@ -48,7 +48,6 @@ from node.tenants import visible_tenant
 
 _NO_NUMBER: Final = 1 << 62
 _EVENTS_AT_ONCE: Final = 2000  # History events expanded per event loop iteration.
-_LIST_SLICE: Final = 1000  # Executions scanned per event loop iteration, in about 3 ms.
 
 running_per_leader: Final[ContextVar[IsRunning | None]] = ContextVar("thaiyyal_said_to_run", default=None)
 """The attempts that are at workers according to the leader. It is set for reads on a follower."""
@@ -274,31 +273,17 @@ class ExecutionReader:
             business_keys,
         )
         found: dict[int, ExecutionSummary] = {}
+        scanned_down_to = 0
         if status not in TERMINAL:
-            state = self._replica.state
-            found = await self._scan(
-                state.executions,
-                lambda x: state.definitions[x.plan].plan if not x.status else None,
-                criteria,
-                below=below,
-                limit=limit,
-            )
+            found, scanned_down_to = await self._scan_live(criteria, below=below, limit=limit)
         # Read these second, so that an execution that ended during the live scan replaces its outdated summary.
-        ended = {e.execution.id: e for e in self._stores.all_ended_in_memory()}
-        in_order = sorted((e.execution for e in ended.values()), key=lambda x: x.number)
-        found |= await self._scan(
-            {x.id: x for x in in_order},
-            lambda x: ended[x.id].definition.plan,
-            criteria,
-            below=below,
-            limit=limit,
-        )
-        full, scanned_down_to = False, 0
+        found |= await self._scan_ended(criteria, below=below, limit=limit)
+        full = False
         if status is None or status in TERMINAL:
-            rows, scanned_down_to = await self._stores.read_history(
+            rows, searched_down_to = await self._stores.read_history(
                 lambda history: history.search(criteria, below=below, limit=limit + 1)
             )
-            full = len(rows) > limit
+            full, scanned_down_to = len(rows) > limit, max(scanned_down_to, searched_down_to)
             for row in rows:
                 if row[1] not in self._replica.state.executions:  # Otherwise it was retried.
                     found[row[0]] = summary_from_history(row)  # More recent, if it has just ended.
@@ -315,33 +300,48 @@ class ExecutionReader:
             items=[found[number] for number in numbers], cursor=str(next_below) if next_below else None
         )
 
-    async def _scan(
-        self,
-        executions: dict[str, Execution],
-        plan_of: Callable[[Execution], ControlPlan | None],
-        criteria: HistoryFilter,
-        *,
-        below: int,
-        limit: int,
-    ) -> dict[int, ExecutionSummary]:
-        """Return the newest `limit` + 1 matches by number. Those without a plan are left to another source."""
+    async def _scan_live(
+        self, criteria: HistoryFilter, *, below: int, limit: int
+    ) -> tuple[dict[int, ExecutionSummary], int]:
+        """Return the newest `limit` + 1 live matches by number, and the number at which the scan gave up, or 0."""
+        state, tenant = self._replica.state, criteria.tenant
+
+        def may_match(group: SleepGroup) -> bool:
+            return _has_workflow(group, criteria) and criteria.status in (None, group.status)
+
+        tags = [(BUSINESS_KEY_TAG, key) for key in criteria.business_keys] or filter(None, [criteria.tag])
+        hashes = [
+            tag_hash(each, *tag) for tag in tags for each in (state.tenants if tenant is None else [tenant])
+        ]
+        executions = state.executions.select(may_match, tags=hashes, beyond=below, newest_first=True)
         found: dict[int, ExecutionSummary] = {}
-        for part in _newest_first(executions, below):
-            for x in part:
-                if len(found) > limit:
-                    return found
-                if self._matches(x, criteria) and (plan := plan_of(x)) is not None:
-                    is_running = nobody_runs if x.status else self.is_running
-                    found[x.number] = summary_of(x, plan, is_running)
-            await asyncio.sleep(0)  # Do not block the event loop during a long scan.
+        rows_read = 0
+        async for x in scan_lazily(executions):
+            if self._matches(x, criteria):
+                found[x.number] = summary_of(x, state.definitions[x.plan].plan, self.is_running)
+            if len(found) > limit:
+                break
+            rows_read += x.id not in state.executions.awake
+            if rows_read >= SEARCHED_ROWS_MAX:
+                is_too_old = criteria.since is not None and x.created_at < criteria.since
+                return found, 0 if is_too_old else x.number
+        return found, 0
+
+    async def _scan_ended(
+        self, criteria: HistoryFilter, *, below: int, limit: int
+    ) -> dict[int, ExecutionSummary]:
+        """Return the newest `limit` + 1 matches among the ended executions that are still in memory, by number."""
+        found: dict[int, ExecutionSummary] = {}
+        in_order = sorted(self._stores.all_ended_in_memory(), key=lambda ended: -ended.execution.number)
+        async for ended in scan_in_chunks(in_order):
+            if (x := ended.execution).number < below and self._matches(x, criteria):
+                found[x.number] = summary_of(x, ended.definition.plan, nobody_runs)
+            if len(found) > limit:
+                break
         return found
 
     def _matches(self, x: Execution, criteria: HistoryFilter) -> bool:
-        if criteria.tenant not in (None, x.tenant):
-            return False
-        if criteria.workflow_id is not None and x.workflow_id != criteria.workflow_id:
-            return False
-        if criteria.is_visible is not None and not criteria.is_visible(x.workflow_id):
+        if not _has_workflow(x, criteria):
             return False
         if criteria.tag is not None and x.tags.get(criteria.tag[0]) != criteria.tag[1]:
             return False
@@ -417,20 +417,11 @@ def _not_found(execution_id: str) -> NotFound:
     return NotFound(f"no execution {execution_id!r} is known")
 
 
-def _newest_first(executions: dict[str, Execution], below: int) -> Iterator[list[Execution]]:
-    """Yield slices of the executions with a number less than `below`, newest first.
-
-    The table is ordered by number and may change between slices. It is copied only if the caller reads past the first
-    slice.
-    """
-    newest = list(islice(reversed(executions.values()), _LIST_SLICE))
-    yield [x for x in newest if x.number < below]
-    if len(newest) < _LIST_SLICE:
-        return
-    others = list(executions.values())
-    end = bisect_left(others, min(below, newest[-1].number), key=lambda x: x.number)
-    for place in range(end, 0, -_LIST_SLICE):
-        yield others[max(place - _LIST_SLICE, 0) : place][::-1]
+def _has_workflow(x: Execution | SleepGroup, criteria: HistoryFilter) -> bool:
+    """Return whether the filter includes this tenant and workflow."""
+    if criteria.tenant not in (None, x.tenant) or criteria.workflow_id not in (None, x.workflow_id):
+        return False
+    return criteria.is_visible is None or criteria.is_visible(x.workflow_id)
 
 
 def _cursor_number(cursor: str | None) -> int:

@@ -26,7 +26,7 @@ from node.coordinator.state.executions.journal import (
 )
 from node.coordinator.state.executions.path_meter import PathMeter
 from node.coordinator.state.executions.scopes import decided_status, scopes_of, steps_given
-from node.coordinator.state.store.flush import BUSINESS_KEY_TAG
+from node.coordinator.state.executions.sleep import BUSINESS_KEY_TAG
 from node.language.messages import ControlPlan, StepError, Usage
 from node.tenants import name_of
 

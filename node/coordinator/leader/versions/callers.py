@@ -16,6 +16,7 @@ from node.coordinator.leader.chunked_scan import scan_in_chunks
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.replica import Replica
 from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.sleep import SleepGroup
 from node.coordinator.state.state import State, StoredDefinition
 from node.errors import Problem, RequestInvalid
 from node.language.versions.calls import (
@@ -112,7 +113,9 @@ class CallerFinder:
         state = self._replica.state
         calls = [each.call for each in _row_callers(state, tenant, workflow_id)]
         used, plans = set(), set()
-        async for x in scan_in_chunks(state.executions.values()):
+        async for x, _ in scan_in_chunks(
+            state.executions.representatives(lambda group: group.tenant == tenant)
+        ):
             if x.tenant == tenant:
                 plans.add(x.plan)
                 if x.workflow_id == workflow_id and x.workflow_version:
@@ -134,7 +137,9 @@ class CallerFinder:
         """
         state, tenants = self._replica.state, {name_of(key)[0] for key in removed}
         plans: dict[tuple[str, bytes], tuple[str, str]] = {}
-        async for x in scan_in_chunks(state.executions.values()):
+        async for x, _ in scan_in_chunks(
+            state.executions.representatives(lambda group: group.tenant in tenants)
+        ):
             plans[x.tenant, x.plan] = f"execution {x.id}", x.workflow_id
         async for key, workflow in scan_in_chunks(state.workflows.items()):
             tenant, id = name_of(key)
@@ -188,13 +193,9 @@ def check_no_broken_callers(found: Compatibility) -> None:
         raise RequestInvalid(text, code="callers_break", status=409, problems=problems)
 
 
-async def live_executions_of(state: State, tenant: str, workflow_id: str) -> list[Execution]:
-    """Return the live executions of the workflow's registered versions, oldest first."""
-    return [
-        x
-        async for x in scan_in_chunks(state.executions.values())
-        if x.workflow_id == workflow_id and x.tenant == tenant and x.workflow_version
-    ]
+def belongs_to_workflow(x: Execution | SleepGroup, tenant: str, workflow_id: str) -> bool:
+    """Return whether the execution belongs to the registered workflow, and not to an inline one of that name."""
+    return x.workflow_id == workflow_id and x.tenant == tenant and bool(x.workflow_version)
 
 
 def _row_callers(state: State, tenant: str, workflow_id: str) -> list[WorkflowCaller]:

@@ -12,7 +12,7 @@ from node.coordinator.leader.scheduling.lanes import Labels, labels_of
 from node.coordinator.leader.scheduling.placement import (
     placement_allows,
 )
-from node.coordinator.leader.versions.callers import live_executions_of
+from node.coordinator.leader.versions.callers import belongs_to_workflow
 from node.coordinator.leader.versions.registry import find_registered
 from node.coordinator.state.state import State
 from node.errors import Conflict
@@ -45,8 +45,10 @@ async def node_usage_of(leader: Coordinator, tenant: str, workflow_id: str) -> W
     """Return the versions and node labels that a workflow currently uses. Raises NotFound."""
     state, workflow = leader.state, find_registered(leader.state, tenant, workflow_id)
     plans: Counter[tuple[int, bytes]] = Counter()
-    async for x in scan_in_chunks(await live_executions_of(state, tenant, workflow_id)):
-        plans[x.workflow_version or 0, x.plan] += 1
+    live = state.executions.representatives(lambda group: belongs_to_workflow(group, tenant, workflow_id))
+    async for x, count in scan_in_chunks(live):
+        if belongs_to_workflow(x, tenant, workflow_id):
+            plans[x.workflow_version or 0, x.plan] += count
     started = workflow.labelled_versions()
     plans.update({(number, workflow[number].plan): 0 for number in started})
     executions: Counter[int] = Counter()

@@ -10,7 +10,6 @@ from node.coordinator.run.lifecycle.children import (
     deliver,
     deliver_outcome,
 )
-from node.coordinator.run.lifecycle.termination import is_attached
 from node.coordinator.run.recordings.recorded_events import ChildEnded, ChildSettled
 from node.coordinator.run.retries.legacy_retries import has_lost_shared_state
 from node.coordinator.run.retries.loop_progress import CANNOT_CONTINUE
@@ -29,7 +28,7 @@ from node.coordinator.state.effects import CommandResponse, EndedChild
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage, decode_execution
 from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.scopes import is_compensated, scope_at
+from node.coordinator.state.executions.scopes import is_attached, is_compensated, scope_at
 from node.coordinator.state.state import State, StoredDefinition
 from node.feature_levels import LEVEL_0_23
 from node.language import codec
@@ -116,8 +115,7 @@ class ContinueChild(InternalCommand, frozen=True, tag=43):
             self._fail(t, waiting, problem)
         elif in_use := why_key_in_use(t.state, business_key_of(child)):
             self._deliver_error(t, waiting, KEY_IN_USE, f"it cannot be continued now, because {in_use}")
-        elif len(t.state.executions) >= limits.executions_max:
-            text = f"{len(t.state.executions)} executions are running (limit executions_max)"
+        elif text := t.state.why_no_child_fits():
             self._deliver_error(t, waiting, "limit_exceeded", text)
         else:
             revive(t, child, definition, {"parent": x.id})

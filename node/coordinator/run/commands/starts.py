@@ -134,7 +134,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
             is_unchecked &= admission.is_idle(state)
         is_admitted = is_unchecked or self.passes_budgets
         if starter is not None:
-            is_in_use = key is not None and key in state.business_keys
+            is_in_use = key is not None and bool(state.business_keys.users(key))
             acts_now = options.signal is not None or (options.on_conflict == "replace" and is_in_use)
             start = TriggerStart(self.id, self.tenant, self.claim, self.refused, "", obstacle, acts_now)
             claimed = trigger_rows_of(state, starter).claim(t, start, starter, full)

@@ -104,8 +104,8 @@ def accept(
         if keys is None:
             keys = compute_keys_or_shared(definition.program.keys, context, tenant, id, level=state.level)
         x.keys = keys
-    state.executions[x.id] = x
-    state.count_live(tenant, 1, 0)
+    state.executions.awake[x.id] = x
+    state.count_live(tenant, 1, 0, is_child=depth > 0)
     if starter is not None:
         state.add_trigger_run(x)
         if starter.late:
@@ -144,8 +144,8 @@ def make_live(t: Transition, x: Execution, definition: StoredDefinition) -> None
     definition.references += 1
     if x.keys is None and definition.program.keys:
         x.keys = compute_keys_or_shared(definition.program.keys, x.context, x.tenant, x.id, level=state.level)
-    state.executions[x.id] = x
-    state.count_live(x.tenant, 1, 0)
+    state.executions.awake[x.id] = x
+    state.count_live(x.tenant, 1, 0, is_child=x.depth > 0)
     state.add_trigger_run(x)
     x.pending_start = None
     state.business_keys.add(x)

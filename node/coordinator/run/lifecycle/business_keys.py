@@ -59,7 +59,7 @@ def key_refusal(
     state: State, program: Program, key: BusinessKey, options: StartOptions
 ) -> CommandRefused | None:
     """Return the refusal of a start that joins no execution, or None if its key allows it."""
-    users = state.business_keys.get(key, ())
+    users = state.business_keys.users(key)
     rule = options.conflict_rule(program)
     if len(users) > key_waiters_max and rule != "replace":
         text = f"{len(users) - 1} executions already wait for the business key"

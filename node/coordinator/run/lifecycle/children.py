@@ -140,8 +140,7 @@ def _accept_child(
     if x.depth >= limits.nesting_max:
         text = f"sub-workflows are nested deeper than {limits.nesting_max} (limit nesting_max)"
         return "limit_exceeded", text, False
-    if len(state.executions) >= limits.executions_max:
-        text = f"{len(state.executions)} executions are live (limit executions_max)"
+    if text := state.why_no_child_fits():
         return "limit_exceeded", text, True
     child_id = derived_id(x.id, attempt.segment, scope.path, attempt.number, t.now)
     if child_id in state.executions:

@@ -38,7 +38,13 @@ from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.saga import Saga
-from node.coordinator.state.executions.scopes import decided_status, is_doomed, parent_scope, scopes_of
+from node.coordinator.state.executions.scopes import (
+    decided_status,
+    is_attached,
+    is_doomed,
+    parent_scope,
+    scopes_of,
+)
 from node.coordinator.state.retention_rules import RetentionRule
 from node.coordinator.state.state import decrement_count
 from node.coordinator.state.timers import GATE_TIMER, LATE_TIMER, TimerKey, TimerSet
@@ -198,9 +204,9 @@ def finish(t: Transition, x: Execution, status: str) -> None:
         for scope in reversed(list((x.scopes or {}).values())):  # innermost first
             save_stopped_iteration(t, x, definition.program, scope)
     state.held -= x.held
-    state.count_live(x.tenant, -1, -x.held)
+    state.count_live(x.tenant, -1, -x.held, is_child=x.depth > 0)
     definition.references -= 1
-    del state.executions[x.id]
+    del state.executions.awake[x.id]
     if x.business_key or x.pending_start is not None:
         state.business_keys.remove(x)
         t.freed_keys += (business_key_of(x),)
@@ -301,12 +307,6 @@ def subtree(t: Transition, x: Execution, program: Program, scope: LoopBody) -> I
             body, path = program.scope_of[program.loop_of[body]], path[:-1]
         if body == scope.body and path == scope.path:
             yield candidate
-
-
-def is_attached(child: Execution | None, attempt: Attempt) -> bool:
-    """Return whether the child is running and will report its end to this attempt."""
-    parent = child.parent if child is not None else None
-    return parent is not None and (parent.segment, parent.attempt) == (attempt.segment, attempt.number)
 
 
 def wait_for_stopping_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bool:

@@ -342,7 +342,7 @@ class MigrationState(Struct, array_like=True, frozen=True):
     unkept: str = ""  # a step whose change to the shared state was not stored, as nothing read it
 
 
-class Execution(_ScopeBase, array_like=True, kw_only=True):
+class Execution(_ScopeBase, array_like=True, kw_only=True, weakref=True):
     """A live execution, which is also its own root scope."""
 
     id: str

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from bisect import insort
+from collections.abc import Iterable, Sequence
+from operator import attrgetter
 from typing import Final
 
 from node.coordinator.state.executions.execution import Execution, Gate
+from node.coordinator.state.executions.sleep import BUSINESS_KEY_TAG, tag_hash
+from node.coordinator.state.executions.sleeping_rows import SleepingRows
 from node.coordinator.state.flow_control.slots import workflow_name
 
 BusinessKey = tuple[str, str, str]
 """(tenant, workflow, key). The key is "" for the open window of a workflow without a key."""
 _NOT_HOLDING: Final = (Gate.WINDOW, Gate.KEY)
+_number: Final = attrgetter("number")
 
 
 def business_key_of(x: Execution) -> BusinessKey:
@@ -18,47 +23,63 @@ def business_key_of(x: Execution) -> BusinessKey:
     return x.tenant, workflow_name(x.workflow_id, x.plan), x.business_key
 
 
-class KeyIndex(dict[BusinessKey, list[Execution]]):
-    """The executions that hold a key, wait for it, or collect its starts, in order of acceptance."""
+class KeyIndex:
+    """The executions that hold a key, wait for it, or collect its starts. Only a holder can sleep."""
 
-    __slots__ = ()
+    __slots__ = ("_awake", "_sleeping")
+
+    def __init__(self, sleeping: SleepingRows) -> None:
+        self._awake: dict[BusinessKey, list[Execution]] = {}
+        self._sleeping = sleeping
 
     def add(self, x: Execution) -> None:
-        """Index a live execution, if it has a key or an open window."""
+        """Index an execution in memory, if it has a key or an open window."""
         if x.business_key or x.gate == Gate.WINDOW:
-            self.setdefault(business_key_of(x), []).append(x)
+            insort(self._awake.setdefault(business_key_of(x), []), x, key=_number)
 
     def remove(self, x: Execution) -> None:
-        """Remove an execution, if it is indexed."""
+        """Remove an execution that ends or falls asleep, if it is indexed."""
         key = business_key_of(x)
-        if others := [each for each in self.get(key, ()) if each is not x]:
-            self[key] = others
+        if others := [each for each in self._awake.get(key, ()) if each is not x]:
+            self._awake[key] = others
         else:
-            self.pop(key, None)
+            self._awake.pop(key, None)
+
+    def users(self, key: BusinessKey) -> Sequence[Execution]:
+        """Return the live executions of a key, in order of acceptance."""
+        awake = self._awake.get(key, ())
+        if not key[2] or not self._sleeping.count:
+            return awake
+        tagged = self._sleeping.with_tag(tag_hash(key[0], BUSINESS_KEY_TAG, key[2]))
+        return sorted([*awake, *(x for x in tagged if business_key_of(x) == key)], key=_number)
 
     def claimants(self, key: BusinessKey) -> Sequence[Execution]:
         """Return the holder of a key, if it has one, followed by the executions that wait for it."""
-        found = self.get(key, ())
+        found = self.users(key)
         return [x for x in found if x.gate not in _NOT_HOLDING] + [x for x in found if x.gate == Gate.KEY]
 
     def collector(self, key: BusinessKey) -> Execution | None:
         """Return the execution that collects the starts of a key, if there is one."""
-        return next((x for x in self.get(key, ()) if x.gate == Gate.WINDOW), None)
+        return next((x for x in self._awake.get(key, ()) if x.gate == Gate.WINDOW), None)
 
     def in_order(self, key: BusinessKey) -> list[Execution]:
         """Return all live executions of a key, in the order in which they hold it."""
         return [*self.claimants(key), *filter(None, [self.collector(key)])]
 
-    def check_invariants(self, executions: Sequence[Execution]) -> None:
-        """Raise `AssertionError` if the index disagrees with the executions, or a key has two holders."""
-        rebuilt = KeyIndex()
-        for x in executions:
+    def check_invariants(self, awake: Iterable[Execution]) -> None:
+        """Raise `AssertionError` if the index disagrees with the executions in memory, or a key has two holders."""
+        rebuilt = KeyIndex(self._sleeping)
+        for x in awake:
             rebuilt.add(x)
-        assert {key: [x.id for x in each] for key, each in self.items()} == {
-            key: [x.id for x in each] for key, each in rebuilt.items()
+        assert {key: [x.id for x in each] for key, each in self._awake.items()} == {
+            key: [x.id for x in each] for key, each in rebuilt._awake.items()
         }
-        for key, users in self.items():
-            gates = [x.gate for x in users]
-            holders = sum(gate not in _NOT_HOLDING for gate in gates)
-            assert holders == (gates != [Gate.WINDOW]), f"{key} has {holders} holders"
-            assert gates.count(Gate.WINDOW) <= 1
+        for key in self._awake:
+            self.check_key(key)
+
+    def check_key(self, key: BusinessKey) -> None:
+        """Raise `AssertionError` unless a key that is in use has one holder, or only an open window."""
+        gates = [x.gate for x in self.users(key)]
+        holders = sum(gate not in _NOT_HOLDING for gate in gates)
+        assert holders == (gates != [Gate.WINDOW]), f"{key} has {holders} holders"
+        assert gates.count(Gate.WINDOW) <= 1

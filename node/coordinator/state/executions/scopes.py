@@ -80,6 +80,12 @@ def waits_for_writes(execution: Execution, program: Program) -> bool:
     )
 
 
+def is_attached(child: Execution | None, attempt: Attempt) -> bool:
+    """Return whether the child is running and will report its end to this attempt."""
+    parent = child.parent if child is not None else None
+    return parent is not None and (parent.segment, parent.attempt) == (attempt.segment, attempt.number)
+
+
 def is_compensated(execution: Execution) -> bool:
     """Return whether the execution has begun to undo its writes, so that it can never continue."""
     return execution.saga is not None and execution.saga.is_compensated

@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec import Struct
+
+UNLIMITED: Final = 1_000_000_000
+"""The value of `most` for a trigger that has no concurrency limit. It needs feature level 20."""
 
 
 class TriggerOrigin(Struct, array_like=True, frozen=True):
@@ -32,3 +37,8 @@ class TriggerOrigin(Struct, array_like=True, frozen=True):
             self.name,
             self.batch,
         )
+
+    @property
+    def holds_slot(self) -> bool:
+        """Whether the run holds a concurrency slot. Without a limit or a key it holds none, so that it can sleep."""
+        return self.most < UNLIMITED or self.key != f"{self.table}/{self.name}"

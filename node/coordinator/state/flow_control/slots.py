@@ -186,7 +186,7 @@ def _claim_at(
             return None
         if x.gate == WAITS_FOR_TURN:
             return (x.tenant, starter.key), None, (-x.priority, x.created_at, x.number, TURN, (), x.id)
-        return (x.tenant, starter.key), (x.number, TURN, (), x.id), None
+        return ((x.tenant, starter.key), (x.number, TURN, (), x.id), None) if starter.holds_slot else None
     if segment < 0:
         key = workflow_slot_key(x, program)
         if key is None or x.gate >= WAITS_FOR_TURN:
@@ -325,6 +325,10 @@ class SlotIndex:
         """Return whether the step has held a slot since before this batch."""
         holder = self._claim(x.id, (segment, path))[1]
         return holder is not None and holder[0] == x.number  # differs if it ended and was revived
+
+    def involves(self, id: str) -> bool:
+        """Return whether an execution holds a slot, or it or a descendant waits for one."""
+        return id in self._claims or id in self._waited_for
 
     def waited_for(self, id: str) -> Collection[SlotKey]:
         """Return the keys that an execution or its descendants wait for."""

@@ -13,8 +13,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-from array import array
-from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final
@@ -27,6 +25,7 @@ from node.coordinator.state.store import history, live, records, rewritten
 from node.coordinator.state.store.audit import start_of
 from node.coordinator.state.store.history import HistoryStore, tags_of
 from node.coordinator.state.store.live import LiveStore
+from node.coordinator.state.store.number_set import NumberSet
 from node.coordinator.state.store.sqlite import open_reader
 from node.coordinator.state.store.stores import Stores
 from node.errors import Unavailable
@@ -89,7 +88,7 @@ class StoreCopy:
         self._copies.add(self)
         self._accepted = 0
         self._audited = 0
-        self._live = array("Q")
+        self._live = NumberSet()
 
     def close(self) -> None:
         """Close the files."""
@@ -109,18 +108,16 @@ class StoreCopy:
                 self._accepted = rows[0][4]
             elif table == "audit_head":
                 self._audited = rows[0][1]
-            elif table == "executions":
-                self._live.extend(row[0] for row in rows)
+            elif table in ("executions", "sleeping"):
+                self._live.update(row[0] for row in rows)
             yield table, rows
-        if any(a >= b for a, b in zip(self._live, self._live[1:], strict=False)):
-            self._live = array("Q", sorted(self._live))
 
     def history_frames(self) -> Iterator[Frame]:
         """Yield the ended executions, oldest first, then the plans, the feature records and the audit log."""
         after = 0
         while True:
             rows, after, more = self._page("executions", "number", after, limit=self._accepted)
-            rows = [row for row in rows if not self._was_live(row[0])]
+            rows = [row for row in rows if row[0] not in self._live]
             if rows:
                 yield "executions", rows
             if not more:
@@ -173,10 +170,6 @@ class StoreCopy:
             return rows, rows[-1][0] if rows else after, len(rows) == _PAGE_ROWS
         finally:
             cursor.close()
-
-    def _was_live(self, number: int) -> bool:
-        at = bisect_left(self._live, number)
-        return at < len(self._live) and self._live[at] == number
 
 
 async def begin_copy(

@@ -7,7 +7,8 @@ rows reflect the same index. The completed job is plain data, which a thread wri
 
 from __future__ import annotations
 
-from typing import Final
+import math
+from collections.abc import Callable
 
 import msgspec
 
@@ -16,13 +17,21 @@ from node.coordinator.state.effects import FeatureRecord, FinishedExecution
 from node.coordinator.state.executions.execution import Execution, encode_execution
 from node.coordinator.state.executions.journal import format_step_error
 from node.coordinator.state.executions.recordings import NumberedEvent
+from node.coordinator.state.executions.sleep import (
+    BUSINESS_KEY_TAG,
+    first_due,
+    group_of,
+    is_only_waiting,
+    timers_of,
+)
 from node.coordinator.state.state import State
 from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS, RetentionExemptions
 from node.coordinator.state.tables import encode
+from node.feature_levels import LEVEL_0_23
 from node.tenants import key_of
 
-BUSINESS_KEY_TAG: Final = "\t"
-"""The name under which a row's tags hold its business key, so that a list need not decode records."""
+ShouldSleep = Callable[[float], bool]
+"""Decides whether a waiting execution leaves memory, given the seconds until its first timer, which may be `inf`."""
 
 
 class FinishedRow(msgspec.Struct, gc=False):
@@ -64,10 +73,21 @@ def finished_row(x: Execution, steps_total: int) -> FinishedRow:
     )
 
 
+def due_if_asleep(state: State, x: Execution, should_sleep: ShouldSleep) -> list[float] | None:
+    """Return the `first_due` of an execution that should sleep, or None if it should stay in memory."""
+    if state.level < LEVEL_0_23 or not is_only_waiting(x, state.executions) or state.slots.involves(x.id):
+        return None
+    due = first_due(timers_of(x))
+    wait_s = min(due[0] or math.inf, due[1] or math.inf) - state.now
+    return due if wait_s > 0 and should_sleep(wait_s) else None
+
+
 class FlushJob:
     """The data of one flush. It is built on the event loop, and is immutable once the store's thread receives it."""
 
     __slots__ = (
+        "_accepted_before",
+        "_should_sleep",
         "accepted",
         "audited",
         "ended",
@@ -82,6 +102,7 @@ class FlushJob:
         "recorded_events",
         "removed",
         "rows",
+        "sleeping",
         "tables",
         "term",
     )
@@ -98,22 +119,27 @@ class FlushJob:
         recorded: list[FeatureRecord] | None = None,
         recorded_events: list[NumberedEvent] | None = None,
         exemptions: RetentionExemptions = NO_EXEMPTIONS,
+        should_sleep: ShouldSleep | None = None,
     ) -> None:
         """Capture the changes up to `index`.
 
         `accepted_before` is the number of executions accepted as of the previous flush. Later ones have no row yet.
+        Without `should_sleep`, no execution falls asleep.
         """
         assert not state.frozen, "one flush at a time"
         assert not state.images, "one flush at a time"
+        self._accepted_before = accepted_before
+        self._should_sleep = should_sleep if state.level >= LEVEL_0_23 else None
         self.index = index
         self.term = term
         self.now = state.now
         self.accepted = state.accepted
         self.limits = encode(state.limits)
         self.rows: list[tuple[int, bytes]] = []
-        self.removed: list[tuple[int]] = []
+        self.removed: list[int] = []
+        self.sleeping = state.executions.sleeping.begin_flush()
         self.ended = ended
-        self.exemptions = exemptions.with_execution_ids(state.executions.values())
+        self.exemptions = exemptions.with_execution_ids(state.executions.awake.values())
         self.is_written = False
         self.audited = audited or []
         self.recorded = recorded or []
@@ -127,7 +153,7 @@ class FlushJob:
             if not execution.status:
                 state.frozen[number] = execution
             elif number <= accepted_before:
-                self.removed.append((number,))
+                self.removed.append(number)
         taken = [(table, *table.take(state)) for table in state.tables]
         self.tables = [each for each in taken if each[1] or each[2]]
         """(table, rows to put, keys to delete)"""
@@ -137,7 +163,8 @@ class FlushJob:
         frozen = state.frozen
         while frozen and count_max > 0:
             number, execution = frozen.popitem()
-            self.rows.append((number, encode_execution(execution)))
+            if execution.active or not self._add_sleeping(state, execution):
+                self.rows.append((number, encode_execution(execution)))
             count_max -= 1
         while len(self.finished) < len(self.ended) and count_max > 0:
             ended = self.ended[len(self.finished)]
@@ -147,4 +174,15 @@ class FlushJob:
             return False
         self.rows.extend(state.images)
         state.images = []
+        return True
+
+    def _add_sleeping(self, state: State, x: Execution) -> bool:
+        """Add the execution as a sleeping one, and return True, if it should sleep."""
+        due = self._should_sleep and due_if_asleep(state, x, self._should_sleep)
+        if due is None:
+            return False
+        group = group_of(x, state.definitions[x.plan].program, has_timer=any(due))
+        state.executions.sleeping.add_row(self.sleeping, x, group, due, encode_execution(x))
+        if x.number <= self._accepted_before:
+            self.removed.append(x.number)
         return True

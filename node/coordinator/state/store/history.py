@@ -13,7 +13,7 @@ from __future__ import annotations
 import itertools
 import json
 import re
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -25,8 +25,9 @@ from msgspec.structs import astuple
 from node.caller import DEFAULT_TENANT
 from node.coordinator.state.effects import FeatureRecord
 from node.coordinator.state.executions.recordings import RecordingPart
+from node.coordinator.state.executions.sleep import BUSINESS_KEY_TAG
 from node.coordinator.state.store import analytics_backlog, audit, recording_rows, records, rewritten
-from node.coordinator.state.store.flush import BUSINESS_KEY_TAG, FlushJob
+from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.recording_rows import RecordingsGap, RecordingsPage
 from node.coordinator.state.store.recordings import RecordingLimits, RecordingStore
 from node.coordinator.state.store.retention import HistoryRetention
@@ -303,7 +304,7 @@ class HistoryStore:
             since = min(since, self.gap.since)
         self._set_gap(HistoryGap(index, since, NUMBER_MAX))
 
-    def recordings_after_snapshot(self, *, accepted: int, live_recordings: Collection[int] | None) -> None:
+    def recordings_after_snapshot(self, *, accepted: int, live_recordings: Container[int] | None) -> None:
         """Call `RecordingStore.after_snapshot` in a transaction. Call this before `skip_to`.
 
         `live_recordings` is None if the cluster's feature level has no recordings.

@@ -1,10 +1,11 @@
 """`live.db`, which stores the replicated state at one applied index, with one row per live execution.
 
-One thread writes it. It is read at startup, and by each snapshot in a separate read transaction.
+One thread writes it. It is read at startup, for sleeping executions, and by each snapshot in a separate transaction.
 """
 
 from __future__ import annotations
 
+import json
 import sqlite3
 import struct
 from collections.abc import Iterable, Iterator
@@ -14,6 +15,14 @@ from typing import Any, Final
 import msgspec
 
 from node.coordinator.state.executions.execution import decode_execution
+from node.coordinator.state.executions.sleeping_rows import (
+    INDEXES,
+    SLEEPING,
+    SLEEPING_GROUPS,
+    TAG_INDEX,
+    SleepingRows,
+    decode_group,
+)
 from node.coordinator.state.extension_fields import missing_tables
 from node.coordinator.state.feature_levels import LEVEL, check_level_supported
 from node.coordinator.state.limits import Limits
@@ -24,6 +33,7 @@ from node.coordinator.state.store.live_reader import LiveReader
 from node.coordinator.state.store.sqlite import StoreDamaged, insert_rows, open_database, open_reader
 from node.coordinator.state.tables import OnDiskRows, SqliteTable
 from node.feature_levels import BASE_LEVEL
+from node.tenants import key_of
 
 _FORMAT: Final = 2  # format 1 had no members, tokens or HTTP clients; they load as empty
 _FORMATS_READ: Final = (1, 2)
@@ -32,8 +42,10 @@ _META: Final = SqliteTable(
     "one INTEGER, applied_index INTEGER, term INTEGER, now REAL, accepted INTEGER, limits BLOB",
     home="cluster",
 )
-_SPECIAL_TABLES: Final = (_META, EXECUTIONS)
+_SPECIAL_TABLES: Final = (_META, SLEEPING_GROUPS, SLEEPING, EXECUTIONS)
 """The tables that this store writes and loads directly, without a `Table` declaration."""
+_DELETE: Final = "DELETE FROM {} WHERE number IN (SELECT value FROM json_each(?))"
+"""One statement for all rows, because each statement takes the GIL from the event loop twice."""
 _CHUNK_BYTES: Final = 256 * 1024
 _CHUNK_BYTES_MAX: Final = 256 * 1024 * 1024  # a larger frame is corrupt: no row exceeds one execution
 _HEADER: Final = struct.Struct("<I")
@@ -54,9 +66,10 @@ class LiveStore:
         self._stored: dict[str, SqliteTable] = {
             table.name: table for table in (*schema.tables, *_SPECIAL_TABLES)
         }
-        statements = ";".join([table.schema for table in self._stored.values()])
+        statements = ";".join([*(table.schema for table in self._stored.values()), INDEXES])
         self._connection = open_database(path, statements, version=_FORMAT, reads=_FORMATS_READ)
         self.reader = LiveReader(path)
+        self._sleeping = SleepingRows()  # of the state that was loaded last
 
     def close(self) -> None:
         """Close the file."""
@@ -76,10 +89,12 @@ class LiveStore:
         for rows in state.more.values():
             if isinstance(rows, OnDiskRows):
                 rows.use_reader(self.reader.read)
+        self._sleeping = state.executions.sleeping
         meta = self._connection.execute(_META.select).fetchone()
-        if meta is None:
-            return state, 0, 0
         try:
+            self._sleeping.load(self.reader.read, self._connection.execute(SLEEPING_GROUPS.select))
+            if meta is None:
+                return state, 0, 0
             _, index, term, state.now, state.accepted, limits = meta
             state.limits = _limits_decoder.decode(limits)
             for table in state.tables:
@@ -107,7 +122,7 @@ class LiveStore:
         names = self._connection.execute(ours).fetchall()
         for (name,) in names:
             query = f"SELECT 1 FROM {name} LIMIT 1"  # noqa: S608 - a name of this file
-            if name not in self._stored and self._connection.execute(query).fetchone():
+            if name not in self._stored and name != TAG_INDEX and self._connection.execute(query).fetchone():
                 raise self._missing_feature_error(name)
 
     def write(self, job: FlushJob) -> None:
@@ -116,9 +131,12 @@ class LiveStore:
         connection.execute("BEGIN IMMEDIATE")
         try:
             if job.removed:
-                connection.executemany(EXECUTIONS.delete, job.removed)
+                connection.execute(_DELETE.format(EXECUTIONS.name), (json.dumps(job.removed),))
             insert_rows(connection, EXECUTIONS.put_many, job.rows, blob=1)
-            for table, rows, keys in job.tables:
+            if job.sleeping.removed:
+                connection.execute(_DELETE.format(SLEEPING.name), (json.dumps(job.sleeping.removed),))
+            insert_rows(connection, SLEEPING.put_many, sorted(job.sleeping.rows), blob=8)
+            for table, rows, keys in (*job.tables, (SLEEPING_GROUPS, *job.sleeping.group_changes())):
                 if keys:
                     connection.executemany(table.delete, keys)
                 if rows:
@@ -139,6 +157,19 @@ class LiveStore:
         found = self._connection.execute("SELECT term FROM meta").fetchone()
         return found[0] if found else 0
 
+    def sleeping_workflow(self, id: str) -> str | None:
+        """Return the workflow (`tenants.key_of`) of a sleeping execution, or None if there is no such row."""
+        query = (
+            "SELECT g.row FROM sleeping JOIN sleeping_groups g ON g.id = sleep_group WHERE sleeping.id = ?"
+        )
+        groups = [decode_group(row) for (row,) in self._connection.execute(query, (id,))]
+        return key_of(groups[0].tenant, groups[0].workflow_id) if groups else None
+
+    def sleeping_recordings(self) -> Iterator[int]:
+        """Yield the recordings of the sleeping executions."""
+        query = "SELECT iif(recording, recording, number) FROM sleeping"
+        return (number for (number,) in self._connection.execute(query))
+
     def begin_snapshot(self) -> tuple[int, Iterator[bytes]]:
         """Return (applied index, chunks) for the current content, unaffected by later writes.
 
@@ -158,10 +189,10 @@ class LiveStore:
 
     def install(self, chunks: Iterable[bytes]) -> tuple[State, int]:
         """Atomically replace the content with a snapshot, and return the state and its applied index."""
-        connection = self._connection
+        connection, replaced = self._connection, self._sleeping
         connection.execute("BEGIN IMMEDIATE")
         try:
-            for name in self._stored:
+            for name in (TAG_INDEX, *self._stored):
                 connection.execute(f"DELETE FROM {name}")  # noqa: S608 - our own names
             for name, rows in _frames(chunks):
                 if name not in self._stored:
@@ -170,8 +201,10 @@ class LiveStore:
                     check_level_supported(rows[0][1], self._level)
                 connection.executemany(self._stored[name].put, rows)
             state, index, _ = self.load()
+            replaced.is_replaced = True
             connection.execute("COMMIT")
         except BaseException:
+            self._sleeping, replaced.is_replaced = replaced, False
             _roll_back(connection)
             raise
         return state, index

@@ -13,7 +13,7 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Container, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
 from msgspec import Struct
@@ -319,13 +319,15 @@ class RecordingStore:
             values = (index, since if self.gap is None else min(since, self.gap.since), below)
             self._connection.execute("INSERT OR REPLACE INTO recordings_gap VALUES (1, ?, ?, ?, 0)", values)
 
-    def after_snapshot(self, *, accepted: int, live_recordings: Collection[int]) -> None:
+    def after_snapshot(self, *, accepted: int, live_recordings: Container[int]) -> None:
         """Delete the unfinished recordings that are not in `live_recordings`.
 
         Their executions ended in the skipped log entries, so nothing else would ever delete them. The copy restores
         them if another node still has them.
         """
-        self._remove(f"ended = 0 AND number NOT IN {_LISTED}", (json.dumps(list(live_recordings)),))
+        unfinished = self._connection.execute("SELECT number FROM recordings WHERE ended = 0")
+        dead = [number for (number,) in unfinished if number not in live_recordings]
+        self._remove(f"number IN {_LISTED}", (json.dumps(dead),))
         self._note_size()
         self._connection.execute("UPDATE recordings_gap SET below = ?1 WHERE below > ?1", (accepted + 1,))
 

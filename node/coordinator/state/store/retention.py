@@ -104,7 +104,8 @@ class HistoryRetention:
             if id in exemptions.executions or not exemptions.workflows:
                 return id in exemptions.executions
             found = connection.execute("SELECT workflow_id FROM executions WHERE id = ?", (id,)).fetchone()
-            return found[0] in exemptions.workflows if found else not is_complete
+            workflow = found[0] if found else exemptions.sleeping_workflow(id)
+            return not is_complete if workflow is None else workflow in exemptions.workflows
 
         to_delete, _ = self._records.take(is_old, is_exempt, count_max)
         connection.executemany(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -19,6 +19,7 @@ class RetentionExemptions:
     is_unknown: bool = False  # the feature is still searching, so any execution may be exempt
     # The live `CompensableChildren` table. A copy for each flush would be slow, so other threads only look up IDs.
     children: Collection[str] = ()
+    sleeping_workflow: Callable[[str], str | None] = lambda id: None  # Only the writer thread may call it.
 
     def __bool__(self) -> bool:
         return bool(self.executions or self.workflows or self.is_unknown or self.children)

@@ -8,12 +8,15 @@ until they are in the history.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import logging
+import shutil
 import sqlite3
 import threading
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Collection, Container, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar
 
@@ -21,14 +24,16 @@ from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_chain import AuditRow
 from node.coordinator.state.effects import FeatureRecord, FinishedExecution
 from node.coordinator.state.executions.compensable_children import COMPENSABLE_CHILDREN
+from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.recordings import NumberedEvent, RecordingPart, parts_of
 from node.coordinator.state.schema import Schema
 from node.coordinator.state.state import State
 from node.coordinator.state.store.analytics_backlog import AnalyticsBacklog, IngestionProgress
 from node.coordinator.state.store.audit import AuditGap, AuditRange, ChainPosition
-from node.coordinator.state.store.flush import FlushJob
+from node.coordinator.state.store.flush import FlushJob, ShouldSleep, due_if_asleep
 from node.coordinator.state.store.history import HistoryGap, HistoryPage, HistoryReader, HistoryStore
 from node.coordinator.state.store.live import LiveStore
+from node.coordinator.state.store.number_set import NumberSet
 from node.coordinator.state.store.recording_rows import RecordingsGap, RecordingsPage
 from node.coordinator.state.store.recordings import RecordingLimits
 from node.coordinator.state.store.retention import PLAN_REFRESH_S
@@ -75,6 +80,7 @@ class Stores:
         schema: Schema,
     ) -> None:
         """Open or create the files. Raises `sqlite3.Error` or `StoreDamaged`."""
+        self._directory = directory
         self._settings = settings
         self._threads: list[_Thread] = []
         if run_blocking is None:
@@ -111,6 +117,11 @@ class Stores:
         self._flushed = asyncio.Event()  # replaced by each flush that ends
         self.problem: str | None = None
         """The reason that the last write failed, or None."""
+        self.low_space: str | None = None
+        """The reason why the disk has too little space for further executions, or None."""
+        self.should_sleep: ShouldSleep = lambda wait_s: wait_s >= settings.sleep_after_s
+        self.on_asleep: Callable[[list[Execution]], None] = lambda executions: None
+        """Called on the event loop with the executions that a flush has removed from memory."""
         self.exemptions: Callable[[], RetentionExemptions] = RetentionExemptions
         """Returns the retention exemptions. It is called on the event loop at each flush, so set it before
         the first.
@@ -280,7 +291,11 @@ class Stores:
 
     def _all_exemptions(self) -> RetentionExemptions:
         exemptions = self.exemptions()
-        return dataclasses.replace(exemptions, children=self._children) if self._children else exemptions
+        if not self._children and not exemptions.workflows:
+            return exemptions
+        return dataclasses.replace(
+            exemptions, children=self._children, sleeping_workflow=self._live.sleeping_workflow
+        )
 
     async def copy_in(self, page: HistoryPage, gap: HistoryGap, *, now: float) -> int:
         """Write a page that was copied. Raises sqlite3.OperationalError when it cannot be written."""
@@ -351,6 +366,11 @@ class Stores:
         """Whether a flush is running."""
         return self._job is not None
 
+    def offer_sleep(self, state: State, x: Execution) -> None:
+        """Let the next flush move an unchanged execution out of memory, if it should sleep."""
+        if self._job is None and due_if_asleep(state, x, self.should_sleep) is not None:
+            state.before_change(x)
+
     def begin(self, state: State, index: int, term: int) -> None:
         """Start a flush of all changes up to `index`, which must be the applied index of `state`."""
         assert self._job is None, "one flush at a time"
@@ -369,6 +389,7 @@ class Stores:
             recorded=recorded,
             recorded_events=events,
             exemptions=self._all_exemptions(),
+            should_sleep=self.should_sleep,
         )
         self._accepted_at_flush = state.accepted
         for finished in ended:
@@ -412,11 +433,15 @@ class Stores:
         for rows in state.more.values():
             if isinstance(rows, OnDiskRows):
                 rows.flushed()
+        if asleep := state.executions.sleeping.end_flush(job.sleeping, state.changed):
+            for x in asleep:
+                state.evict(x)
+            self.on_asleep(asleep)
         for finished in job.ended:
             if self._by_id.get(finished.execution.id) is finished:  # else it was retried, and has ended again
                 del self._by_id[finished.execution.id]
         self.flushes += 1
-        self.rows_written += len(job.rows)
+        self.rows_written += len(job.rows) + len(job.sleeping.rows)
         self.big_bytes = sum([len(row) for _, row in job.rows if len(row) > _BIG_BYTES])
         self.history_written += len(job.finished)
         self._flushed.set()
@@ -428,6 +453,20 @@ class Stores:
                 self._history.write(job)
                 self._live.write(job)
                 job.is_written = True
+        self._measure_space()
+
+    async def recheck_space(self) -> None:
+        """Update `low_space` without a flush."""
+        await self._write(self._measure_space)
+
+    def _measure_space(self) -> None:
+        """Require space for the next snapshot, so that the log can be compacted, and a reserve for running work."""
+        with contextlib.suppress(OSError):
+            disk = shutil.disk_usage(self._directory)
+            needed = (self._directory / "live.db").stat().st_size
+            needed += min(self._settings.disk_free_bytes_min, disk.total // 20)
+            text = f"its disk has {disk.free >> 20} MiB free, and new executions need at least {needed >> 20} MiB"
+            self.low_space = text if disk.free < needed else None
 
     # ---- snapshots --------------------------------------------------------------------------------------------
 
@@ -460,10 +499,13 @@ class Stores:
             self._recorded_events = [each for each in self._recorded_events if each[0] in live_recordings]
         return state, installed
 
-    def _recordings_after_snapshot(self, state: State) -> set[int]:
+    def _recordings_after_snapshot(self, state: State) -> Container[int]:
         """Clean up recordings after a snapshot. Return those whose executions are live or wait for a flush."""
-        live_recordings = {x.recording for x in state.executions.values()}
-        live_recordings.update(each.execution.recording for each in list(self._by_id.values()))
+        in_memory = [
+            *state.executions.awake.values(),
+            *(each.execution for each in list(self._by_id.values())),
+        ]
+        live_recordings = NumberSet(chain([x.recording for x in in_memory], self._live.sleeping_recordings()))
         self._history.recordings_after_snapshot(
             accepted=state.accepted,
             live_recordings=live_recordings if state.level >= RECORDING_LEVEL else None,

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.runtime import scan_in_chunks
-from node.coordinator.interface.state import State
+from node.coordinator.interface.runtime import scan_in_chunks, scan_lazily
+from node.coordinator.interface.state import SleepingEntry, State
 from node.coordinator.interface.views import is_test_run
 from node.features.analytics.slos.analytics_queries import SloCountRequest, SloCountResult
 from node.features.analytics.slos.burn_rate import WINDOWS_S, SloCount, SloStatus, SloTerms
+
+_OLD_IN_A_ROW_MAX: Final = 1000
 
 
 class OverdueCounts(Struct, array_like=True, frozen=True):
@@ -38,18 +41,46 @@ async def count_overdue(state: State, requests: Sequence[SloCountRequest], now: 
         if each.within_s and each.tenant in state.tenants:
             indexes.setdefault((each.tenant, each.workflow), []).append(index)
     counts, last = [[0] * len(each.since) for each in requests], [0.0] * len(requests)
-    async for x in scan_in_chunks(state.executions.values() if indexes else ()):
-        for index in indexes.get((x.tenant, x.workflow_id), ()):
-            due = x.created_at + requests[index].within_s
-            if due < now and not is_test_run(x.workflow_id, x.tags):
+
+    def count(workflow: tuple[str, str], created_at: float) -> None:
+        for index in indexes[workflow]:
+            due = created_at + requests[index].within_s
+            if due < now:
                 last[index] = max(last[index], due)
                 for span, since in enumerate(requests[index].since):
                     counts[index][span] += due >= since
+
+    awake = dict(state.executions.awake) if indexes else {}
+    async for x in scan_in_chunks(awake.values()):
+        if (x.tenant, x.workflow_id) in indexes and not is_test_run(x.workflow_id, x.tags):
+            count((x.tenant, x.workflow_id), x.created_at)
+    for workflow, of_workflow in indexes.items():
+        oldest = min([min(requests[index].since) - requests[index].within_s for index in of_workflow])
+        async for entry in scan_lazily(_sleeping_since(state, workflow, oldest)):
+            if entry.id not in awake:
+                count(workflow, entry.created_at)
     counted = [
         SloCountResult(tuple(SloCount(late=late) for late in each), missed_at=at)
         for each, at in zip(counts, last, strict=True)
     ]
     return OverdueCounts(applied, counted)
+
+
+def _sleeping_since(state: State, workflow: tuple[str, str], since: float) -> Iterator[SleepingEntry]:
+    """Yield a workflow's sleeping executions, newest first, until they were created before `since`.
+
+    A retried execution is out of order, so the scan ends only after many old ones in a row.
+    """
+    old_in_a_row = 0
+    for entry in state.executions.sleeping.entries(
+        lambda group: (group.tenant, group.workflow_id) == workflow,
+        beyond=state.accepted + 1,
+        newest_first=True,
+    ):
+        yield entry
+        old_in_a_row = old_in_a_row + 1 if entry.created_at < since else 0
+        if old_in_a_row == _OLD_IN_A_ROW_MAX:
+            return
 
 
 def build_slo_status(terms: SloTerms, ended: SloCountResult, live: SloCountResult) -> SloStatus:

@@ -13,6 +13,7 @@ from node.caller import Caller
 from node.coordinator.interface.approvals import APPROVAL, approval_request_of, has_delegated, votes_missing
 from node.coordinator.interface.executions import NIL
 from node.coordinator.interface.leader import may_eventually, may_reply
+from node.coordinator.interface.runtime import scan_lazily
 from node.coordinator.interface.state import Attempt, Execution, Scope, Stage, scopes_of
 from node.errors import Conflict, RequestInvalid
 from node.values.fields import Value
@@ -51,19 +52,19 @@ async def pending_approvals_for(leader: Coordinator, caller: Caller, limit: int)
     Deciding an approval requires permission to send signals to its execution.
     """
     found: list[PendingApprovalView] = []
-    executions = list(leader.state.executions.values())
-    for end in range(len(executions), 0, -_SCAN_SLICE):
-        for x in reversed(executions[max(end - _SCAN_SLICE, 0) : end]):
-            if x.tenant != caller.tenant or not x.parked:
-                continue
-            for count, (scope, attempt) in enumerate(list(_waiting_approvals(leader, x)), 1):
-                view = await _view_if_pending_for(leader, caller, x, scope, attempt)
-                found += [view] if view is not None else []
-                if len(found) >= limit:
-                    return found
-                if count % _SCAN_SLICE == 0:
-                    await asyncio.sleep(0)
-        await asyncio.sleep(0)
+    executions = leader.state.executions.select(
+        lambda group: group.has_approval and group.tenant == caller.tenant, newest_first=True
+    )
+    async for x in scan_lazily(executions):
+        if x.tenant != caller.tenant or not x.parked:
+            continue
+        for count, (scope, attempt) in enumerate(list(_waiting_approvals(leader, x)), 1):
+            view = await _view_if_pending_for(leader, caller, x, scope, attempt)
+            found += [view] if view is not None else []
+            if len(found) >= limit:
+                return found
+            if count % _SCAN_SLICE == 0:
+                await asyncio.sleep(0)
     return found
 
 

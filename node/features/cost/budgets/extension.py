@@ -75,7 +75,7 @@ class WaitingExecutionIndex(ExecutionIndex):
 
     def check_invariants(self, state: State) -> None:
         waiting: dict[BudgetQueueKey, dict[str, int]] = {}
-        for x in state.executions.values():
+        for x in state.executions.awake.values():
             if x.gate == Gate.BUDGET:
                 waiting.setdefault(budget_queue_key(x), {})[x.id] = x.number
                 assert not x.attempts, "it has not begun"

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Collection
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Final
 
 from msgspec import Struct
@@ -12,7 +14,7 @@ from node.api.responses.common_types import ExpectedRange
 from node.authorization.permissions import Permission
 from node.coordinator.interface.authorization import workflow_of
 from node.coordinator.interface.runtime import scan_in_chunks
-from node.coordinator.interface.state import Execution, Gate
+from node.coordinator.interface.state import Execution, Gate, SleepGroup
 from node.features.cost.budgets.table import BudgetKey
 from node.json_fields import Count, Doc, schema_name
 
@@ -43,20 +45,30 @@ async def find_running_executions(
     leader: Coordinator, keys: Collection[BudgetKey]
 ) -> dict[BudgetKey, BudgetRunningExecutions]:
     """Return the running executions of each budget that has any. The caller must be allowed to see the budgets."""
-    charged: dict[tuple[str, str], list[Execution]] = {key[:2]: [] for key in keys}
-    async for x in scan_in_chunks(leader.state.executions.values()):
-        if x.gate != Gate.BUDGET:
-            for workflow in {"", x.workflow_id}:
-                if (executions := charged.get((x.tenant, workflow))) is not None:
-                    executions.append(x)
+    live = leader.state.executions
+    awake: dict[tuple[str, str], list[Execution]] = {key[:2]: [] for key in keys}
+    counts: Counter[tuple[str, str]] = Counter()
+    async for x, count in scan_in_chunks(live.representatives()):
+        for owner in _owners(x) & awake.keys() if x.gate != Gate.BUDGET else ():
+            counts[owner] += count
+            awake[owner].append(x)
     found, remaining = {}, etas_per_response_max
-    for owner, executions in charged.items():
-        if len(executions) > remaining:
-            found[owner] = BudgetRunningExecutions(len(executions), None)
-        elif executions:
-            remaining -= len(executions)
-            found[owner] = BudgetRunningExecutions(len(executions), await _last_end(leader, executions))
+    for owner in filter(counts.get, awake):
+        end = None
+        if counts[owner] <= remaining:
+            remaining -= counts[owner]
+            end = await _last_end(leader, list(live.select(partial(_is_charged, owner), awake=awake[owner])))
+        found[owner] = BudgetRunningExecutions(counts[owner], end)
     return {key: found[key[:2]] for key in keys if key[:2] in found}
+
+
+def _owners(x: Execution | SleepGroup) -> set[tuple[str, str]]:
+    """Return the (tenant, workflow) of the budgets that an execution is charged to."""
+    return {(x.tenant, ""), (x.tenant, x.workflow_id)}
+
+
+def _is_charged(owner: tuple[str, str], group: SleepGroup) -> bool:
+    return owner in _owners(group)
 
 
 async def _last_end(leader: Coordinator, executions: list[Execution]) -> tuple[float, float] | None:

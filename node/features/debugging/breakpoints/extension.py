@@ -137,7 +137,7 @@ class PausedAttemptIndex(ExecutionIndex):
 
     def check_invariants(self, state: State) -> None:
         rebuilt = Breakpoints()
-        for x in state.executions.values():
+        for x in state.executions.awake.values():
             for scope in scopes_of(x):
                 for segment, attempt in scope.attempts.items():
                     by = attempt.stop.by if attempt.stop is not None else ()

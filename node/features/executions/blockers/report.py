@@ -74,10 +74,12 @@ class BlockerReport:
         if self._counts[blocker.needs_action] <= BLOCKERS_MAX:
             self._found[cause] = blocker
 
-    def count(self, cause: Hashable, x: Execution, *, needs_action: bool = False) -> None:
-        """Count an execution that waits because of a blocker in the report."""
+    def count(
+        self, cause: Hashable, x: Execution, *, needs_action: bool = False, executions: int = 1
+    ) -> None:
+        """Count executions like `x` that wait because of a blocker in the report."""
         if (blocker := self._found.get(cause)) is not None:
-            blocker.waiting += 1
+            blocker.waiting += executions
             blocker.execution_id = blocker.execution_id or x.id
             blocker.needs_action |= needs_action
 

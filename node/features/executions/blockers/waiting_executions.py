@@ -48,10 +48,13 @@ _CLEARS_AUTOMATICALLY: Final = frozenset(
 async def add_waiting_executions(report: BlockerReport, leader: Coordinator) -> None:
     """Add the limits that executions are waiting for, and count the executions of every blocker."""
     scan = _Scan(report, leader)
-    async for x in scan_in_chunks(leader.state.executions.values()):
+    live = leader.state.executions.representatives(
+        lambda group: group.is_delayed
+    )  # The others are not blocked.
+    async for x, count in scan_in_chunks(live):
         if not x.status and not x.ending and report.sees(x.tenant, x.workflow_id):
             explained = scan.steps_explained
-            scan.add(x)
+            scan.add(x, count)
             if scan.steps_explained > explained:
                 await asyncio.sleep(0)
 
@@ -70,7 +73,8 @@ class _Scan:
         self._explained: set[Hashable] = set()
         self.steps_explained = 0
 
-    def add(self, x: Execution) -> None:
+    def add(self, x: Execution, count: int) -> None:
+        """Add an execution. A delayed one may stand for `count` sleeping executions."""
         program = self._state.definitions[x.plan].program
         if x.paused is not None and x.starter is not None and x.starter.is_backlog:
             self._report.count(("trigger", x.starter.table, x.tenant, x.starter.name), x, needs_action=True)
@@ -81,7 +85,7 @@ class _Scan:
                 for cause in explainer.blocked_by(self._state, x, self._view.now):
                     self._report.count(cause, x)
         elif x.paused is None:
-            self._add_gate(x, program)
+            self._add_gate(x, program, count)
         if x.gate != Gate.TURN:
             self._add_rejecting_limits(x, program)
         if problem := cleanup_problem(x, program):
@@ -99,7 +103,7 @@ class _Scan:
         self._explained.add(cause)
         return is_new
 
-    def _add_gate(self, x: Execution, program: Program) -> None:
+    def _add_gate(self, x: Execution, program: Program, count: int) -> None:
         trigger, stalled = "", False
         if x.starter is not None and x.gate in (Gate.TURN, Gate.AFTER):
             trigger = x.starter.name
@@ -118,7 +122,7 @@ class _Scan:
             self._report.add(
                 cause, Blocker(_GATE_CODES[x.gate], text, advice, stalled, x.tenant, x.workflow_id)
             )
-        self._report.count(cause, x)
+        self._report.count(cause, x, executions=count)
 
     def _add_steps(self, x: Execution, program: Program) -> None:
         causes: set[Hashable] = set()  # A loop can have many waiting attempts, and its execution counts once.

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
 from node.cluster.rpc.queries import Query
+from node.coordinator.interface.runtime import scan_lazily
 from node.coordinator.interface.state import Execution
 from node.coordinator.interface.views import is_test_run
 from node.features.executions.statistics.summary import (
@@ -27,7 +28,6 @@ if TYPE_CHECKING:
 
 _EXECUTIONS_MAX: Final = 20_000
 """The most live executions, and the most ended ones, that statistics read (about 60 ms of the history thread)."""
-_SCAN_CHUNK_SIZE: Final = 2000  # Live executions scanned before yielding to the event loop.
 
 
 class ExecutionDefinitionView(Struct, frozen=True, array_like=True):
@@ -113,9 +113,7 @@ class GetUsage(Query[UsageReport], frozen=True, tag=3):
 async def _in_memory(leader: Coordinator, since: float) -> AsyncIterator[Execution]:
     """Yield the executions created from `since` on that are live, or have ended but are not in history.db yet."""
     waiting = [ended.execution for ended in leader.stores.all_ended_in_memory()]
-    live = list(leader.state.executions.values())
-    for scanned, x in enumerate((waiting + live)[-_EXECUTIONS_MAX:], start=1):
-        if scanned % _SCAN_CHUNK_SIZE == 0:
-            await asyncio.sleep(0)
+    live = leader.state.executions.select(lambda group: may_see(group.tenant), newest_first=True)
+    async for x in scan_lazily(islice(chain(live, reversed(waiting)), _EXECUTIONS_MAX)):
         if x.created_at >= since:
             yield x

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from itertools import chain, islice
+from itertools import chain, islice, takewhile
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -159,7 +159,10 @@ def describe_dependents(state: State, pin: str, *, drops_versions: bool = False)
     first = list(islice(dependents, _NAMED_MAX))
     if not first:
         return ""
-    kinds = Counter(each.version_status or each.kind for each in chain(first, dependents))
+    others = takewhile(lambda each: each.kind != "execution", chain(first, dependents))
+    kinds, plans = Counter(each.version_status or each.kind for each in others), set(_plans_with(state, pin))
+    live = state.executions.representatives(lambda group: group.plan in plans)
+    kinds += {"execution": sum([count for x, count in live if x.plan in plans])}
     named = ", ".join(f"{each.kind} {each.name}{tenant_suffix(each.tenant)}" for each in first)
     more = kinds.total() - len(first)
     remedies = "; ".join(text for kind, text in _REMEDIES.items() if kind in kinds)
@@ -207,7 +210,7 @@ def dependents_of(state: State, pin: str) -> Iterator[PackageDependent]:
                 for name in sorted(types)
                 if types[name] in only_here
             )
-    for execution in state.executions.values() if plans else ():
+    for execution in state.executions.select(lambda group: group.plan in plans) if plans else ():
         if execution.plan in plans:
             yield PackageDependent(execution.tenant, "execution", execution.id)
 

@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.caller import acting_as
+from node.coordinator.interface.runtime import scan_lazily
 from node.coordinator.interface.state import Execution, decode_execution, encode_execution
 from node.coordinator.interface.tables import encode
 from node.coordinator.interface.views import DRAFT_SUFFIX, INLINE_SUFFIX
@@ -144,11 +145,11 @@ class ReencryptionCandidateFinder:
                     "`subject`, or use `thaiyyal-node privacy classify`"
                 )
         found = []
-        for index, x in enumerate(list(self._leader.state.executions.values())):
+        async for x in scan_lazily(
+            self._leader.state.executions.select(lambda group: group.tenant == self._tenant)
+        ):
             if await self._includes(x) and await self._lacks_classification(x):
                 found.append(x.id)
-            if index % _SLICE == 0:
-                await asyncio.sleep(0)
         return found
 
     async def _lacks_classification(self, x: Execution) -> bool:

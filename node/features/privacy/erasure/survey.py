@@ -9,6 +9,7 @@ import asyncio
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
+from node.coordinator.interface.runtime import scan_lazily
 from node.coordinator.interface.state import Execution, State
 from node.features.privacy.erasure.item_rows import ROWS_PER_BATCH
 from node.features.privacy.erasure.obstacles import ErasureObstacles, ObstacleFinder
@@ -21,7 +22,6 @@ from node.values.key_row_format import KeyRow
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
 
-_EXECUTIONS_PER_SLICE: Final = 10_000
 listed_max: Final = 100
 """The maximum number of listed executions and key-value entries that are about other people too."""
 
@@ -98,7 +98,7 @@ async def resolve_legal_holds(coordinator: Coordinator) -> None:
 async def _live_executions_using(leader: Coordinator, rows: set[bytes]) -> list[tuple[Execution, bytes]]:
     """Return the live executions that use these key rows, oldest first, each with one of the rows.
 
-    A fork uses the rows of its origins, which do not refer to it. Only in that case are all live executions scanned.
+    A fork uses the rows of its origins, which do not refer to it. Only in that case are other executions scanned.
     """
     users: dict[str, tuple[Execution, bytes]] = {}
     has_others = False
@@ -110,10 +110,9 @@ async def _live_executions_using(leader: Coordinator, rows: set[bytes]) -> list[
             has_others = has_others or row.users > (x is not None)
         if position % ROWS_PER_BATCH == 0:
             await asyncio.sleep(0)
-    for position, x in enumerate(list(leader.state.executions.values()) if has_others else (), start=1):
-        for id in x.key_rows or ():
-            if id in rows:
-                users.setdefault(x.id, (x, id))
-        if position % _EXECUTIONS_PER_SLICE == 0:
-            await asyncio.sleep(0)
+    if has_others:
+        async for x in scan_lazily(leader.state.executions.select(lambda group: group.shares_keys)):
+            for id in x.key_rows or ():
+                if id in rows:
+                    users.setdefault(x.id, (x, id))
     return sorted(users.values(), key=lambda each: each[0].number)

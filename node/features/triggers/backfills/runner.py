@@ -89,7 +89,7 @@ class BackfillRunner:
             if row is None or row.status != "running" or schedule is None:
                 return
             live = sum(
-                x.starter is not None and x.starter.batch == id[2] for x in state.runs_of(NAME, *key).values()
+                x.starter is not None and x.starter.batch == id[2] for x in state.awake_runs_of(NAME, *key)
             )
             if live >= row.most + QUEUED_MAX:
                 return

@@ -37,7 +37,7 @@ def workflow_capacity(
         return None
     keys = {
         workflow_slot_key(x, program)
-        for x in state.executions.values()
+        for x in state.executions.awake.values()
         if (x.tenant, x.plan) == (tenant, plan)
     }
     return 1 if any(key and slots_in_use(state, key) >= rule.most for key in keys) else None

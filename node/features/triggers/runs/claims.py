@@ -158,7 +158,7 @@ def _rejection_reason(t: Transition, start: TriggerStart, starter: TriggerOrigin
 def _waiting_limit_reason(state: State, key: Key, starter: TriggerOrigin) -> str:
     """Return a reason if too many runs wait before their first step, or "" otherwise."""
     limit = state.limits.schedules.waiting_max
-    if len(state.runs_of(NAME, *key)) < limit:
+    if state.count_runs(NAME, *key) < limit:
         return ""
     # A business key has its own limit, so that one busy key does not block the others.
     runs = [x for x in state.waiting_runs_of(NAME, *key) if x.gate not in _KEY_GATES or x.paused is not None]
@@ -178,10 +178,12 @@ def count_waiting_runs(state: State, key: Key, limit: int | None) -> int:
     `limit` is the concurrency limit of the whole schedule. Pass None if the limit is per key. The runs are then counted
     individually, including those that a budget blocks, because otherwise every new key would be accepted.
     """
-    runs = state.runs_of(NAME, *key)
-    if limit is not None:
-        return len(runs) - limit
-    return sum(x.gate in (Gate.TURN, Gate.BUDGET) for x in runs.values())
+    if limit is None:
+        return sum(x.gate in (Gate.TURN, Gate.BUDGET) for x in state.awake_runs_of(NAME, *key))
+    excess = state.count_runs(NAME, *key) - limit
+    if excess > 0 and state.level >= LEVEL_0_23:  # Runs that began without a limit hold no slot.
+        return min(excess, len(state.waiting_runs_of(NAME, *key)))
+    return excess
 
 
 def _claim_messages(
@@ -236,7 +238,7 @@ def _queue_full_reason(t: Transition, key: Key, starter: TriggerOrigin) -> str:
     With a concurrency key, the runs must be counted. That is done only for every 64th run, so the queue can exceed its
     limit by that many.
     """
-    limit, runs = t.state.limits.schedules.waiting_max, len(t.state.runs_of(NAME, *key))
+    limit, runs = t.state.limits.schedules.waiting_max, t.state.count_runs(NAME, *key)
     is_shared = starter.key != f"{NAME}/{starter.name}"
     if runs < limit or (is_shared and runs % 64):
         return ""

@@ -49,7 +49,7 @@ def _pause_changed(t: Transition, key: Key, *, is_paused: bool) -> None:
     if not is_paused:
         release_backlog(t, key)
     elif (schedule.hook or schedule.event) and t.state.level >= LEVEL_0_23:
-        for x in t.state.runs_of(NAME, *key).values():
+        for x in t.state.awake_runs_of(NAME, *key):
             add_to_backlog(t, x)
 
 

@@ -51,7 +51,7 @@ def _dependency_wait_reason(state: State, key: Key, since: float, until: float) 
     progress, name = SCHEDULE_PROGRESS.of(state).get(key), key[1]
     if progress is None:
         return ""
-    for x in state.runs_of(NAME, *key).values():
+    for x in state.runs_of(NAME, *key):
         if x.starter is not None and since < x.starter.time <= until:
             return f"for execution {x.id} of {name!r}, due at {time_text(x.starter.time)}"
     if progress.start and since < progress.time <= until:
@@ -77,7 +77,7 @@ def unblock_dependents(t: Transition, key: Key) -> None:
 
 def unblock_runs(t: Transition, key: Key) -> None:
     """Start the schedule's runs that have a concurrency slot and no longer wait for anything."""
-    for x in list(t.state.runs_of(NAME, *key).values()):
+    for x in list(t.state.awake_runs_of(NAME, *key)):
         if x.gate != Gate.AFTER or x.starter is None or wait_reason(t.state, x, x.starter):
             continue
         t.touch(x)
@@ -89,7 +89,7 @@ def cancel_waiting(t: Transition, key: Key, why: str, backfill_id: str = "") -> 
 
     A run that other callers have joined is spared, because their requests were acknowledged.
     """
-    for x in list(t.state.runs_of(NAME, *key).values()):
+    for x in list(t.state.awake_runs_of(NAME, *key)):
         if (
             x.gate == Gate.OPEN
             or decided_status(x)

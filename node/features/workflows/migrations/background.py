@@ -43,6 +43,7 @@ PAUSE_FACTOR, PAUSE_S_MAX = 2.0, 0.1
 POLL_INTERVAL_S: Final = 0.05
 """The interval between checks of paused executions."""
 RETRY_S: Final = 0.5
+_QUEUED_MAX: Final = 2000
 
 
 class Migrator(BackgroundService):
@@ -127,19 +128,16 @@ class _MigrationQueue:
 
     def __init__(self, leader: Coordinator, key: MigrationKey) -> None:
         self._leader, self._tenant = leader, key[0]
-        self._waiting: deque[tuple[int, str]] | None = None
+        self._waiting: deque[tuple[int, str]] = deque()  # the next few, as (number, ID)
+        self._read_up_to = 0
         self._preparer: MigrationPreparer | None = None
 
     async def next_command(self, row: Migration) -> MoveExecutions | EndMigration | None:
         leader, tenant = self._leader, self._tenant
         if row.outcome:
             return EndMigration(tenant, row.workflow_id, row.id, row.outcome)
-        if self._waiting is None:
-            self._waiting = deque(await pending_executions(leader, tenant, row))
-        after = {at: each.after for at, each in progress_of(leader.state, (tenant, row.id)).items()}
+        await self._refill(row)
         paused = paused_by(leader.state, (tenant, row.id))
-        while self._waiting and self._waiting[0][0] <= after.get(slice_of(self._waiting[0][1]), 0):
-            self._waiting.popleft()
         if not self._waiting and not paused:
             return EndMigration(tenant, row.workflow_id, row.id, "")
         target = target_of(leader.state, tenant, row)
@@ -150,6 +148,22 @@ class _MigrationQueue:
         capacity = min(migration_held_max - len(paused), BATCH_SIZE_MAX)
         due = [*self._ready_paused(paused), *islice(self._waiting, capacity)][:BATCH_SIZE_MAX]
         return await self._build_batch(row, self._preparer, due) if due else None
+
+    async def _refill(self, row: Migration) -> None:
+        """Remove the executions that have had their turn, and read further ones if none is left."""
+        progress = progress_of(self._leader.state, (self._tenant, row.id))
+        after = {at: each.after for at, each in progress.items()}
+        while self._waiting and self._waiting[0][0] <= after.get(slice_of(self._waiting[0][1]), 0):
+            self._waiting.popleft()
+        if self._waiting or self._read_up_to >= row.up_to:
+            return
+        async for x in pending_executions(self._leader, self._tenant, row, beyond=self._read_up_to):
+            if x.number > after.get(slice_of(x.id), 0):
+                self._waiting.append((x.number, x.id))
+            if len(self._waiting) == _QUEUED_MAX:
+                self._read_up_to = x.number
+                return
+        self._read_up_to = row.up_to
 
     def _ready_paused(self, paused: dict[str, float]) -> list[tuple[int, str]]:
         """Return (number, ID) of the paused executions that need not or may not wait any longer.

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import AsyncIterator
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
 
 from node.coordinator.interface.definitions import CompiledDefinition
-from node.coordinator.interface.state import Execution, StoredDefinition
+from node.coordinator.interface.registry import belongs_to_workflow
+from node.coordinator.interface.runtime import scan_in_chunks, scan_lazily
+from node.coordinator.interface.state import Execution, SleepGroup, StoredDefinition
 from node.errors import ThaiyyalError
 from node.features.workflows.migrations.inputs import MigratedInputs, migrate_inputs
 from node.features.workflows.migrations.reasons import CannotMigrate
@@ -18,30 +22,45 @@ from node.values.input_binding import InputBinder
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
 
-_SCAN_CHUNK: Final = 2000  # Executions per event loop iteration: under 1 ms.
+
+async def pending_executions(
+    leader: Coordinator, tenant: str, migration: Migration, *, beyond: int = 0
+) -> AsyncIterator[Execution]:
+    """Yield the migration's executions that have not moved yet, oldest first, starting after the number `beyond`."""
+    live = leader.state.executions
+    if migration.executions is None:
+        found = live.select(partial(_is_pending, tenant, migration), beyond=beyond)
+    else:
+        found = live.select(
+            lambda group: False, awake=filter(None, map(live.get, migration.executions)), beyond=beyond
+        )
+    async for x in scan_lazily(found):
+        if x.number > migration.up_to:
+            return
+        if _is_pending(tenant, migration, x):
+            yield x
 
 
-async def pending_executions(leader: Coordinator, tenant: str, migration: Migration) -> list[tuple[int, str]]:
-    """Return (number, ID) of the migration's executions that have not moved yet, oldest first."""
-    ids = list(leader.state.executions if migration.executions is None else migration.executions)
-    found: list[tuple[int, str]] = []
-    for first in range(0, len(ids), _SCAN_CHUNK):
-        found += [
-            (x.number, x.id)
-            for x in map(leader.state.executions.get, ids[first : first + _SCAN_CHUNK])
-            if x is not None
-            and belongs_to_workflow(x, tenant, migration.workflow_id)
-            and x.number <= migration.up_to
-            and x.workflow_version != migration.to_version
-            and migration.from_version in (None, x.workflow_version)
+async def count_pending(leader: Coordinator, tenant: str, migration: Migration) -> int:
+    """Return the number of executions that a new migration would move."""
+    if migration.executions is not None:
+        return sum([1 async for _ in pending_executions(leader, tenant, migration)])
+    live = leader.state.executions.representatives(partial(_is_pending, tenant, migration))
+    return sum(
+        [
+            count
+            async for x, count in scan_in_chunks(live)
+            if x.number <= migration.up_to and _is_pending(tenant, migration, x)
         ]
-        await asyncio.sleep(0)
-    return sorted(found)
+    )
 
 
-def belongs_to_workflow(x: Execution, tenant: str, workflow_id: str) -> bool:
-    """Return whether the execution belongs to the registered workflow, and not to an inline one of that name."""
-    return x.workflow_id == workflow_id and x.tenant == tenant and bool(x.workflow_version)
+def _is_pending(tenant: str, migration: Migration, x: Execution | SleepGroup) -> bool:
+    return (
+        belongs_to_workflow(x, tenant, migration.workflow_id)
+        and x.workflow_version != migration.to_version
+        and migration.from_version in (None, x.workflow_version)
+    )
 
 
 class _CompiledPair(NamedTuple):

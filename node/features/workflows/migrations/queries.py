@@ -10,12 +10,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.cluster.rpc.queries import Mutation, Query
+from node.coordinator.interface.registry import belongs_to_workflow
 from node.errors import Conflict, NotFound, RequestInvalid
 from node.features.workflows.migrations.compatibility import MigrationFit
 from node.features.workflows.migrations.inputs import check_defaults_visible
 from node.features.workflows.migrations.preparation import (
     MigrationPreparer,
-    belongs_to_workflow,
+    count_pending,
     pending_executions,
 )
 from node.features.workflows.migrations.reasons import CannotMigrate
@@ -70,7 +71,8 @@ class DryRunMigration(Query[MigrationView], frozen=True, tag=1):
         row, target = await _plan_migration(leader, "", self.wanted)
         preparer, paused, yielded_at = MigrationPreparer(leader, target), 0, leader.clock.monotonic()
         counts = MigrationCounts()
-        for _, id in await pending_executions(leader, own_tenant(), row):
+        async for pending in pending_executions(leader, own_tenant(), row):
+            id = pending.id
             if leader.clock.monotonic() - yielded_at > _YIELD_INTERVAL_S:
                 await asyncio.sleep(0)
                 yielded_at = leader.clock.monotonic()
@@ -142,7 +144,7 @@ class StartMigration(Mutation[MigrationView], frozen=True, tag=320):
         await leader.commands.read_barrier()
         if (own_tenant(), self.id) not in MIGRATIONS.of(leader.state):
             row, _ = await _plan_migration(leader, self.id, self.wanted)
-            row = replace(row, total=len(await pending_executions(leader, own_tenant(), row)))
+            row = replace(row, total=await count_pending(leader, own_tenant(), row))
             size = len(row.reason) + sum(map(len, row.executions or ()))
             await leader.commands.propose(CreateMigration(own_tenant(), row), size=size)
         return _get_view(leader, self.wanted.workflow_id, self.id)

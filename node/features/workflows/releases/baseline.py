@@ -10,9 +10,9 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.coordinator.interface.executions import MIGRATED, EntryKind, active_s, migrations_of
-from node.coordinator.interface.registry import live_executions_of
+from node.coordinator.interface.registry import belongs_to_workflow
 from node.coordinator.interface.resources import OutcomeTally, StoredVersion
-from node.coordinator.interface.runtime import scan_in_chunks
+from node.coordinator.interface.runtime import scan_lazily
 from node.coordinator.interface.state import Execution, State, decode_execution
 from node.coordinator.interface.stores import HistoryReader
 from node.features.workflows.releases.canary_analysis import slow_after_s
@@ -40,8 +40,15 @@ async def read_baseline(leader: Coordinator, key: str, version: StoredVersion) -
     """Count the newest running and ended executions that started on this version."""
     state, now = leader.state, leader.cluster_clock.now()
     outcomes: dict[str, BaselineOutcome] = {}
-    async for x in scan_in_chunks(reversed(await live_executions_of(state, *name_of(key)))):
-        if (found := baseline_outcome(state, x, version.version, now)) is not None:
+    live = state.executions.select(
+        lambda group: group.workflow_version == version.version and belongs_to_workflow(group, *name_of(key)),
+        newest_first=True,
+    )
+    async for x in scan_lazily(live):
+        if (
+            belongs_to_workflow(x, *name_of(key))
+            and (found := baseline_outcome(state, x, version.version, now)) is not None
+        ):
             # The journal of a long loop may omit the dead letter's entry.
             has_dead_letter = x.migrated is None and state.deadletters.has_any(x.id)
             outcomes[x.id] = found._replace(status=_DEAD_LETTER) if has_dead_letter else found

@@ -83,6 +83,6 @@ class PendingExecutionIndex(ExecutionIndex):
     def check_invariants(self, state: State) -> None:
         assert {(side, id) for side, waiting in COUNTS.of(state).pending.items() for id in waiting} == {
             ((x.tenant, x.workflow_id, x.release, x.workflow_version), x.id)
-            for x in state.executions.values()
+            for x in state.executions.awake.values()
             if x.release
         }, "releases wait for other executions"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from node.coordinator.leader.reads import execution_reads as reading
+from node.coordinator.leader import chunked_scan
 from node.coordinator.operations import TerminateOperation
 from node.coordinator.state.store import history
 from tests.unit.coordinator.plans import chain, done, failed
@@ -56,7 +56,7 @@ async def test_an_unindexed_search_scans_in_chunks_and_misses_nothing(tmp_path, 
 
 
 async def test_an_execution_that_ends_during_a_scan_is_listed_once(tmp_path, monkeypatch):
-    monkeypatch.setattr(reading, "_LIST_SLICE", 1)
+    monkeypatch.setattr(chunked_scan, "_READ_CHUNK_SIZE", 1)
     async with running(tmp_path, {"plan": ONE}, behave=lambda task: None) as rig:
         views = await rig.engine.starts.start([rig.request() for _ in range(3)])
 
@@ -64,7 +64,7 @@ async def test_an_execution_that_ends_during_a_scan_is_listed_once(tmp_path, mon
             if views[0].id in rig.engine.replica.state.executions:
                 await rig.engine.operations.execute(views[0].id, TerminateOperation())
 
-        monkeypatch.setattr(reading, "asyncio", SimpleNamespace(sleep=sleep))
+        monkeypatch.setattr(chunked_scan, "asyncio", SimpleNamespace(sleep=sleep))
         page = await rig.engine.executions.page()
         assert [(item.id, item.status) for item in page.items] == [
             (views[2].id, "running"),

@@ -1,0 +1,113 @@
+"""The live executions by ID, whether they are in memory or sleep on disk."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from heapq import heapify, heappop, heappush
+from typing import Final
+
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.sleep import SleepGroup
+from node.coordinator.state.executions.sleeping_rows import GroupFilter, SleepingRows
+
+_ABOVE_ALL: Final = 1 << 62
+
+
+def _all_groups(group: SleepGroup) -> bool:
+    return True
+
+
+class LiveExecutions(Mapping[str, Execution]):
+    """A mapping of all live executions, in order of acceptance.
+
+    Reading a sleeping execution leaves it asleep, and `State.before_change` wakes it. There can be millions, so do not
+    iterate over the whole mapping. Use `awake` for executions that cannot sleep (see `is_only_waiting`), and `select`
+    or `representatives` for the others.
+    """
+
+    __slots__ = ("_scans", "awake", "sleeping")
+
+    def __init__(self) -> None:
+        self.awake: dict[str, Execution] = {}
+        """The executions in memory. Their set and their order differ between replicas."""
+        self.sleeping = SleepingRows()
+        self._scans: dict[object, tuple[int, list[tuple[int, str]]]] = {}
+
+    def get(self, id: str) -> Execution | None:  # type: ignore[override]
+        """Return a live execution, or None. Raises `StoreDamaged` if a sleeping one cannot be read."""
+        x = self.awake.get(id)
+        return self.sleeping.get(id) if x is None and self.sleeping.count else x
+
+    def __getitem__(self, id: str) -> Execution:
+        x = self.awake.get(id) or self.sleeping.get(id)
+        if x is None:
+            raise KeyError(id)
+        return x
+
+    def __contains__(self, id: object) -> bool:
+        return id in self.awake or (self.sleeping.count > 0 and self.sleeping.get(str(id)) is not None)
+
+    def __len__(self) -> int:
+        return len(self.awake) + self.sleeping.count
+
+    def __iter__(self) -> Iterator[str]:
+        return (x.id for x in self.select())
+
+    def __repr__(self) -> str:
+        return f"LiveExecutions({self.awake!r}, {self.sleeping.count} sleeping)"
+
+    def wake(self, x: Execution) -> None:
+        """Move a sleeping execution into memory."""
+        self.sleeping.wake(x)
+        self.awake[x.id] = x
+        for sign, pending in self._scans.values():  # They can no longer find its row.
+            heappush(pending, (sign * x.number, x.id))
+
+    def select(
+        self,
+        groups: GroupFilter = _all_groups,
+        *,
+        awake: Iterable[Execution] | None = None,
+        tags: Sequence[int] = (),
+        beyond: int = 0,
+        newest_first: bool = False,
+    ) -> Iterator[Execution]:
+        """Yield the executions in memory and the sleeping ones of the selected groups, oldest first.
+
+        `groups` and `tags` (see `SleepingRows.entries`) only avoid reading rows, so the caller must still check its
+        condition on each execution. `awake` replaces the executions in memory with a subset. `beyond` is the number
+        after which to start.
+
+        The state may change between items. An execution that stays live throughout is yielded exactly once.
+        """
+        sign = -1 if newest_first else 1
+        beyond = beyond or newest_first * _ABOVE_ALL
+        pending = [(sign * x.number, x.id) for x in (self.awake.values() if awake is None else awake)]
+        heapify(pending)
+        entries = self.sleeping.entries(groups, tags=tags, beyond=beyond, newest_first=newest_first)
+        position, read_up_to, scan = sign * beyond, sign * beyond, object()
+        self._scans[scan] = sign, pending
+        try:
+            while True:
+                if read_up_to <= position:
+                    entry = next(entries, None)
+                    read_up_to = _ABOVE_ALL if entry is None else sign * entry.number
+                    if entry is not None:
+                        heappush(pending, (read_up_to, entry.id))
+                if not pending:
+                    return
+                key, id = heappop(pending)
+                if key > position:
+                    position = key
+                    if (x := self.get(id)) is not None and sign * x.number == key:
+                        yield x
+        finally:
+            del self._scans[scan]
+
+    def representatives(self, groups: GroupFilter = _all_groups) -> list[tuple[Execution, int]]:
+        """Return each execution in memory and one of each selected group, with the number that it stands for."""
+        found = [(x, 1) for x in self.awake.values()]
+        sleeping = self.sleeping
+        return found + [
+            (sleeping.first_of(group), count) for group, count in sleeping.groups() if groups(group)
+        ]
