@@ -69,7 +69,7 @@ async def _live(directory: Path, size: int) -> Figures:
     most, state_bytes = 2 * size + 1000, max(size * 4096, 1 << 30)
     settings = Settings(
         executions_live_max=most,
-        executions_live_per_tenant_max=most,
+        executions_in_memory_max=most,
         state_bytes_max=state_bytes,
         state_bytes_per_tenant_max=state_bytes,
     )

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from benchmarks.growth import coordinator, history_store, nodes
+from benchmarks.growth import coordinator, history_store, nodes, sleeping
 
 Figures = dict[str, dict[str, float]]
 """The groups `total` and `one`. Each maps a figure's name, including its unit, to its value."""
@@ -33,10 +33,24 @@ class Growth:
 MIB: Final = 1024 * 1024
 GROWTHS: Final = {
     "live": Growth(
-        "Executions that wait",
+        "Executions that wait in memory",
         "live executions",
         (1_000, 10_000, 100_000, 1_000_000),
         coordinator.live,
+        slow=(1_000_000,),
+    ),
+    "sleeping": Growth(
+        "Sleeping executions on one node",
+        "sleeping executions",
+        (100_000, 1_000_000, 10_000_000),
+        sleeping.one_node,
+        slow=(1_000_000, 10_000_000),
+    ),
+    "sleeping-cluster": Growth(
+        "Sleeping executions on three nodes",
+        "sleeping executions",
+        (10_000, 1_000_000),
+        sleeping.three_nodes,
         slow=(1_000_000,),
     ),
     "history": Growth(

@@ -55,7 +55,7 @@ class Node:
         return groups
 
 
-class _Process:
+class NodeProcess:
     """One node's process and where it listens."""
 
     def __init__(self, directory: Path, name: str, options: Sequence[str], tree: Path | None) -> None:
@@ -63,19 +63,39 @@ class _Process:
         while self.cluster_port == self.api_port:
             self.cluster_port = free_port("127.0.0.1")
         self.log = directory / f"{name}.log"
-        program, folder = program_and_folder(tree)
-        with self.log.open("wb") as output:
-            self.process = subprocess.Popen(
-                [
-                    *(*program, "start", "--data-dir", str(directory / name)),
-                    *("--api", f"127.0.0.1:{self.api_port}", "--cluster", f"127.0.0.1:{self.cluster_port}"),
-                    *("--load", "benchmarks.steps", "--log-level", "warning", *options),
-                ],
-                cwd=folder,
+        program, self._folder = program_and_folder(tree)
+        self._command = [
+            *(*program, "start", "--data-dir", str(directory / name)),
+            *("--api", f"127.0.0.1:{self.api_port}", "--cluster", f"127.0.0.1:{self.cluster_port}"),
+            *("--load", "benchmarks.steps", "--log-level", "warning", *options),
+        ]
+        self.process = self._launch()
+
+    def _launch(self) -> subprocess.Popen[bytes]:
+        with self.log.open("ab") as output:
+            return subprocess.Popen(
+                self._command,
+                cwd=self._folder,
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=subprocess.STDOUT,
             )
+
+    def stop(self) -> None:
+        """Stop the node, and wait until its process has ended."""
+        if self.process.poll() is None:
+            self.process.send_signal(signal.SIGTERM)
+            try:
+                self.process.wait(STOP_S_MAX)
+            except subprocess.TimeoutExpired:
+                self.process.kill()
+                self.process.wait()
+
+    async def restart(self) -> None:
+        """Start the node again with the same options, and wait until it is ready."""
+        self.stop()
+        self.process = self._launch()
+        await self.wait_ready()
 
     async def wait_ready(self) -> None:
         """Wait until the node is ready. Raises `NodeFailed`."""
@@ -107,7 +127,7 @@ async def running_nodes(
     """
     directory = Path(tempfile.mkdtemp(prefix="thaiyyal-bench-", dir=data_parent))
     started = monotonic()
-    running: list[_Process] = []
+    running: list[NodeProcess] = []
     try:
         for number in range(nodes + workers):
             more = ["--slots", slots, *options, "--role", "voter" if number < nodes else "worker"]
@@ -116,9 +136,9 @@ async def running_nodes(
             if running:
                 token = await running[0].json(post("/v1/cluster/tokens", b"{}"))
                 more += ["--join", f"127.0.0.1:{running[0].cluster_port}", "--token", token["text"]]
-            running.append(_Process(directory, f"node{number}", more, tree))
+            running.append(NodeProcess(directory, f"node{number}", more, tree))
             await running[-1].wait_ready()
-        leads = await _wait_formed(running[:nodes])
+        leads = await wait_formed(running[:nodes])
         first = leads if ask == "leader" or nodes == 1 else (leads + 1) % nodes
         order = running[first:nodes] + running[:first] + running[nodes:]
         yield Node(
@@ -134,19 +154,19 @@ async def running_nodes(
     finally:
         loop = asyncio.get_running_loop()
         for node in running:
-            await loop.run_in_executor(None, _stop, node.process)
+            await loop.run_in_executor(None, node.stop)
         shutil.rmtree(directory, ignore_errors=True)
 
 
-async def _wait_formed(running: list[_Process]) -> int:
+async def wait_formed(running: list[NodeProcess], wait_s: float = FORM_S_MAX) -> int:
     """Wait until all nodes are voters, and return the index of the leader."""
-    deadline = monotonic() + FORM_S_MAX
+    deadline = monotonic() + wait_s
     while True:
         view = await running[0].json(get("/v1/cluster"))
         if view["voters_live"] == len(running):
             break
         if monotonic() > deadline:
-            raise NodeFailed(f"the cluster has not formed after {FORM_S_MAX:g} s: {view['next']}")
+            raise NodeFailed(f"the cluster has not formed after {wait_s:g} s: {view['next']}")
         await asyncio.sleep(0.2)
     for number, node in enumerate(running):
         if (await node.json(get("/v1/status")))["node_id"] == view["leader_id"]:
@@ -166,13 +186,3 @@ async def _wait_ready(process: subprocess.Popen[bytes], port: int, log: Path) ->
             pass
         await asyncio.sleep(0.05)
     raise NodeFailed(f"the node is not ready after {START_S_MAX:g} s:\n{log.read_text()[-4000:]}")
-
-
-def _stop(process: subprocess.Popen[bytes]) -> None:
-    if process.poll() is None:
-        process.send_signal(signal.SIGTERM)
-        try:
-            process.wait(STOP_S_MAX)
-        except subprocess.TimeoutExpired:
-            process.kill()
-            process.wait()
