@@ -6,7 +6,6 @@ They are written after the Raft log, in batches. Each store has its own applied 
 - `flush.py`: One flush, which is encoded in slices on the event loop and written in a thread.
 - `live.py`: `live.db`, with the live executions and all tables. Snapshots are copies of it.
 - `live_reader.py`: Reads the tables that are too large for memory, such as the sleeping executions.
-- `number_set.py`: A compact set of execution numbers.
 - `history.py`: `history.db`, with the finished executions and their searches.
 - `audit.py`, `records.py`: Audit records and feature records, also in `history.db`.
 - `recordings.py`, `recording_rows.py`: The recordings of live and finished executions.

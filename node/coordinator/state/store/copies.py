@@ -25,10 +25,10 @@ from node.coordinator.state.store import history, live, records, rewritten
 from node.coordinator.state.store.audit import start_of
 from node.coordinator.state.store.history import HistoryStore, tags_of
 from node.coordinator.state.store.live import LiveStore
-from node.coordinator.state.store.number_set import NumberSet
 from node.coordinator.state.store.sqlite import open_reader
 from node.coordinator.state.store.stores import Stores
 from node.errors import Unavailable
+from node.number_set import NumberSet
 
 LIVE_FORMAT: Final = live._FORMAT
 HISTORY_FORMAT: Final = history._FORMAT

@@ -13,7 +13,7 @@ from __future__ import annotations
 import itertools
 import json
 import re
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -33,6 +33,7 @@ from node.coordinator.state.store.recordings import RecordingLimits, RecordingSt
 from node.coordinator.state.store.retention import HistoryRetention
 from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS, RetentionExemptions
 from node.coordinator.state.store.sqlite import insert_rows, open_database, open_reader
+from node.number_set import NumberSet
 from node.tenants import key_of, name_of
 
 _FORMAT: Final = 2  # format 1 had no gap and was always complete
@@ -304,7 +305,7 @@ class HistoryStore:
             since = min(since, self.gap.since)
         self._set_gap(HistoryGap(index, since, NUMBER_MAX))
 
-    def recordings_after_snapshot(self, *, accepted: int, live_recordings: Container[int] | None) -> None:
+    def recordings_after_snapshot(self, *, accepted: int, live_recordings: NumberSet | None) -> None:
         """Call `RecordingStore.after_snapshot` in a transaction. Call this before `skip_to`.
 
         `live_recordings` is None if the cluster's feature level has no recordings.

@@ -13,7 +13,7 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections import defaultdict
-from collections.abc import Collection, Container, Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
 from msgspec import Struct
@@ -38,6 +38,7 @@ from node.coordinator.state.store.recording_rows import (
     part_key,
 )
 from node.coordinator.state.store.sqlite import insert_rows
+from node.number_set import NumberSet
 
 _IN_HEAD_BYTES_MAX: Final = 2048  # a head is rewritten with each further part
 _DELETE_ROWS: Final = 2000  # heads that are removed at once: some 5 ms
@@ -319,7 +320,7 @@ class RecordingStore:
             values = (index, since if self.gap is None else min(since, self.gap.since), below)
             self._connection.execute("INSERT OR REPLACE INTO recordings_gap VALUES (1, ?, ?, ?, 0)", values)
 
-    def after_snapshot(self, *, accepted: int, live_recordings: Container[int]) -> None:
+    def after_snapshot(self, *, accepted: int, live_recordings: NumberSet) -> None:
         """Delete the unfinished recordings that are not in `live_recordings`.
 
         Their executions ended in the skipped log entries, so nothing else would ever delete them. The copy restores

@@ -14,7 +14,7 @@ import logging
 import shutil
 import sqlite3
 import threading
-from collections.abc import Awaitable, Callable, Collection, Container, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from itertools import chain
 from pathlib import Path
@@ -33,7 +33,6 @@ from node.coordinator.state.store.audit import AuditGap, AuditRange, ChainPositi
 from node.coordinator.state.store.flush import FlushJob, ShouldSleep, due_if_asleep
 from node.coordinator.state.store.history import HistoryGap, HistoryPage, HistoryReader, HistoryStore
 from node.coordinator.state.store.live import LiveStore
-from node.coordinator.state.store.number_set import NumberSet
 from node.coordinator.state.store.recording_rows import RecordingsGap, RecordingsPage
 from node.coordinator.state.store.recordings import RecordingLimits
 from node.coordinator.state.store.retention import PLAN_REFRESH_S
@@ -41,6 +40,7 @@ from node.coordinator.state.store.retention_exemptions import RetentionExemption
 from node.coordinator.state.tables import OnDiskRows, encode
 from node.errors import Unavailable
 from node.feature_levels import RECORDING_LEVEL
+from node.number_set import NumberSet
 
 log = logging.getLogger(__name__)
 
@@ -499,7 +499,7 @@ class Stores:
             self._recorded_events = [each for each in self._recorded_events if each[0] in live_recordings]
         return state, installed
 
-    def _recordings_after_snapshot(self, state: State) -> Container[int]:
+    def _recordings_after_snapshot(self, state: State) -> NumberSet:
         """Clean up recordings after a snapshot. Return those whose executions are live or wait for a flush."""
         in_memory = [
             *state.executions.awake.values(),

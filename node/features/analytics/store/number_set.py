@@ -1,35 +1,22 @@
-"""A set of execution numbers, stored as a bitmap because the numbers are close together."""
+"""The stored form of the execution numbers that a part contains."""
 
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterable
 from typing import Final
 
 import msgspec
 
-_SHIFT: Final = 9
-_MASK: Final = (1 << _SHIFT) - 1
+from node.number_set import CHUNK_SHIFT, NumberSet
+
 _BYTES_MAX: Final = 128 * 1024 * 1024  # Enough for a million widely spaced numbers.
 _decode: Final = msgspec.msgpack.Decoder(dict[int, bytes]).decode
 
 
-class ExecutionNumberSet:
-    """A compact set of execution numbers. Five million take less than a megabyte."""
+class ExecutionNumberSet(NumberSet):
+    """A `NumberSet` with an encoding for the catalog."""
 
-    __slots__ = ("_chunks",)
-
-    def __init__(self, numbers: Iterable[int] = ()) -> None:
-        chunks: dict[int, int] = {}
-        for number in numbers:
-            chunks[number >> _SHIFT] = chunks.get(number >> _SHIFT, 0) | 1 << (number & _MASK)
-        self._chunks = chunks
-
-    def __contains__(self, number: int) -> bool:
-        return bool(self._chunks.get(number >> _SHIFT, 0) >> (number & _MASK) & 1)
-
-    def __len__(self) -> int:
-        return sum(bits.bit_count() for bits in self._chunks.values())
+    __slots__ = ()
 
     def add_encoded(self, encoded: bytes) -> None:
         """Add the numbers of an encoded set."""
@@ -45,7 +32,8 @@ class ExecutionNumberSet:
     def encoded(self) -> bytes:
         """Encode the set. Equal sets give equal bytes."""
         chunks = {
-            chunk: bits.to_bytes(1 << _SHIFT - 3, "little") for chunk, bits in sorted(self._chunks.items())
+            chunk: bits.to_bytes(1 << CHUNK_SHIFT - 3, "little")
+            for chunk, bits in sorted(self._chunks.items())
         }
         return zlib.compress(msgspec.msgpack.encode(chunks), 1)
 
