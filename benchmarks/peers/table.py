@@ -37,7 +37,7 @@ def _circumstances(report: Mapping[str, Any]) -> str:
     text = (
         f"Each figure comes from {settings['rounds']} runs of {settings['seconds']:g} s, at commit {at['commit']}."
         f" The machine had {at['cores']} cores ({at['cpu']}), {at['memory_gib']:.0f} GiB and Linux {at['kernel']}.\n"
-        f"Thaiyyal Node ran on Python {at['python_of_nodes']}. The other systems used Python {at['python']}.\n"
+        f"Thaiyyal Node ran on Python {at['python_of_nodes'].split()[0].rstrip(',')}. The other systems used Python {at['python']}.\n"
         f"Between the runs, unrelated processes used {min(others):.0f} to {max(others):.0f} % of the CPU"
     )
     if median(others) > BUSY_PERCENT:
