@@ -72,6 +72,7 @@ class SnapshotManager:
         self._send_at = 0.0
         self._receiver: SnapshotReceiver | None = None
         self._receive_jobs = 0
+        self._sent_whole: dict[str, SnapshotMeta] = {}  # by peer
         # Count the entries applied before this start that no snapshot covers. Later ones are counted as they are
         # applied.
         applied = core.applied_index
@@ -211,6 +212,9 @@ class SnapshotManager:
         ) * settings.snapshot_log_entries
         if self._log_bytes < scale * settings.snapshot_log_bytes and self._log_entries < entries_max:
             return
+        self._start_in_background()
+
+    def _start_in_background(self) -> None:
         if self.background is not None or self._lock.locked() or self.installing:
             return
         if self._loop.time() >= self._not_before:
@@ -233,6 +237,7 @@ class SnapshotManager:
 
     def read(self, effect: ReadSnapshot) -> None:
         """Read a chunk for a peer as soon as the snapshot bandwidth limit allows."""
+        self._replace_if_rejected(effect)
         now = self._loop.time()
         self._send_at = max(self._send_at, now) + effect.bytes_max / (self._settings.snapshot_bytes_per_s_max)
 
@@ -256,6 +261,15 @@ class SnapshotManager:
                 )
 
         self._loop.call_at(self._send_at, read)
+
+    def _replace_if_rejected(self, effect: ReadSnapshot) -> None:
+        """Take a new snapshot if a peer starts over after receiving all of a large one, which may be damaged."""
+        if effect.offset + effect.bytes_max >= effect.meta.size > LARGE_BYTES:
+            self._sent_whole[effect.to] = effect.meta
+        elif (
+            not effect.offset and self._sent_whole.pop(effect.to, None) == effect.meta == self._core.snapshot
+        ):
+            self._start_in_background()
 
     def receive(self, effect: ReceiveSnapshot) -> None:
         """Write a chunk of the leader's snapshot."""

@@ -34,10 +34,11 @@ def table_of(report: Mapping[str, Any], systems: Sequence[System]) -> str:
 def _circumstances(report: Mapping[str, Any]) -> str:
     at, settings = report["machine"], report["settings"]
     others = [run["others_percent"] for run in report["runs"].values()] or [0.0]
+    python = at["python_of_nodes"].split()[0].rstrip(",")
     text = (
         f"Each figure comes from {settings['rounds']} runs of {settings['seconds']:g} s, at commit {at['commit']}."
         f" The machine had {at['cores']} cores ({at['cpu']}), {at['memory_gib']:.0f} GiB and Linux {at['kernel']}.\n"
-        f"Thaiyyal Node ran on Python {at['python_of_nodes'].split()[0].rstrip(',')}. The other systems used Python {at['python']}.\n"
+        f"Thaiyyal Node ran on Python {python}. The other systems used Python {at['python']}.\n"
         f"Between the runs, unrelated processes used {min(others):.0f} to {max(others):.0f} % of the CPU"
     )
     if median(others) > BUSY_PERCENT:

@@ -222,7 +222,7 @@ def _open_steps(state: State) -> str:
     kinds = {Stage.TIMER: "the timer of ", Stage.BACKOFF: "the retry of ", Stage.SIGNAL: "a signal for "}
     found = [
         f"{kinds.get(Stage(attempt.stage), '')}step {definition.program.last_steps[attempt.segment]}"
-        for x in list(state.executions.values())
+        for x in list(state.executions.awake.values())
         if (definition := state.definitions.get(x.plan)) is not None
         for scope in [x, *list((x.scopes or {}).values())]
         for attempt in list(scope.attempts.values())

@@ -392,6 +392,7 @@ class Coordinator:
         """Wake everything that refers to the old state, after a snapshot has replaced it."""
         if self.commands.is_closed:
             return
+        self.stores.release_replaced()
         self._membership_seen = self.replica.state.membership.revision
         if self.history_transfer.copier is not None:
             self.history_transfer.copier.wake()

@@ -149,7 +149,7 @@ class Leader:
             self.leadership,
             self.timers,
             backlog=lambda: len(self.scheduler) + self.proposer.inbox_commands,
-            in_memory_max=settings.executions_in_memory_max,
+            memory_in_use=lambda: self.admission.memory_in_use(replica.state),
         )
         self.reports = ReportHandler(
             replica=replica,

@@ -22,6 +22,7 @@ from node.coordinator.state.timers import ROW_TIMER, TimerKey, TimerSet
 
 WAKE_BATCH_MAX: Final = 200
 """The sleeping executions whose timers are loaded at once, in about 5 ms."""
+_OVERLOAD_BATCH: Final = 10
 _BACKLOG_MAX: Final = 1000
 _PAUSE_S, _BACKLOG_PAUSE_S, _CROWDED_PAUSE_S = 0.01, 0.2, 1.0
 _ALARMS: Final = [TimerKey(f"{SLEEPING.name}/{clock}", ROW_TIMER, (), 0) for clock in ("cluster", "wall")]
@@ -38,15 +39,19 @@ class SleepTimers:
         timers: TimerService,
         *,
         backlog: Callable[[], int],
-        in_memory_max: int,
+        memory_in_use: Callable[[], float],
     ) -> None:
-        """Create the component. `backlog` returns the number of tasks and commands that wait on the leader."""
+        """Create the component.
+
+        `backlog` returns the number of tasks and commands that wait on the leader. `memory_in_use` returns the used
+        share of the memory limits.
+        """
         self._replica = replica
         self._cluster_clock = cluster_clock
         self._leadership = leadership
         self._timers = timers
         self._backlog = backlog
-        self._in_memory_max = in_memory_max
+        self._memory_in_use = memory_in_use
         # These lists have an item for each clock, indexed by `TimerSet.wall`.
         self._read_up_to: list[DuePosition] = []
         self._alarm_at = [math.inf, math.inf]  # -inf while deadlines are being read
@@ -104,21 +109,24 @@ class SleepTimers:
 
     def _load_due(self, *, wall: bool) -> None:
         """Put the timers of one batch of due executions into the wheel, and schedule the next batch."""
-        executions = self._replica.state.executions
-        if len(executions.awake) < 2 * self._in_memory_max:
-            now = self._timers.wall() if wall else self._cluster_clock.now()
-            position = self._read_up_to[wall]
-            rows = executions.sleeping.timers_after(position, wall=wall, until=now, rows=WAKE_BATCH_MAX)
-            due = [x for _, _, id in rows if (x := executions.sleeping.get(id)) is not None]
-            self._timers.set([timer for x in due for timer in timers_of(x) if timer.wall == wall])
-            self._read_up_to[wall] = rows[-1][:2] if rows else position
-            if len(rows) < WAKE_BATCH_MAX:
-                self._set_next_alarm(wall=wall)
-                return
-        self._leadership.later(self._pause_s(), lambda: self._load_due(wall=wall))
+        sleeping, (count, pause_s) = self._replica.state.executions.sleeping, self._pace()
+        now = self._timers.wall() if wall else self._cluster_clock.now()
+        rows = sleeping.timers_after(self._read_up_to[wall], wall=wall, until=now, rows=count)
+        due = [x for _, _, id in rows if (x := sleeping.get(id)) is not None]
+        self._timers.set([timer for x in due for timer in timers_of(x) if timer.wall == wall])
+        if rows:
+            self._read_up_to[wall] = rows[-1][:2]
+        if len(rows) < count:
+            self._set_next_alarm(wall=wall)
+        else:
+            self._leadership.later(pause_s, lambda: self._load_due(wall=wall))
 
-    def _pause_s(self) -> float:
-        """Return the pause between batches. Other work only slows them down, because a deadline may be what ends it."""
-        if len(self._replica.state.executions.awake) > self._in_memory_max // 2:
-            return _CROWDED_PAUSE_S
-        return _BACKLOG_PAUSE_S if self._backlog() > _BACKLOG_MAX else _PAUSE_S
+    def _pace(self) -> tuple[int, float]:
+        """Return the size of the next batch, and the pause after a full one.
+
+        Load never stops the timers, because one of them may be the deadline that ends the load.
+        """
+        memory = self._memory_in_use()
+        if memory > 0.5:
+            return (WAKE_BATCH_MAX if memory < 1 else _OVERLOAD_BATCH), _CROWDED_PAUSE_S
+        return WAKE_BATCH_MAX, _BACKLOG_PAUSE_S if self._backlog() > _BACKLOG_MAX else _PAUSE_S

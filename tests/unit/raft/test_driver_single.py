@@ -10,6 +10,7 @@ import msgspec
 import pytest
 
 from raft import LeaderReady, NodeStopped, Raft, Settings
+from raft.effects import ReadSnapshot
 from raft.errors import (
     CommandTooLarge,
     MembershipRefused,
@@ -156,6 +157,22 @@ async def test_a_large_snapshot_is_not_repeated_until_the_log_has_grown_in_propo
 
     assert await snapshot_index_after(28) == first
     assert await snapshot_index_after(3) > first
+    await raft.close()
+
+
+async def test_a_large_snapshot_that_a_peer_requests_again_from_its_start_is_replaced(tmp_path, monkeypatch):
+    monkeypatch.setattr("raft.snapshot_manager.LARGE_BYTES", 10)
+    raft, _ = await start(tmp_path)
+    await raft.propose(b"a")
+    await raft.snapshot()
+    await raft.propose(b"b")
+    manager, rejected = raft._snapshot_manager, raft._core.snapshot
+    for offset in (0, rejected.size - 10):
+        manager.read(ReadSnapshot("peer", rejected, offset, 10))
+    assert manager.background is None
+    manager.read(ReadSnapshot("peer", rejected, 0, 10))
+    await manager.background
+    assert raft.status().snapshot_index > rejected.index
     await raft.close()
 
 

@@ -156,8 +156,14 @@ class AdmissionController:
     def signal_refusal(self, state: State) -> Overloaded | None:
         """Return and count the error that rejects a signal, if any. Signals have higher limits than starts."""
         settings, inbox = self._settings, self._inbox
-        if (in_memory := _in_memory(state)) >= (limit := 2 * settings.executions_in_memory_max):
-            text = f"{in_memory} live executions are in memory, and a signal could wake another"
+        limit = settings.executions_in_memory_max
+        # A signal may be what frees memory, so it is refused only while the workers have a backlog to clear.
+        if (
+            state.executions.sleeping.count
+            and _in_memory(state) >= 2 * limit
+            and len(self._scheduler) >= limit
+        ):
+            text = f"{len(self._scheduler)} tasks are waiting for a worker, and a signal could wake another execution"
             return self._count(self._refuse("executions_in_memory_max", text, limit))
         held = _bytes_in_memory(state) + inbox.inbox_bytes
         limit = settings.state_bytes_max + settings.reserve_bytes // 2
@@ -167,6 +173,14 @@ class AdmissionController:
             text = f"{inbox.inbox_commands} requests are waiting to be written to the log"
             return self._count(self._refuse("inbox_commands_max", text, settings.inbox_commands_max))
         return None
+
+    def memory_in_use(self, state: State) -> float:
+        """Return the used share of the limit on executions in memory or on their values, whichever is higher."""
+        settings = self._settings
+        return max(
+            _in_memory(state) / settings.executions_in_memory_max,
+            _bytes_in_memory(state) / settings.state_bytes_max,
+        )
 
     def record_report_size(self, size: int) -> None:
         """Update the moving average of report sizes."""

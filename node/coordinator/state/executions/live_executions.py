@@ -74,9 +74,9 @@ class LiveExecutions(Mapping[str, Execution]):
     ) -> Iterator[Execution]:
         """Yield the executions in memory and the sleeping ones of the selected groups, oldest first.
 
-        `groups` and `tags` (see `SleepingRows.entries`) only avoid reading rows, so the caller must still check its
-        condition on each execution. `awake` replaces the executions in memory with a subset. `beyond` is the number
-        after which to start.
+        `groups` and `tags` (see `SleepingRows.entries`) only avoid reading rows, and `awake` only narrows the
+        executions in memory. Others may be yielded too, so the caller must check its condition on each execution.
+        `beyond` is the number after which to start.
 
         The state may change between items. An execution that stays live throughout is yielded exactly once.
         """

@@ -106,9 +106,8 @@ class SleepingRows:
         """The number of sleeping executions of each trigger, by (table, tenant, name)."""
         self.damage: StoreDamaged | None = None
         """The error of a failed read. The replica must stop, because it no longer knows its state."""
-        self.is_replaced = False
-        """Whether a snapshot has replaced the rows that this state refers to."""
-        self._reader: SqlReader | None = None
+        self.reader: SqlReader | None = None
+        """Reads `live.db` as of the last flush. It is None after a snapshot has replaced this state."""
         self._by_group: dict[SleepGroup, _Totals] = {}
         self._by_id: dict[int, _Totals] = {}
         self._last_id = 0
@@ -117,8 +116,8 @@ class SleepingRows:
         """The sleeping executions that some code still refers to. Reusing them gives each execution one object."""
 
     def load(self, reader: SqlReader, groups: Iterable[Columns]) -> None:
-        """Load the rows of `SLEEPING_GROUPS`. `reader` reads `live.db` as of the last flush."""
-        self._reader = reader
+        """Load the rows of `SLEEPING_GROUPS`."""
+        self.reader = reader
         for id, executions, held, row in groups:
             totals = _Totals(id, decode_group(row), 0, executions, held)
             self._by_group[totals.group] = self._by_id[id] = totals
@@ -222,16 +221,14 @@ class SleepingRows:
         return self._read(query, *position, until, rows)
 
     def _read(self, query: str, *values: object) -> list[Any]:
-        assert self._reader is not None, "only a state with a store has sleeping executions"
+        if self.reader is None:
+            raise Unavailable("this node has just loaded a snapshot; try again")
         try:
-            rows = self._reader(query, *values)
+            return self.reader(query, *values)
         except UnicodeEncodeError:
             return []  # A client has sent an ID that no row can have.
         except sqlite3.Error as error:
             raise self._damaged(str(error)) from error
-        if self.is_replaced:
-            raise Unavailable("this node is loading a snapshot; try again shortly")
-        return rows
 
     def _decode(self, number: int, id: str, row: bytes) -> Execution:
         try:

@@ -70,9 +70,11 @@ class LiveStore:
         self._connection = open_database(path, statements, version=_FORMAT, reads=_FORMATS_READ)
         self.reader = LiveReader(path)
         self._sleeping = SleepingRows()  # of the state that was loaded last
+        self._replaced: list[tuple[SleepingRows, LiveReader]] = []
 
     def close(self) -> None:
         """Close the file."""
+        self.release_replaced()
         self.reader.close()
         self._connection.close()
 
@@ -188,8 +190,11 @@ class LiveStore:
         return (found[0] if found else 0), chunks
 
     def install(self, chunks: Iterable[bytes]) -> tuple[State, int]:
-        """Atomically replace the content with a snapshot, and return the state and its applied index."""
-        connection, replaced = self._connection, self._sleeping
+        """Atomically replace the content with a snapshot, and return the state and its applied index.
+
+        The previous state can read its sleeping executions until `release_replaced`.
+        """
+        connection, replaced, frozen = self._connection, self._sleeping, LiveReader(self._path)
         connection.execute("BEGIN IMMEDIATE")
         try:
             for name in (TAG_INDEX, *self._stored):
@@ -201,13 +206,30 @@ class LiveStore:
                     check_level_supported(rows[0][1], self._level)
                 connection.executemany(self._stored[name].put, rows)
             state, index, _ = self.load()
-            replaced.is_replaced = True
+            if replaced.reader is not None:
+                frozen.freeze()
+                replaced.reader = frozen.read
             connection.execute("COMMIT")
         except BaseException:
-            self._sleeping, replaced.is_replaced = replaced, False
+            self._sleeping, replaced.reader = replaced, self.reader.read
             _roll_back(connection)
             raise
+        self._replaced.append((replaced, frozen))
         return state, index
+
+    def release_replaced(self) -> None:
+        """End the read transactions of the states that snapshots have replaced."""
+        while self._replaced:
+            replaced, frozen = self._replaced.pop()
+            replaced.reader = None
+            frozen.close()
+
+    def used_bytes(self) -> int:
+        """Return the size of the file without its free pages."""
+        pragmas = "pragma_page_count, pragma_freelist_count, pragma_page_size"
+        query = f"SELECT (page_count - freelist_count) * page_size FROM {pragmas}"  # noqa: S608 - our own names
+        size: int = self._connection.execute(query).fetchone()[0]
+        return size
 
 
 def _roll_back(connection: sqlite3.Connection) -> None:

@@ -12,7 +12,7 @@ from node.coordinator.state.store.sqlite import open_reader
 class LiveReader:
     """Reads through its own connection, which is opened on first use.
 
-    No read transaction outlasts a call.
+    No read transaction outlasts a call, except after `freeze`.
     """
 
     def __init__(self, path: Path) -> None:
@@ -24,6 +24,11 @@ class LiveReader:
         if self._connection is not None:
             self._connection.close()
             self._connection = None
+
+    def freeze(self) -> None:
+        """Continue to see the current content of the file until `close`, whatever is written meanwhile."""
+        self.read("BEGIN")
+        self.read("SELECT 1 FROM meta")
 
     def read(self, query: str, *values: object) -> list[Any]:
         """Run a query, and return all its rows."""

@@ -110,6 +110,7 @@ class Stores:
         self._plans_known: dict[bytes, float] = {}  # plan -> when its use was last written
         self._live_index = 0
         self._accepted_at_flush = 0
+        self._snapshot_bytes = 0  # written so far, of the snapshot that is being taken
         self._job: FlushJob | None = None
         self._write_lock = threading.Lock()
         """The lock for all writes, taken by the writer thread or by the Raft thread that installs a snapshot."""
@@ -408,7 +409,7 @@ class Stores:
         job = self._job
         if job is None:
             return  # a snapshot has superseded it
-        while not job.encode_some(state, count_max=self._settings.encode_slice):  # noqa: ASYNC110
+        while self._job is job and not job.encode_some(state, count_max=self._settings.encode_slice):  # noqa: ASYNC110
             await asyncio.sleep(0)  # yield to the event loop between slices
         while True:
             try:
@@ -453,17 +454,17 @@ class Stores:
                 self._history.write(job)
                 self._live.write(job)
                 job.is_written = True
-        self._measure_space()
+                self._measure_space()
 
     async def recheck_space(self) -> None:
         """Update `low_space` without a flush."""
-        await self._write(self._measure_space)
+        await self._write(lambda: self._exclusively(self._measure_space))
 
     def _measure_space(self) -> None:
         """Require space for the next snapshot, so that the log can be compacted, and a reserve for running work."""
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError, sqlite3.Error):
             disk = shutil.disk_usage(self._directory)
-            needed = (self._directory / "live.db").stat().st_size
+            needed = max(self._live.used_bytes() - self._snapshot_bytes, 0)
             needed += min(self._settings.disk_free_bytes_min, disk.total // 20)
             text = f"its disk has {disk.free >> 20} MiB free, and new executions need at least {needed >> 20} MiB"
             self.low_space = text if disk.free < needed else None
@@ -472,7 +473,20 @@ class Stores:
 
     def begin_snapshot(self) -> tuple[int, Iterator[bytes]]:
         """Return (applied index, chunks) for the current content of `live.db`."""
-        return self._live.begin_snapshot()
+        index, chunks = self._live.begin_snapshot()
+        return index, self._counted(chunks)
+
+    def _counted(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
+        try:
+            for chunk in chunks:
+                yield chunk
+                self._snapshot_bytes += len(chunk)
+        finally:
+            self._snapshot_bytes = 0
+
+    def release_replaced(self) -> None:
+        """Stop serving the states that `install` has replaced. Call this on the event loop."""
+        self._live.release_replaced()
 
     def install(self, index: int, chunks: Iterable[bytes]) -> tuple[State, int]:
         """Replace `live.db` with the snapshot at `index`, and return its state and applied index.

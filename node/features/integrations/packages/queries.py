@@ -5,7 +5,7 @@ A package is code that every node runs, so workers may not add one.
 
 from __future__ import annotations
 
-from itertools import islice
+from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Final, Literal
 
 from msgspec import Struct
@@ -77,16 +77,20 @@ class GetPackageDependents(Query[PackageDependents], frozen=True, tag=4):
         if self.pin not in leader.state.packages:
             raise package_not_found(self.pin)
         caller, sees = current_caller(), leader.authorizer.visibility_filter()
+        is_admin = caller is None or permits(caller, Permission.CLUSTER_ADMIN)
 
         def is_visible(need: PackageDependent) -> bool:
-            if caller is None or permits(caller, Permission.CLUSTER_ADMIN):
+            if caller is None or is_admin:
                 return True
             is_own = (need.tenant, need.kind) == (caller.tenant, "workflow")
             return is_own and (sees is None or sees(need.name.rpartition("@")[0]))
 
-        dependents = filter(is_visible, dependents_of(leader.state, self.pin))
-        first = [(each.tenant, each.kind, each.name) for each in islice(dependents, _DEPENDENTS_MAX)]
-        return PackageDependents(first, len(first) + sum(1 for _ in dependents))
+        others = takewhile(lambda each: each.kind != "execution", dependents_of(leader.state, self.pin))
+        total = sum(map(is_visible, others))
+        if is_admin:
+            total += state.count_executions_with(leader.state, self.pin)
+        first = islice(filter(is_visible, dependents_of(leader.state, self.pin)), min(total, _DEPENDENTS_MAX))
+        return PackageDependents([(each.tenant, each.kind, each.name) for each in first], total)
 
 
 class AddPackageMutation(Mutation[None], frozen=True, tag=330):

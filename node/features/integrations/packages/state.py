@@ -160,13 +160,19 @@ def describe_dependents(state: State, pin: str, *, drops_versions: bool = False)
     if not first:
         return ""
     others = takewhile(lambda each: each.kind != "execution", chain(first, dependents))
-    kinds, plans = Counter(each.version_status or each.kind for each in others), set(_plans_with(state, pin))
-    live = state.executions.representatives(lambda group: group.plan in plans)
-    kinds += {"execution": sum([count for x, count in live if x.plan in plans])}
+    kinds = Counter(each.version_status or each.kind for each in others)
+    kinds += {"execution": count_executions_with(state, pin)}
     named = ", ".join(f"{each.kind} {each.name}{tenant_suffix(each.tenant)}" for each in first)
     more = kinds.total() - len(first)
     remedies = "; ".join(text for kind, text in _REMEDIES.items() if kind in kinds)
     return f"{pin} is needed by {named}{f' and {more} more' if more else ''}: {remedies}"
+
+
+def count_executions_with(state: State, pin: str) -> int:
+    """Return the number of live executions that use the package, without reading all those that sleep."""
+    plans = set(_plans_with(state, pin))
+    live = state.executions.representatives(lambda group: group.plan in plans)
+    return sum([count for x, count in live if x.plan in plans])
 
 
 def tenant_suffix(tenant: str) -> str:

@@ -27,17 +27,15 @@ async def pending_executions(
     leader: Coordinator, tenant: str, migration: Migration, *, beyond: int = 0
 ) -> AsyncIterator[Execution]:
     """Yield the migration's executions that have not moved yet, oldest first, starting after the number `beyond`."""
-    live = leader.state.executions
+    live, listed = leader.state.executions, set(migration.executions or ())
     if migration.executions is None:
         found = live.select(partial(_is_pending, tenant, migration), beyond=beyond)
     else:
-        found = live.select(
-            lambda group: False, awake=filter(None, map(live.get, migration.executions)), beyond=beyond
-        )
+        found = live.select(lambda group: False, awake=filter(None, map(live.get, listed)), beyond=beyond)
     async for x in scan_lazily(found):
         if x.number > migration.up_to:
             return
-        if _is_pending(tenant, migration, x):
+        if _is_pending(tenant, migration, x) and (migration.executions is None or x.id in listed):
             yield x
 
 

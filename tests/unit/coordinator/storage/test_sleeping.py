@@ -4,6 +4,7 @@ import asyncio
 import sqlite3
 import weakref
 from contextlib import asynccontextmanager, closing
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -22,6 +23,7 @@ from node.coordinator.state.store.stores import Stores
 from node.errors import Overloaded, StorageFull, Unavailable
 from node.features import schema
 from node.features.analytics.slos.status import SloCountRequest, count_overdue
+from node.features.workflows.migrations.preparation import pending_executions
 from node.tenants import key_of
 from tests.sim.coordinator.runtime import virtual_loop
 from tests.unit.coordinator.plans import Machine, Seg, done, image, make_plan, put, waits
@@ -167,6 +169,8 @@ async def test_a_snapshot_carries_sleeping_executions_and_their_indexes(replica,
     state, _ = other.stores.install(*replica.stores.begin_snapshot())
     assert (state.executions.awake, image(state)) == ({}, image(replica.state))
     assert other.sql("SELECT * FROM sleeping_tags") == replica.sql("SELECT * FROM sleeping_tags") != []
+    assert other.state.executions["y"].tags == {"c": "d"}
+    other.stores.release_replaced()
     with pytest.raises(Unavailable):
         other.state.executions.get("y")  # The replaced state must not report it as absent.
     await other.stores.close()
@@ -298,6 +302,35 @@ def test_an_execution_that_another_command_wakes_keeps_its_timer(tmp_path):
             return rig.resumed[id]
 
     assert 100.0 <= virtual_loop.run(run()) < 100.2
+
+
+def test_timers_fire_slowly_and_signals_are_accepted_however_many_executions_are_in_memory(tmp_path):
+    async def run():
+        async with leading(tmp_path, {"duration_s": 100.0}, executions_in_memory_max=30) as rig:
+            ids = [id for _ in range(5) for id in await put_to_sleep(rig, 20)]
+            for id in ids[:70]:
+                await rig.engine.commands.propose(c.Pause(id, "ann", "", ""))
+            assert rig.engine.leader.admission.signal_refusal(rig.engine.state) is None
+            await asyncio.sleep(115)
+            assert sorted(rig.resumed) == ids[70:]
+            return sorted(rig.resumed.values())
+
+    times = virtual_loop.run(run())
+    assert times[-1] - times[0] > 1.5
+
+
+async def test_a_migration_of_listed_executions_ignores_others_that_wake_meanwhile(replica):
+    for id in "abc":
+        replica.wait(id, workflow_version=1)
+    await replica.flush()
+    migration = SimpleNamespace(
+        executions=["a", "c"], workflow_id="w", up_to=9, to_version=2, from_version=None
+    )
+    found = []
+    async for x in pending_executions(replica, "default", migration):
+        found.append(x.id)
+        replica.do(c.Pause("b", "ann", "", ""))
+    assert found == ["a", "c"]
 
 
 async def test_lists_filter_and_page_through_sleeping_executions(tmp_path, monkeypatch):
