@@ -103,12 +103,14 @@ class AdmissionController:
         """Return the error that a cluster-wide limit would give a start, without counting it."""
         settings, inbox, scheduler = self._settings, self._inbox, self._scheduler
         commands = inbox.inbox_commands
-        live = len(state.executions) + commands + inbox.far_requests
+        sleeping, arriving = state.executions.sleeping, commands + inbox.far_requests
+        awake = len(state.executions.awake) + arriving  # Each start runs this, so the helpers are inlined.
+        live = awake + sleeping.count
         if live >= settings.executions_live_max:
             return self._refuse(
                 "executions_live_max", f"{live} executions are live", settings.executions_live_max
             )
-        in_memory = _in_memory(state) + commands + inbox.far_requests
+        in_memory = awake + sleeping.group_count
         if in_memory >= settings.executions_in_memory_max:
             text = f"{in_memory} live executions are in memory"
             return self._refuse("executions_in_memory_max", text, settings.executions_in_memory_max)
@@ -120,7 +122,7 @@ class AdmissionController:
         if unwritten >= settings.history_waiting_max:
             text = f"{unwritten} finished executions are waiting to be written"
             return self._refuse("history_waiting_max", text, settings.history_waiting_max)
-        held = _bytes_in_memory(state) + inbox.inbox_bytes
+        held = state.held - sleeping.held + inbox.inbox_bytes
         if held >= settings.state_bytes_max:
             return self._refuse(
                 "state_bytes_max", f"live executions hold {held} bytes", settings.state_bytes_max
