@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from heapq import heapify, heappop, heappush
+from heapq import heappop, heappush, merge
+from itertools import islice
+from operator import attrgetter
 from typing import Final
 
 from node.coordinator.state.executions.execution import Execution
@@ -11,6 +14,7 @@ from node.coordinator.state.executions.sleep import SleepGroup
 from node.coordinator.state.executions.sleeping_rows import GroupFilter, SleepingRows
 
 _ABOVE_ALL: Final = 1 << 62
+_number: Final = attrgetter("number")
 
 
 def _all_groups(group: SleepGroup) -> bool:
@@ -82,25 +86,25 @@ class LiveExecutions(Mapping[str, Execution]):
         """
         sign = -1 if newest_first else 1
         beyond = beyond or newest_first * _ABOVE_ALL
-        pending = [(sign * x.number, x.id) for x in (self.awake.values() if awake is None else awake)]
-        heapify(pending)
+        in_memory = sorted(self.awake.values() if awake is None else awake, key=_number, reverse=newest_first)
+        first = bisect_right(in_memory, sign * beyond, key=lambda x: sign * x.number)
         entries = self.sleeping.entries(groups, tags=tags, beyond=beyond, newest_first=newest_first)
-        position, read_up_to, scan = sign * beyond, sign * beyond, object()
+        known = merge(
+            ((sign * x.number, x.id) for x in islice(in_memory, first, None)),
+            ((sign * each.number, each.id) for each in entries),
+            [(_ABOVE_ALL, "")],
+        )
+        position, scan, pending = sign * beyond, object(), list[tuple[int, str]]()
         self._scans[scan] = sign, pending
         try:
-            while True:
-                if read_up_to <= position:
-                    entry = next(entries, None)
-                    read_up_to = _ABOVE_ALL if entry is None else sign * entry.number
-                    if entry is not None:
-                        heappush(pending, (read_up_to, entry.id))
-                if not pending:
-                    return
-                key, id = heappop(pending)
-                if key > position:
-                    position = key
-                    if (x := self.get(id)) is not None and sign * x.number == key:
-                        yield x
+            for following in known:
+                heappush(pending, following)
+                while pending and pending[0] <= following:
+                    key, id = heappop(pending)
+                    if position < key < _ABOVE_ALL:
+                        position = key
+                        if (x := self.get(id)) is not None and sign * x.number == key:
+                            yield x
         finally:
             del self._scans[scan]
 
