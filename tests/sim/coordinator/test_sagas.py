@@ -25,6 +25,11 @@ def test_every_write_is_compensated_once_and_in_order(block):
     assert totals["compensations"]
 
 
+@pytest.mark.parametrize("seed", [51, 630, 7809])
+def test_a_sleeping_parent_wakes_when_the_leader_must_continue_its_child(seed):
+    simulate(seed, kind=SagaWorld)
+
+
 def test_a_seed_replays_the_same_run():
     assert simulate(3, kind=SagaWorld).entries == simulate(3, kind=SagaWorld).entries
 

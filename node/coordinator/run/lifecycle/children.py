@@ -247,6 +247,7 @@ def continue_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) 
     program = t.state.definitions[x.plan].program
     child = t.state.executions.get(attempt.name or "")
     if child is None:
+        t.state.before_change(x)  # A new leader looks for such parents only in memory, so it must not sleep.
         step = program.first_steps[attempt.segment]
         t.fx.ended_children.append(EndedChild(x.id, step, scope.path, attempt.name or ""))
         return
