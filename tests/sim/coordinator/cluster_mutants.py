@@ -30,7 +30,7 @@ from node.coordinator.leader.workers.reports import ReportHandler
 from node.coordinator.leader.workers.sessions import RemoteSettings
 from node.coordinator.leader.workers.takeover import TakeOver
 from node.coordinator.run import commands as c
-from node.coordinator.run.commands import executions
+from node.coordinator.run.commands import starts
 from node.coordinator.run.lifecycle.activation import make_ready_again
 from node.coordinator.run.lifecycle.attempts import leave_active, park
 from node.coordinator.run.retries.failures import lose_attempt
@@ -342,7 +342,7 @@ def a_lost_hedged_attempt_is_not_retried() -> Patches:
 @mutant()
 def idempotency_keys_are_not_looked_at() -> Patches:
     """A start with a known idempotency key creates another execution."""
-    return [(executions, "response_if_repeated", lambda state, command: None)]
+    return [(starts, "response_if_repeated", lambda state, command: None)]
 
 
 @mutant(first=72)
