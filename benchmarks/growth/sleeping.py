@@ -24,8 +24,8 @@ from benchmarks.growth.coordinator import Figures
 from benchmarks.harness.engine_run import WAIT_S, register
 from benchmarks.harness.load_client import Load, get, post, send_request
 from benchmarks.harness.node_under_test import Node, NodeProcess, wait_formed
+from benchmarks.harness.tree_meter import TreeMeter
 from benchmarks.harness.workloads import one_task, start_body
-from benchmarks.peers.tree_meter import TreeMeter
 from node.coordinator.state.executions.execution import decode_execution, encode_execution
 from node.coordinator.state.executions.sleep import tag_hashes
 from node.coordinator.state.store.copies import Frame, install_history, install_live, live_chunks

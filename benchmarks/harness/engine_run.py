@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 
 import uvloop
 
+from benchmarks.harness.backlogs import record_peaks
 from benchmarks.harness.load_client import Load, UnexpectedResponse, post, send_request
 from benchmarks.harness.node_under_test import Node, NodeFailed, running_nodes
 from benchmarks.harness.report import CpuMeter, latency_figures, machine, print_table, write_json
@@ -132,7 +133,11 @@ async def throughput(workload: Workload, options: Options, node: Node) -> dict[s
     await load_of(workload, options).run(node.host, node.port, in_flight=options.in_flight, seconds=WARM_UP_S)
     load = load_of(workload, options)
     meter = CpuMeter(node.groups())
+    minutes: list[dict[str, int]] = []
+    sampling = asyncio.create_task(record_peaks(node, minutes))
     seconds = await load.run(node.host, node.port, in_flight=options.in_flight, seconds=options.seconds)
+    if not sampling.cancel():
+        sampling.result()
     executions = len(load.latencies) * max(1, options.batch)
     report: dict[str, Any] = {"executions_per_s": round(executions / seconds, 1)}
     if workload.tasks:
@@ -144,6 +149,7 @@ async def throughput(workload: Workload, options: Options, node: Node) -> dict[s
         "batch": options.batch,
         "latency": latency_figures(load.latencies),
         **meter.figures(seconds),
+        **{f"peaks in minute {number}": peaks for number, peaks in enumerate(minutes, 1) if peaks},
     }
 
 

@@ -10,9 +10,9 @@ from typing import Any, Final
 
 from benchmarks.harness.load_client import Load
 from benchmarks.harness.report import latency_figures
+from benchmarks.harness.tree_meter import TreeMeter
 from benchmarks.harness.workloads import CHAIN, FAN_OUT
 from benchmarks.peers.systems import Call, RunningSystem
-from benchmarks.peers.tree_meter import TreeMeter
 from benchmarks.w5 import PAUSE_S
 
 WARM_UP_S: Final = 1.0

@@ -13,6 +13,10 @@ from benchmarks.peers.systems import System
 BEGIN: Final = "<!-- python -m benchmarks.peers --docs writes from here -->"
 END: Final = "<!-- to here -->"
 BUSY_PERCENT: Final = 20
+SPEED_TARGETS: Final = {"w1": 4.5, "w2p": 4.0, "w2": 4.0, "w3": 4.0, "w4": 3.0, "w5": 3.0}
+"""The project's goal for each workload, as a multiple of Restate's speed."""
+MEMORY_TARGET: Final = 0.5
+_PAIRS: Final = (("thaiyyal", "restate"), ("thaiyyal-3", "restate-3"))
 
 
 def table_of(report: Mapping[str, Any], systems: Sequence[System]) -> str:
@@ -20,6 +24,7 @@ def table_of(report: Mapping[str, Any], systems: Sequence[System]) -> str:
     lines = [
         _circumstances(report),
         "",
+        *_ratios_to_restate(report),
         "| workload | system | median (lowest to highest) | p50 / p95 ms | CPU % of a core | memory MiB |",
         "| --- | --- | --- | --- | --- | --- |",
     ]
@@ -46,13 +51,46 @@ def _circumstances(report: Mapping[str, Any]) -> str:
     return f"{text}."
 
 
+def _ratios_to_restate(report: Mapping[str, Any]) -> list[str]:
+    """Return a table of speed and memory relative to Restate, or nothing if a system has no result."""
+    lines = [
+        "The first table shows the speed and memory of Thaiyyal Node as a multiple of Restate's. For W5, speed is the",
+        f"inverse of latency. The target for memory is at most {MEMORY_TARGET:g}. A missed target is in *italics*.",
+        "",
+        "| workload | speed target | speed, 1 node | speed, 3 nodes | memory, 1 node | memory, 3 nodes |",
+        "| --- | --- | --- | --- | --- | --- |",
+    ]
+    for workload in sorted(WORKLOADS, key=lambda each: list(SPEED_TARGETS).index(each.name)):
+        target, speeds, memories = SPEED_TARGETS[workload.name], [], []
+        for pair in _PAIRS:
+            runs = [[each for each in _figures(report, name, workload) if "value" in each] for name in pair]
+            if not all(runs):
+                return []
+            ours, theirs = (median(each["value"] for each in good) for good in runs)
+            speed = theirs / ours if workload.unit == "ms" else ours / theirs
+            ours, theirs = (median(sum(each["memory_mib"].values()) for each in good) for good in runs)
+            speeds.append(_ratio(speed, is_met=speed >= target))
+            memories.append(_ratio(ours / theirs, is_met=ours / theirs <= MEMORY_TARGET))
+        lines.append(f"| {workload.title} | {target:g} | {' | '.join(speeds + memories)} |")
+    return [*lines, ""]
+
+
+def _ratio(value: float, *, is_met: bool) -> str:
+    return f"{value:.2f}" if is_met else f"*{value:.2f}*"
+
+
+def _figures(report: Mapping[str, Any], system: str, workload: Workload) -> list[dict[str, Any]]:
+    """Return the result of each round in which the system ran the workload."""
+    runs = [run["workloads"] for key, run in report["runs"].items() if key.split("/")[0] == system]
+    return [run[workload.name] for run in runs if workload.name in run]
+
+
 def _rows(workload: Workload, report: Mapping[str, Any], systems: Sequence[System]) -> list[str]:
     """Return the rows for one workload, best first."""
     measured: list[tuple[float, System, list[dict[str, Any]]]] = []
     failed: list[str] = []
     for system in systems:
-        runs = [run["workloads"] for key, run in report["runs"].items() if key.split("/")[0] == system.name]
-        figures = [run[workload.name] for run in runs if workload.name in run]
+        figures = _figures(report, system.name, workload)
         good = [each for each in figures if "value" in each]
         if good:
             measured.append((median(each["value"] for each in good), system, good))
