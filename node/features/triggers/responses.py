@@ -185,8 +185,8 @@ class BackfillResponse(Struct, frozen=True):
     left_out: Annotated[
         Count,
         Doc(
-            "The number of scheduled times that are excluded because the calendar is closed or they already have "
-            "a completed run."
+            "The number of scheduled times that started no run, for example because the calendar is closed, they "
+            "already have a completed run, or the workflow combined them with another start."
         ),
     ]
     started: Count
