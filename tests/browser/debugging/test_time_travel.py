@@ -177,7 +177,7 @@ def test_a_fork_takes_a_result_and_a_version_and_starts_paused(page: Page, shop:
     page.get_by_label("Start paused").check()
     expect(value(page, "Fork preview")).to_contain_text("discount[2] overridden")
     press(page, "Fork")
-    press(page, "Resume")
+    page.get_by_role("status", name="Wait reasons").get_by_role("button", name="Resume").click()
     expect(page.locator(".top .status")).to_have_text("completed")
     assert [each.body["amount"] for each in shop.sink.of("fixed")] == [25 + 10 + 0 + 16]
 
