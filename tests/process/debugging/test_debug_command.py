@@ -181,8 +181,8 @@ def test_into_stays_within_an_iteration_and_enters_a_child_and_out_returns(five:
     ("line", "status", "said"),
     [
         ("next", 1, transcribed()),
-        ("goto 999", 4, transcribed(20)),
-        ("first node.charge.status == 'paid'", 1, transcribed(20)),
+        ("goto 999", 4, transcribed(18)),
+        ("first node.charge.status == 'paid'", 1, transcribed(18)),
         ("orgin x", 4, transcribed("origin")),
         ("fork --inputs -", 2, transcribed()),
     ],
@@ -191,7 +191,7 @@ def test_a_script_ends_at_its_first_failure(
     five: PlantedFaults, line: str, status: int, said: Transcribed
 ) -> None:
     ended, out, err = script(five.node, five.ids["retry"], "# why?", "", line, "back")
-    assert (ended, out.splitlines()[1:]) == (status, [f"20> {line}"])
+    assert (ended, out.splitlines()[1:]) == (status, [f"18> {line}"])
     assert err == said
 
 
@@ -281,7 +281,7 @@ def test_client_errors_include_the_last_event_and_the_position(five: PlantedFaul
         five.client.at(five.ids["retry"], 999)
     with pytest.raises(ApiError) as wrong:
         five.client.evaluate(five.ids["retry"], "1 + * 2")
-    assert (beyond.value.status, beyond.value.last_event, wrong.value.position) == (404, 20, 4)
+    assert (beyond.value.status, beyond.value.last_event, wrong.value.position) == (404, 18, 4)
 
 
 def test_a_truncated_recording_can_be_stepped_through_to_its_end(five: PlantedFaults) -> None:
