@@ -101,7 +101,7 @@ def test_the_default_applies_to_top_level_executions_without_their_own_handler(t
 def test_a_default_that_could_not_start_is_refused(tenant: Tenant) -> None:
     register(tenant, "needy", ECHO, inputs={"channel": {"type": "string", "required": True}})
     with tenant.client() as client:
-        for name, status in (("missing", 404), ("needy", 422)):
+        for name, status in (("missing", 404), ("needy", 422), ("needy@0", 400), ("needy@", 400)):
             with pytest.raises(ApiError) as refused:
                 client.failure_handler.put(name)
             assert refused.value.status == status

@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from node.api.openapi.schema import CREATE_PROBLEMS
 from node.api.requests.workflow_names import WorkflowName
+from node.api.responses.problems import invalid_value
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
@@ -14,6 +15,7 @@ from node.features.triggers.failure_handlers.queries import (
     GetFailureHandler,
     PutFailureHandler,
 )
+from thaiyyal.api.workflows.names import format_pinned_name, split_name
 
 
 class FailureHandlerBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -31,7 +33,11 @@ async def get_failure_handler(call: Call) -> FailureHandlerView:
 @Route("PUT /v1/failure-handler", "putFailureHandler", Permission.ACCESS, problems=(404, *CREATE_PROBLEMS))
 async def put_failure_handler(call: Call, body: FailureHandlerBody) -> FailureHandlerView:
     """Set the workflow that starts when a top-level execution fails, unless its workflow has `policy.on_failure`."""
-    await call.call_leader(PutFailureHandler(call.caller.tenant, body.workflow))
+    try:
+        workflow = format_pinned_name(*split_name(body.workflow))
+    except ValueError as error:
+        raise invalid_value("workflow", str(error)) from None
+    await call.call_leader(PutFailureHandler(call.caller.tenant, workflow))
     return await call.call_leader(GetFailureHandler(call.caller.tenant))
 
 
