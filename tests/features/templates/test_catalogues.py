@@ -314,4 +314,5 @@ def test_every_node_shows_the_same_gallery_when_the_source_is_gone_and_the_leade
         leader.start()
         for each in cluster.alive():
             assert eventually(lambda at=each: gallery(at, "team"), what="its gallery") == before
-        assert cluster.leader().request("GET", "/v1/audit?action=refreshCatalogue")["records"]
+        audit = "/v1/audit?action=refreshCatalogue"
+        eventually(lambda: cluster.leader().request("GET", audit)["records"], what="the queued audit record")

@@ -271,6 +271,12 @@ class DeployedTemplate:
                 if event.type == "step_completed":
                     ended.setdefault(event.step, []).append((execution_id, event))
         types = {step["id"]: step["type"] for step in self.template.workflow["nodes"]}
+        # The path of a compensation has an index that is not an iteration of a loop.
+        compensations = {step.get("policy", {}).get("undo") for step in self.template.workflow["nodes"]}
+        for _ in types:
+            compensations |= {
+                e["target"] for e in self.template.workflow.get("edges", ()) if e["source"] in compensations
+            }
         gave: dict[tuple[str, int], Any] = {}
 
         def real(step: str) -> Iterator[Any]:
@@ -289,7 +295,7 @@ class DeployedTemplate:
                 if step not in ended:
                     wrong.append(f"{name}: no run has completed the step {step}")
                     continue
-                for value in values_of(entry, len(ended[step][0][1].path)):
+                for value in values_of(entry, len(ended[step][0][1].path) - (step in compensations)):
                     if all(difference(value, each) for each in real(step)):
                         wrong.append(
                             f"{name}: {step}: {sorted({difference(value, each) for each in real(step)})}"
