@@ -190,6 +190,15 @@ def test_an_invalid_webhook_definition_is_rejected_with_its_path(
     assert refused.value.path == path
 
 
+@pytest.mark.parametrize(
+    "names", [{"workflow": "body@0"}, {"workflow": "body@1", "version": 2}, {"failure_handler": "body@"}]
+)
+def test_an_invalid_workflow_reference_is_a_client_error(cluster: Cluster, names: dict[str, Any]) -> None:
+    response = admin_request(cluster, "PUT", "/v1/webhooks/new-orders", {"workflow": "body"} | names)
+    assert response.status == 400
+    assert "version" in response.json()["detail"]
+
+
 def test_a_signed_webhook_needs_a_secret_in_the_format_of_its_sender(cluster: Cluster) -> None:
     """A missing or malformed secret is reported at setup, before any delivery."""
 

@@ -26,6 +26,7 @@ from node.features.triggers.definition import (
     Turns,
 )
 from node.features.triggers.webhooks.settings import ACCEPTED
+from thaiyyal.api.workflows.names import split_name
 
 _DEFAULT_INPUTS: Final = {"request": "{{ request }}"}
 _DEFAULT_CONCURRENCY: Final = {"max": UNLIMITED}
@@ -87,6 +88,11 @@ class WebhookBody(Struct, frozen=True, forbid_unknown_fields=True):
     description: Annotated[str, Meta(max_length=1000)] = ""
     on_conflict: OnConflict = "queue"
     signal: TriggerSignal | None = None
+
+    def __post_init__(self) -> None:
+        """Check the workflow references while the body is decoded, so that an invalid one is a client error."""
+        split_name(self.workflow, self.version)
+        split_name(self.failure_handler or "")
 
 
 def _default_status(signature: object) -> int:
