@@ -25,6 +25,8 @@ from tests.transcripts import Transcribed, transcribed
 from thaiyyal import SyncClient
 from thaiyyal.client import ApiError
 
+pytestmark = pytest.mark.slow
+
 PLAIN = "correct horse battery"  # matches no secret pattern
 
 

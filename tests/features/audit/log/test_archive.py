@@ -30,6 +30,8 @@ from tests.support.nodes.node_process import ROOT
 from tests.support.servers.timestamp_authority import TimeAuthority
 from tests.transcripts import transcribed
 
+pytestmark = pytest.mark.slow
+
 VERIFY = ROOT / "node/features/audit/log/enclosed/verify.py"
 
 

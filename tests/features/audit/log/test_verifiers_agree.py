@@ -21,6 +21,8 @@ from cli.main import main
 from tests.features.audit.log.damage_cases import ALSO_TO_PROOFS, DAMAGES, Case, Damage, Parties
 from tests.seeds import fresh_seed
 
+pytestmark = pytest.mark.slow
+
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 Checker = Callable[[list[str]], Any]
 

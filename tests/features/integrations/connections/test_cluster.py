@@ -23,6 +23,8 @@ from tests.waiting import eventually
 from thaiyyal.client import SyncClient
 from thaiyyal.errors import ApiError, ApprovalRequired
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def echo():

@@ -21,6 +21,8 @@ from tests.support.rigs.releases_rig import refused
 from tests.transcripts import transcribed
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 DAY = 86_400
 TRY = "/v1/workflows/order/suggestions/try"
 
