@@ -23,6 +23,8 @@ from typing import Final
 from msgspec import Struct, structs
 
 DEFAULT_TENANT: Final = "default"
+ANY_EPOCH: Final = -1
+"""The `Caller.epoch` of a call that concerns the cluster, so that a partition serves it wherever the tenant lives."""
 DRY_RUN: Final = "*"
 """The entry of `Caller.agreed` that indicates a dry run. No policy can have this name."""
 LINK: Final = "link"
@@ -91,6 +93,8 @@ class Caller(LoggedCaller, frozen=True, array_like=True, gc=False):
     """Whether the call is a manual intervention. Access rules read this as `context.intervention`."""
     parent: str = ""
     """The workflow whose `sub_workflow` step acts for the caller. Policies read it as `context.parent`."""
+    epoch: int = 0
+    """The epoch of the tenant in the directory of partitions that routed the call, or `ANY_EPOCH`."""
 
     def as_logged(self) -> LoggedCaller:
         """Return the fields that are stored in the Raft log."""

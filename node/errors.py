@@ -14,11 +14,13 @@
     │   ├── Compensated        409      the execution's writes were compensated, so it cannot continue
     │   └── NotRecorded        409      the state at an event cannot be computed; see `last_event`, `exact_until`
     ├── TooLarge               413      a body, graph or value exceeds its limit
+    ├── OutsideRegion          421      the tenant's data must stay in other regions
     ├── Overloaded             429      a limit is reached; see `limit`, `retry_after_s`
     ├── StorageFull            507      the disk is full; nothing was accepted
     ├── NotLeader              503      this node is not the leader; nothing was accepted
     ├── Unavailable            503      the engine is starting or stopping; nothing was accepted
     │   └── KeyMissing         503      this node lacks the master key (node/cluster/vault_manager.py)
+    ├── WrongPartition         503      the tenant has moved to another partition; nothing was accepted
     └── OutcomeUnknown         503      it may have been accepted; check, or retry with the same idempotency key
 
 An error is *definite* (STYLE §11) if the operation certainly had no effect, so that it is always safe to retry.
@@ -221,6 +223,22 @@ class Unavailable(ThaiyyalError):
     def __init__(self, message: str, *, retry_after_s: float = 1.0) -> None:
         super().__init__(message)
         self.retry_after_s = retry_after_s
+
+
+class WrongPartition(ThaiyyalError):
+    """The partition does not serve the tenant. The API server updates its directory and sends the request again."""
+
+    code = "wrong_partition"
+    definite = True
+    http_status = 503
+
+
+class OutsideRegion(ThaiyyalError):
+    """The tenant's data must stay in other regions than that of this node. The request's body was not read."""
+
+    code = "outside_region"
+    definite = True
+    http_status = 421
 
 
 class OutcomeUnknown(ThaiyyalError):

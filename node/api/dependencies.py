@@ -14,6 +14,8 @@ from node.api.settings import ApiSettings
 from node.cluster.admin import ClusterAdmin
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.package_cache import PackageCache
+from node.cluster.partitions.directory import DEFAULT, Partition
+from node.cluster.partitions.local import LocalPartitions
 from node.cluster.payloads.service import PayloadService
 from node.cluster.payloads.value_crypto import ValueCrypto
 from node.cluster.rpc.queries import LeaderCaller
@@ -54,6 +56,9 @@ class ApiDependencies:
     level: Callable[[], int] = lambda: LEVEL
     # also has the region status in a multi-region cluster
     watch: LeaderWatch = field(default_factory=LeaderWatch)
+    partition: Partition = DEFAULT  # the one that these services belong to
+    partitions: LocalPartitions = field(default_factory=LocalPartitions)
+    region: str = ""  # of this node
     catalog: PackageCache = field(default_factory=PackageCache)  # the installed step packages
     access: AccessSettings = field(default_factory=AccessSettings)
     tracer: Tracer | None = None

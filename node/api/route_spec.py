@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from msgspec import Struct
 
 from node.api.openapi.schema import Json
-from node.authorization.permissions import Permission
+from node.authorization.permissions import PERMISSION_REQUIREMENTS, Permission
 
 CHECKED_ON_LOOKUP: Final = "found"
 """The `Route.resource` for a resource that is authorized by the code that looks it up.
@@ -80,6 +80,16 @@ class RouteSpec:
     """The route concerns only the caller's credential, so a user with several tenants need not name one."""
     is_region_local: bool = False
     """A region-local replica may serve the reads (`consistency.py`). This adds the `consistency` parameter."""
+    scope: Literal["", "tenant", "cluster", "partition"] = ""
+    """The partition that handles the call (partition_routing.py).
+
+    - `tenant`: that of the tenant in the path, or else of the caller's tenant.
+    - `cluster`: always `default`, which has the data that the whole cluster shares.
+    - `partition`: the one that the header `X-Thaiyyal-Partition` names, or else `default`.
+
+    The default is `cluster` for open and tenantless routes and for cluster-wide permissions, and otherwise `tenant`.
+    A route with `{tenant}` in its path always defaults to `tenant`.
+    """
     method: str = field(init=False)
     path: str = field(init=False)
     permission_name: str = field(init=False)
@@ -92,3 +102,13 @@ class RouteSpec:
         self.method, _, self.path = self.request.partition(" ")
         self.names_execution = self.path.startswith("/v1/executions/{id}")
         self.permission_name = str(self.permission)
+        if not self.scope:
+            is_shared = (
+                self.is_tenantless
+                or self.permission is Permission.OPEN
+                or (
+                    self.permission in PERMISSION_REQUIREMENTS
+                    and PERMISSION_REQUIREMENTS[self.permission].everywhere
+                )
+            )
+            self.scope = "cluster" if is_shared and "{tenant}" not in self.path else "tenant"

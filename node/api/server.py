@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import copy
 import logging
 import os
 import re
@@ -42,6 +43,7 @@ from node.api.consistency import (
 )
 from node.api.counters import RequestCounters
 from node.api.dependencies import ApiDependencies
+from node.api.partition_routing import PartitionRouter
 from node.api.requests.bodies import Body, check_depth, reader_of
 from node.api.requests.body_receiver import BodyReceiver
 from node.api.requests.consistency import STRONG_ONLY
@@ -62,6 +64,7 @@ from node.errors import (
     Forbidden,
     NotFound,
     ThaiyyalError,
+    WrongPartition,
     without_frames,
 )
 from node.tcp_listener import TcpListener, listen
@@ -218,20 +221,16 @@ class ApiServer:
         change_requests: ChangeRequestHandler | None = None,
     ) -> None:
         """Create the server. `document` returns the OpenAPI document, and takes about 0.3 s the first time."""
-        self.node = node
         self.router = Router(routes)
         self.document = document
-        self.change_requests = change_requests
         self.counters = RequestCounters()
         # for callers, and for anonymous requests to features
         self.rate_limiter = CallerRateLimiter(time.monotonic)
-        self._activity = CallerActivityRecorder(node.report_call)
         self._settings = settings = node.settings
         self._common_headers = HSTS if node.access.hsts else {}
         self._origins = OriginPolicy(settings.public_urls)
-        self.guard = RequestGuard(
-            node, self.rate_limiter, self._activity, self._origins, self._report_sso_login
-        )
+        self._use(node, change_requests)
+        self.routing = PartitionRouter(node.partitions, self, node.region)
         self._server: HttpServer | None = None
         self._listener: TcpListener | None = None
         self._id_prefix = os.urandom(4).hex()
@@ -239,9 +238,31 @@ class ApiServer:
         self.bodies = BodyReceiver(settings)
         self.stopping = asyncio.Event()
         self.tracer = node.tracer
-        self._singletons: dict[type, Any] = {}
         self._background: set[asyncio.Task[None]] = set()
         self._context = contextvars.copy_context()
+
+    def _use(self, node: ApiDependencies, change_requests: ChangeRequestHandler | None) -> None:
+        """Set the members that differ between the servers of a node's partitions."""
+        self.node = node
+        self.change_requests = change_requests
+        self._activity = CallerActivityRecorder(node.report_call)
+        self.guard = RequestGuard(
+            node, self.rate_limiter, self._activity, self._origins, self._report_sso_login
+        )
+        self._singletons: dict[type, Any] = {}
+
+    def add_partition(self, node: ApiDependencies, change_requests: ChangeRequestHandler | None) -> None:
+        """Serve another partition through this server's socket, routes and limits."""
+        server = copy.copy(self)
+        server._use(node, change_requests)
+        if change_requests is not None:
+            change_requests.open(server)
+        self.routing.servers[node.partition.name] = server
+
+    def remove_partition(self, name: str) -> None:
+        """Stop routing calls to a partition."""
+        if (server := self.routing.servers.pop(name, None)) is not None:
+            server._activity.close()
 
     async def start(
         self, on_bound: Callable[[str, int], None] | None = None, *, tls: ssl.SSLContext | None = None
@@ -297,7 +318,8 @@ class ApiServer:
             await self._listener.wait_closed()
         if self._background:
             await asyncio.wait(self._background)
-        self._activity.close()
+        for server in self.routing.servers.values():
+            server._activity.close()
         self.bodies.close()
 
     def run(self, work: Coroutine[Any, Any, None], *, name: str) -> None:
@@ -359,6 +381,7 @@ class ApiServer:
         trace: RequestTrace | None = None
         awaits_approval = False
         reply: AnyReply
+        authorizer = handler = self
         vicinity = self.node.watch.vicinity
         visit: RegionalRequest | None = None
         outer = current_regional_request.get() if vicinity is not None and inner is not None else None
@@ -371,27 +394,45 @@ class ApiServer:
                     visit := read_context_of(request, route, outer, is_inner=inner is not None)
                 )
             if inner is None:
-                caller, credentials = await self.guard.admit(request, route, parameters)
+                identified, credentials = await self.routing.default.guard.identify(request, route)
             else:
-                credentials = None
-                set_caller(inner.caller)
-                caller = await self.guard.authorize(inner.caller, route, parameters)
-            trace = self._begin_trace(request, route)
-            if visit is not None:
-                visit.freshness = None  # reads for authorization do not affect the response's freshness
-            reply = await route.handler(Call(request, route, parameters, self, caller, credentials))
+                identified, credentials = inner.caller, None
+                set_caller(identified)
+            routing, caller, tries = self.routing, identified, 0
+            while True:
+                try:
+                    if routing.partitions.directory.partitions or routing.partitions.directory.tenants:
+                        authorizer, handler, caller = await routing.locate(
+                            route, parameters, request.headers, identified
+                        )
+                        set_caller(caller)
+                    caller = await authorizer.guard.authorize(caller, route, parameters)
+                    trace = trace or self._begin_trace(request, route)
+                    if visit is not None:
+                        visit.freshness = (
+                            None  # reads for authorization do not affect the response's freshness
+                        )
+                    reply = await route.handler(
+                        Call(request, route, parameters, handler, caller, credentials)
+                    )
+                    break
+                except WrongPartition as error:
+                    await routing.wait_to_retry(error, tries, time.monotonic() - started)
+                    tries += 1
             if visit is not None:
                 add_freshness_headers(reply, visit, outer)
                 if vicinity is not None and inner is None:
                     add_topology_header(reply, vicinity)
             if type(reply) is StreamReply and inner is None:
                 reply.set_limits(
-                    partial(self.guard.is_still_authorized, credentials, route, parameters, request.headers),
+                    partial(
+                        authorizer.guard.is_still_authorized, credentials, route, parameters, request.headers
+                    ),
                     every_s=STREAM_REAUTHORIZE_S,
                     stall_timeout_s=self._settings.stall_timeout_s,
                 )
         except AgreementNeeded as error:
-            reply = await self._create_change_request(request, route, parameters, error)
+            reply = await authorizer._create_change_request(request, route, parameters, error)
             awaits_approval = reply.status < 400
         except ThaiyyalError as error:
             reply = error_reply(with_failover_hint(without_frames(error), vicinity), request.request_id)
@@ -413,9 +454,9 @@ class ApiServer:
             else None
         )
         if report is not None and route is not None and route.is_counted and reply.status < 400:
-            self._activity.record_read(report)
+            handler._activity.record_read(report)
         elif report is not None:
-            self.node.report_call(report)
+            handler.node.report_call(report)
         if trace is not None and route is not None:
             self._end_trace(request, trace, route, parameters, reply.status, time.monotonic() - started)
         return reply

@@ -15,6 +15,9 @@ from node.cluster.membership.autopilot import AutopilotSettings
 from node.cluster.membership.discovery import PeerDiscovery
 from node.cluster.membership.voter_policy import VoterPolicy
 from node.cluster.package_cache import PackageCache
+from node.cluster.partitions.calls import PartitionCalls
+from node.cluster.partitions.directory import Partition
+from node.cluster.partitions.local import LocalPartitions
 from node.cluster.payloads.service import PayloadService
 from node.cluster.rpc.queries import LeaderCaller
 from node.cluster.rpc.start_counter import StartCounter
@@ -57,7 +60,7 @@ class StepLogArchive(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeContext:
-    """The node's components and settings that are available to background services."""
+    """The node's components and settings that are available to the background services of one partition."""
 
     node_id: str
     cluster_id: str
@@ -65,7 +68,10 @@ class NodeContext:
     api_url: Callable[[], str]  # this node's public URL; valid once it listens
     api_uses_tls: bool
     names: NameSettings
-    data_dir: Path
+    partition: Partition  # the one that these components belong to
+    partitions: LocalPartitions
+    partition_calls: PartitionCalls
+    data_dir: Path  # of the partition
     call_leader: LeaderCaller
     start: ExecutionStarter
     calls: PeerRpc
@@ -111,8 +117,13 @@ class NodeContext:
 
 
 class BackgroundService:
-    """A feature's service that runs on every node. Subclasses implement `of` and the hooks that they need."""
+    """A feature's service that runs on every node, once for each partition.
 
+    Subclasses implement `of` and the hooks that they need.
+    """
+
+    is_cluster_wide: ClassVar[bool] = False
+    """Whether a node has only one instance. It runs in the partition `default`, and the others use it too."""
     skip_on_witness: ClassVar[bool] = False
     """Whether a witness skips `run`, because it is useful only on nodes that lead or run steps."""
     voter_policy: VoterPolicy | None = None

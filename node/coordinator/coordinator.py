@@ -262,6 +262,7 @@ class Coordinator:
         self._leading = asyncio.Event()
         self.close_callbacks: list[Callable[[], Awaitable[None]]] = []
         """Callbacks that release the resources of features. `close` runs them before it closes the stores."""
+        self._next_applied: asyncio.Event | None = None
         self._singletons: dict[object, Any] = {}
         self._ended_counts = {"completed": 0, "failed": 0, "cancelled": 0}
 
@@ -305,6 +306,12 @@ class Coordinator:
     async def wait_leading(self) -> None:
         """Wait until this node leads."""
         await self._leading.wait()
+
+    def next_applied(self) -> asyncio.Event:
+        """Return an event that is set when this replica applies its next batch."""
+        if self._next_applied is None:
+            self._next_applied = asyncio.Event()
+        return self._next_applied
 
     async def serve(self) -> None:
         """Run flushes, cleanup and self-checks until cancelled. An error here stops the node."""
@@ -377,6 +384,9 @@ class Coordinator:
                 if x.trace and self.on_traced_end is not None:
                     self.on_traced_end(x)
         self.waiters.on_applied(fx)
+        if self._next_applied is not None:
+            self._next_applied.set()
+            self._next_applied = None
 
     def _notify_payloads(self) -> None:
         self.on_payloads(False)

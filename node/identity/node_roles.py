@@ -72,6 +72,10 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     # a node's own trust data and certificate, from the leader
     "call.trust.follow": _ANY,
     "call.trust.renew": _ANY,
+    # the partition directory, and the data that all partitions share
+    "call.partitions.directory": _ANY,
+    "call.partitions.relay": _ANY,
+    "call.partitions.shared": _VOTER,
     # latencies between regions
     "call.node.distances": _VOTER,
     # Client requests that any node's API forwards after authorizing them. Each query declares whether it is restricted

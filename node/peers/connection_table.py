@@ -15,6 +15,7 @@ from node.peers.access import PeerAccess
 from node.peers.connection import PeerConnection, PeerSocket
 from node.peers.settings import PeerSettings, TrafficClass
 from node.peers.status import PeerConnectionStatus
+from node.peers.wire import CHANNEL_MARK, split_by_channel
 
 log = logging.getLogger(__name__)
 
@@ -38,7 +39,7 @@ class PeerPair:
     def __init__(self, peer: str, cls: TrafficClass) -> None:
         self.peer = peer
         self.cls = cls
-        self.wanted = False
+        self.wanted: set[bytes] = set()  # the prefixes of the channels that want the connection
         self.link: PeerConnection | None = None
         self.last: PeerConnection | None = None  # its counters are shown when it is down
         self.last_error = ""
@@ -71,11 +72,17 @@ class ConnectionTable:
         self._redial = redial
         self.addresses: dict[str, str] = {}
         self.pairs: dict[tuple[str, TrafficClass], PeerPair] = {}
-        self.handlers = {cls: _Handlers() for cls in TrafficClass}
+        self.channels: dict[bytes, dict[TrafficClass, _Handlers]] = {}  # by frame prefix
+        self.handlers = self.open_channel(b"")
         self._ticker: asyncio.TimerHandle | None = None
         self._ping_interval_s_max = max(self._settings.limits(cls).ping_interval_s for cls in TrafficClass)
         self.closing = False
         self.handler_errors = 0
+
+    def open_channel(self, prefix: bytes) -> dict[TrafficClass, _Handlers]:
+        """Return the empty handlers of a new channel."""
+        handlers = self.channels[prefix] = {cls: _Handlers() for cls in TrafficClass}
+        return handlers
 
     def close(self) -> None:
         """Stop the timer, cancel all dials and take all connections down."""
@@ -112,8 +119,9 @@ class ConnectionTable:
             extra={"event": "links.up", "peer": link.peer, "cls": str(link.cls), "outgoing": link.outgoing},
         )
         self.release_waiters(pair)
-        for on_up in self.handlers[link.cls].on_up:
-            self._call(on_up, link.peer)
+        for handlers in list(self.channels.values()):
+            for on_up in handlers[link.cls].on_up:
+                self._call(on_up, link.peer)
 
     def down(self, link: PeerConnection, reason: str) -> None:
         """Take a connection down and notify the handlers. Repeated calls have no effect."""
@@ -129,13 +137,30 @@ class ConnectionTable:
             "link down",
             extra={"event": "links.down", "peer": link.peer, "cls": str(link.cls), "reason": reason},
         )
-        for on_down in self.handlers[link.cls].on_down:
-            self._call(on_down, link.peer, reason)
+        for handlers in list(self.channels.values()):
+            for on_down in handlers[link.cls].on_down:
+                self._call(on_down, link.peer, reason)
         self._redial(pair)
         self.drop_if_unused(pair)
 
     def _frames(self, link: PeerConnection, frames: list[bytes]) -> None:
-        on_frames = self.handlers[link.cls].on_frames
+        for frame in frames:
+            if frame[:1] == CHANNEL_MARK:
+                break
+        else:
+            if frames:
+                self._deliver(link, self.handlers, frames)
+                return
+        # An empty list announces that a large frame is arriving, and its channel is not known yet.
+        by_channel = split_by_channel(frames) if frames else dict.fromkeys(self.channels, frames)
+        for prefix, some in by_channel.items():
+            if (handlers := self.channels.get(prefix)) is not None:
+                self._deliver(link, handlers, some)
+
+    def _deliver(
+        self, link: PeerConnection, handlers: dict[TrafficClass, _Handlers], frames: list[bytes]
+    ) -> None:
+        on_frames = handlers[link.cls].on_frames
         if on_frames is not None and link.up:
             self._call(on_frames, link.peer, frames)
 
@@ -168,7 +193,7 @@ class ConnectionTable:
             peer=pair.peer,
             cls=pair.cls,
             up=pair.link is not None,
-            wanted=pair.wanted,
+            wanted=bool(pair.wanted),
             outgoing=shown is not None and shown.outgoing,
             address=self.addresses.get(pair.peer),
             rtt_s=None if pair.link is None else pair.link.rtt_s,

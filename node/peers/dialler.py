@@ -68,7 +68,7 @@ class Dialler:
     def _needs_dial(self, pair: PeerPair) -> bool:
         return (
             pair.link is None
-            and (pair.wanted or bool(pair.waiters))
+            and bool(pair.wanted or pair.waiters)
             and pair.peer in self._table.addresses
             and pair.peer not in self._access.refused
             and not self._access.is_partitioned_from(pair.peer)

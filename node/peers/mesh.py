@@ -10,6 +10,7 @@ mesh does not interpret frames.
 from __future__ import annotations
 
 import asyncio
+import copy
 import random
 import secrets
 import ssl
@@ -74,6 +75,7 @@ class Mesh:
             redial=self._redial,
         )
         self._pairs = self._table.pairs  # `send` reads it for every frame
+        self._prefix = b""
         self._dialler = Dialler(
             local=local,
             settings=self.settings,
@@ -102,8 +104,12 @@ class Mesh:
         return self._port.number
 
     def add_route(self, method: str, path: str, handler: Handler) -> None:
-        """Add an HTTP route to the cluster port, before `listen`. Handlers identify the peer with `caller_id`."""
-        self._port.add_route(method, path, handler)
+        """Add an HTTP route to the cluster port, before `listen`. Handlers identify the peer with `caller_id`.
+
+        The port belongs to the main channel, so a view from `open_channel` adds no route.
+        """
+        if not self._prefix:
+            self._port.add_route(method, path, handler)
 
     async def listen(self, host: str, port: int) -> int:
         """Start listening and return the bound port. Raises `OSError`."""
@@ -136,6 +142,22 @@ class Mesh:
 
     # ---- public interface ----------------------------------------------------------------------------------
 
+    def open_channel(self, number: int) -> Mesh:
+        """Return a view of this mesh with its own handlers and frames, over the same connections.
+
+        A peer that has not opened the channel drops its frames. End the view with `close_channel`, not with `close`.
+        """
+        channel = copy.copy(self)
+        channel._prefix = wire.channel_prefix(number)
+        self._table.open_channel(channel._prefix)
+        return channel
+
+    def close_channel(self) -> None:
+        """Remove the handlers of a view from `open_channel`, and release the connections that only it wanted."""
+        del self._table.channels[self._prefix]
+        for pair in self._pairs.values():
+            pair.wanted.discard(self._prefix)
+
     def handle(
         self,
         cls: TrafficClass,
@@ -149,7 +171,7 @@ class Mesh:
         A class's connections are not dialled or accepted until it has `on_frames`, so no frame is lost for lack of a
         handler.
         """
-        handlers = self._table.handlers[cls]
+        handlers = self._table.channels[self._prefix][cls]
         if on_frames is not None:
             if handlers.on_frames is not None:
                 raise RuntimeError(f"{cls} connections already have a frame handler")
@@ -196,7 +218,7 @@ class Mesh:
         for cls in TrafficClass:
             pair = self._pairs.get((node_id, cls))
             if pair is not None:
-                pair.wanted = False
+                pair.wanted.clear()
                 self._table.drop_if_unused(pair)
 
     def want(self, peer: str, cls: TrafficClass, wanted: bool = True) -> None:
@@ -204,7 +226,7 @@ class Mesh:
         if peer == self.node_id:
             return
         pair = self._table.pair(peer, cls)
-        pair.wanted = wanted
+        (pair.wanted.add if wanted else pair.wanted.discard)(self._prefix)
         self._dialler.dial_if_needed(pair)
 
     async def wait_up(self, peer: str, cls: TrafficClass, *, timeout_s: float) -> None:
@@ -243,14 +265,14 @@ class Mesh:
         if pair is None:
             return False
         link = pair.link
-        if link is None or not link.send(frame):
+        if link is None or not link.send(self._prefix + frame):
             pair.dropped_frames += 1
             return False
         return True
 
     async def send_with_backpressure(self, peer: str, cls: TrafficClass, frame: bytes) -> bool:
         """Queue a frame on the current connection, waiting for space. Returns False if there is none or it breaks."""
-        link = self._link(peer, cls)
+        link, frame = self._link(peer, cls), self._prefix + frame
         if link is None or len(frame) > self.settings.limits(cls).frame_bytes_max:
             return False
         while not link.send(frame):

@@ -7,6 +7,9 @@
     bye                       a msgpack string with the reason for closing
 
 Other types come from newer versions, and are counted and ignored.
+
+Several *channels* share a connection. A frame of the main channel is sent as it is. Any other starts with
+`CHANNEL_MARK` and the channel's number.
 """
 
 from __future__ import annotations
@@ -28,6 +31,9 @@ BYE: Final = 9
 
 BATCH_FRAMES_MAX: Final = 4096
 """The maximum number of frames per message. The byte limit alone would not bound empty frames."""
+CHANNEL_MARK: Final = b"\xc1"
+"""The only byte that msgpack never uses, so no frame of the main channel starts with it."""
+_CHANNEL_NUMBER_BYTES: Final = 4
 PING_BYTES: Final = 8
 BYE_BYTES_MAX: Final = 1024
 MESSAGE_OVERHEAD_BYTES: Final = 64 * 1024
@@ -55,6 +61,22 @@ def decode_frames(message: bytes) -> list[bytes]:
         return _frames_decoder.decode(memoryview(message)[1:])
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise MalformedPeerMessage(f"malformed frames: {error}") from error
+
+
+def channel_prefix(number: int) -> bytes:
+    """Return the bytes that precede every frame of a channel."""
+    return CHANNEL_MARK + number.to_bytes(_CHANNEL_NUMBER_BYTES, "big")
+
+
+def split_by_channel(frames: Sequence[bytes]) -> dict[bytes, list[bytes]]:
+    """Group frames by their channel's prefix, and remove it. The main channel has the prefix b""."""
+    found: dict[bytes, list[bytes]] = {}
+    for frame in frames:
+        size = 1 + _CHANNEL_NUMBER_BYTES
+        if frame[:1] != CHANNEL_MARK or len(frame) < size:
+            size = 0
+        found.setdefault(frame[:size], []).append(frame[size:])
+    return found
 
 
 def encode_piece(piece: memoryview, *, last: bool) -> bytes:

@@ -6,9 +6,10 @@ log, the users of the log, the peer connections, and the stores.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from node.api.auth.authentication import SessionSource, TokenSource
@@ -20,6 +21,9 @@ from node.cluster.control import ClusterControl
 from node.cluster.control_settings import ControlSettings
 from node.cluster.membership.autopilot import AutopilotSettings
 from node.cluster.package_cache import PackageCache
+from node.cluster.partitions.calls import PartitionCalls
+from node.cluster.partitions.directory import DEFAULT, Partition
+from node.cluster.partitions.local import LocalPartitions
 from node.cluster.payloads.engine import PayloadEngine
 from node.cluster.payloads.service import PayloadService
 from node.cluster.payloads.value_crypto import ValueCrypto
@@ -40,6 +44,7 @@ from node.identity.join_tokens import JoinToken
 from node.language.steps.base import StepType
 from node.language.steps.registry import LEVEL1
 from node.process.api_endpoint import ApiEndpoint
+from node.process.bootstrap import is_founding, record_log_started
 from node.process.lifecycle import NodeLifecycle
 from node.process.network import VERSION, LocalNodeInfo, NodeNetwork
 from node.process.settings import NodeSettings
@@ -58,7 +63,10 @@ TRACE_FLUSH_S: Final = 0.5
 
 
 class NodeAssembly:
-    """All components of one node except its API. `voter` is None on a worker-only node."""
+    """The components of one partition on one node, except the API. `voter` is None on a worker-only node.
+
+    The assembly of `default` also owns the components that a node has only once, and shares them with the others.
+    """
 
     def __init__(
         self,
@@ -66,9 +74,18 @@ class NodeAssembly:
         local_node: LocalNodeInfo,
         user_types: Mapping[str, StepType],
         lifecycle: NodeLifecycle,
+        partition: Partition = DEFAULT,
+        default: NodeAssembly | None = None,
     ) -> None:
         """Build the components. Raises `sqlite3.Error`, `StoreDamaged`, `ApiTlsInvalid` or `TracingUnavailable`."""
         self.settings = settings
+        self.local_node = local_node
+        self.partition = partition
+        self.has_started = False
+        self._root: Path = settings.data_dir if default is None else default._root
+        self.partitions: LocalPartitions = (
+            LocalPartitions(settings.data_dir) if default is None else default.partitions
+        )
         directory, cluster = settings.data_dir, settings.cluster
         coordinator = None
         if cluster.role == "voter":
@@ -80,9 +97,14 @@ class NodeAssembly:
             )
             coordinator.may_lead = not cluster.site.is_witness
             lifecycle.push_async_callback(coordinator.close)
-        self.links = links = NodeNetwork(settings, local_node, lifecycle)
-        self.api_endpoint = ApiEndpoint(settings, links.identity_manager)
-        lifecycle.callback(self.api_endpoint.credential.withdraw)
+        if default is None:
+            self.links: NodeNetwork = NodeNetwork(settings, local_node, lifecycle)
+            self.api_endpoint: ApiEndpoint = ApiEndpoint(settings, self.links.identity_manager)
+            lifecycle.callback(self.api_endpoint.credential.withdraw)
+        else:
+            self.links = default.links.for_partition(partition.number, lifecycle)
+            self.api_endpoint = default.api_endpoint
+        links = self.links
         calls, watch = links.calls, links.watch
         self.voter = Voter(coordinator, links) if coordinator is not None else None
         voters = self.voter.voters if self.voter is not None else frozenset
@@ -127,16 +149,23 @@ class NodeAssembly:
         self.hosts = HostManager(settings.worker, self.access_broker, self.vault)
         self.background: dict[str, BackgroundService] = {}
         """The background services of features, by name."""
+        self.own_services: dict[str, BackgroundService] = {}
+        """The services that this assembly runs, which excludes those that it borrows from `default`."""
         autopilot = AutopilotSettings(
             voters=cluster.voters, replace_after_s=cluster.replace_after_s, home_after_s=cluster.home_after_s
         )
-        node_context = NodeContext(
+        self.context: NodeContext = NodeContext(
             node_id=links.node_id,
             cluster_id=links.cluster_id,
             identity_manager=links.identity_manager,
             api_url=lambda: self.api_endpoint.public_url(links.address),
             api_uses_tls=self.api_endpoint.tls is not None,
             names=settings.names,
+            partition=partition,
+            partitions=self.partitions,
+            partition_calls=PartitionCalls(self.partitions)
+            if default is None
+            else default.context.partition_calls,
             data_dir=directory,
             call_leader=self.engine.call_leader,
             start=self.engine.start if arrivals is None else arrivals.uncounted(self.engine.start),
@@ -168,8 +197,13 @@ class NodeAssembly:
             background=self.background,
             replica_reads={ROWS: self.vault.rows_here, LOOKUP: self.payloads.serve_lookup},
         )
+        if default is None:
+            self.context.partition_calls.serve_relays(self.context)
         for name, kind in background_services():
-            self.background[name] = service = kind.of(node_context)
+            if default is not None and kind.is_cluster_wide:
+                self.background[name] = default.background[name]
+                continue
+            self.background[name] = self.own_services[name] = service = kind.of(self.context)
             lifecycle.push_async_callback(service.close)
         self.tokens = next(
             (service for service in self.background.values() if isinstance(service, TokenSource)), None
@@ -184,8 +218,8 @@ class NodeAssembly:
             (service for service in self.background.values() if isinstance(service, ChangeRequestHandler)),
             None,
         )
-        self.tracer: Tracer | None = None
-        if settings.tracing.endpoint:
+        self.tracer: Tracer | None = None if default is None else default.tracer
+        if default is None and settings.tracing.endpoint:
             about = {
                 "service.name": "thaiyyal-node",
                 "service.instance.id": links.node_id,
@@ -209,25 +243,7 @@ class NodeAssembly:
             tracer=self.tracer,
             on_lines=self._take_lines,
         )
-        self.trust = TrustManager(
-            identity_manager=links.identity_manager,
-            mesh=links.mesh,
-            calls=calls,
-            watch=watch,
-            discovery=links.neighbours,
-            coordinator=coordinator,
-            voters=voters,
-            witnesses=witnesses,
-            certificate_life_s=cluster.certificate_life_s,
-            own_pki=cluster.own_pki,
-        )
-        signing = self.trust.signing
-        joins = JoinServer(
-            lambda: links.identity_manager.identity, signing.admit, signing.sign, links.addresses
-        )
-        joins.on_refused = self._join_refused
-        links.mesh.add_route("GET", CA_PATH, joins.handle_ca)
-        links.mesh.add_route("POST", JOIN_PATH, joins.handle_join)
+        self.trust = self._create_trust(coordinator, voters, witnesses) if default is None else None
         self.control = ClusterControl(
             node_id=links.node_id,
             cluster_id=links.cluster_id,
@@ -238,8 +254,8 @@ class NodeAssembly:
             workers=self.voter.workers if self.voter is not None else None,
             gossip=links.neighbours,
             mesh=links.mesh,
-            rotation=self.trust.rotation,
-            token_text=lambda secret: JoinToken(fingerprint(signing.ca_cert()), secret).text,
+            rotation=self.trust.rotation if self.trust is not None else None,
+            token_text=self._token_text,
             on_left=lifecycle.left.set,
             settings=ControlSettings(autopilot=autopilot, is_witness=cluster.site.is_witness),
             policy=next(filter(None, (service.voter_policy for service in self.background.values())), None),
@@ -254,6 +270,70 @@ class NodeAssembly:
                 coordinator.on_traced_end = partial(record_execution_span, self.tracer)
                 coordinator.leader.dispatcher.on_dispatched = partial(record_wait_span, self.tracer)
 
+    def _create_trust(
+        self,
+        coordinator: Coordinator | None,
+        voters: Callable[[], frozenset[str]],
+        witnesses: Callable[[], frozenset[str]],
+    ) -> TrustManager:
+        """Create the components that manage certificates and admit nodes. Only `default` has them."""
+        links, cluster = self.links, self.settings.cluster
+        trust = TrustManager(
+            identity_manager=links.identity_manager,
+            mesh=links.mesh,
+            calls=links.calls,
+            watch=links.watch,
+            discovery=links.neighbours,
+            coordinator=coordinator,
+            voters=voters,
+            witnesses=witnesses,
+            certificate_life_s=cluster.certificate_life_s,
+            own_pki=cluster.own_pki,
+        )
+        signing = trust.signing
+        joins = JoinServer(
+            lambda: links.identity_manager.identity, signing.admit, signing.sign, links.addresses
+        )
+        joins.on_refused = self._join_refused
+        links.mesh.add_route("GET", CA_PATH, joins.handle_ca)
+        links.mesh.add_route("POST", JOIN_PATH, joins.handle_join)
+        return trust
+
+    def _token_text(self, secret: bytes) -> str:
+        assert self.trust is not None, "only `default` creates join tokens"
+        return JoinToken(fingerprint(self.trust.signing.ca_cert()), secret).text
+
+    async def start(self, lifecycle: NodeLifecycle, on_stage: Callable[[str], None]) -> None:
+        """Open the log, and start the services and the runners. Gossip must be running."""
+        settings, voter, links, number = self.settings, self.voter, self.links, self.partition.number
+        if number:
+            self.runners.agent.set_api_address(self.api_endpoint.external_address(links.address))
+        if voter is not None:
+            on_stage("reading the log")
+            journal = await voter.open_log(
+                settings,
+                links.address,
+                is_founder=self.partition.founder == links.node_id if number else is_founding(self._root),
+                control=self.control,
+                trust=self.trust,
+                services=self.own_services.values(),
+            )
+            record_log_started(self._root, number)
+            lifecycle.run("log", journal.wait_stopped())
+            lifecycle.run("coordinator", voter.coordinator.serve())
+            lifecycle.run("access freshness", voter.access_freshness.run())
+        lifecycle.run("control", self.control.run())
+        if self.trust is not None:
+            lifecycle.run("trust", self.trust.run())
+        lifecycle.run("payloads", self.payloads.run())
+        for name, service in self.own_services.items():
+            if not (service.skip_on_witness and settings.cluster.site.is_witness):
+                lifecycle.run(name.replace("_", " "), service.run())
+        on_stage("starting the runners")
+        await self.runners.start()
+        self.has_started = True
+        self.partitions.contexts[self.partition.name] = self.context
+
     def cluster_level(self) -> int:
         """Return the highest cluster feature level that this node knows of."""
         announced = self.runners.agent.cluster_level
@@ -261,12 +341,12 @@ class NodeAssembly:
 
     def _take_lines(self, lines: list[LogLine]) -> None:
         log_to_logger(lines)
-        for service in self.background.values():
+        for service in self.own_services.values():
             service.on_step_logs(lines)
 
     def report_call(self, call: ReportedCall) -> None:
         """Notify the background services of a call that writes no command to the log."""
-        for service in self.background.values():
+        for service in self.own_services.values():
             service.on_audit_event(call)
 
     def _join_refused(self, address: str, code: str) -> None:

@@ -120,7 +120,7 @@ async def establish_identity(settings: NodeSettings, *, address: str) -> NodeIde
     if known is not None:
         _warn_if_foreign_token(known, cluster)
         if cluster.role == "voter":
-            await asyncio.to_thread(_check_log, directory, known.node_id)
+            await asyncio.to_thread(check_log, directory, known.node_id, log_marker(directory))
         if cluster.own_pki is not None and not known.is_external:
             raise ExternalPkiInvalid(
                 f"the cluster of node {known.node_id} has its own CA; --tls-cert, --tls-key and --tls-ca are "
@@ -243,20 +243,25 @@ def is_founding(data_dir: Path) -> bool:
     return (data_dir / FOUNDING).exists()
 
 
-def record_log_started(data_dir: Path) -> None:
-    """Record that the log exists, so that the node never starts without it again."""
-    if not (data_dir / HAS_LOG).exists():
-        _write_durably(data_dir / HAS_LOG)
+def log_marker(data_dir: Path, partition: int = 0) -> Path:
+    """Return the `HAS_LOG` marker of the partition with this number."""
+    return data_dir / (HAS_LOG.with_suffix(f".{partition}") if partition else HAS_LOG)
+
+
+def record_log_started(data_dir: Path, partition: int = 0) -> None:
+    """Record that a partition's log exists, so that the node never starts without it again."""
+    if not (marker := log_marker(data_dir, partition)).exists():
+        _write_durably(marker)
     (data_dir / FOUNDING).unlink(missing_ok=True)
 
 
-def _check_log(data_dir: Path, node_id: str) -> None:
+def check_log(data_dir: Path, node_id: str, marker: Path) -> None:
     """Raise `LogLost` if the node had a log that is now missing.
 
     A voter with an empty log could elect a leader that lacks entries that the voter has acknowledged.
     """
     patterns = (("journal", "*.seg"), ("snapshots", "*.snap"))
-    if not (data_dir / HAS_LOG).exists() or any(
+    if not marker.exists() or any(
         next((data_dir / "raft" / folder).glob(names), None) is not None for folder, names in patterns
     ):
         return

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 from importlib.metadata import version
 from typing import Final, NamedTuple
 
@@ -58,13 +59,7 @@ class NodeNetwork:
         )
         lifecycle.push_async_callback(self.mesh.close)
         lifecycle.run("links", self.mesh.wait_failed())
-        self.calls = PeerRpc(self.mesh)
-        lifecycle.push_async_callback(self.calls.close)
-        self._connected_leader: str | None = None
-        self.watch = LeaderWatch()
-        self.watch.add_listener(self._leader_changed)
-        self.asker = LeaderClient(self.calls, self.watch)
-        self.tasks = TaskPort(identity.node_id, MeshTaskLinks(self.mesh))
+        self._attach_protocols(lifecycle)
         self.streams = MeshStreams(self.mesh)
         self.neighbours = PeerDiscovery(
             node_id=identity.node_id,
@@ -78,6 +73,24 @@ class NodeNetwork:
             streams=self.streams,
             addresses_file=settings.data_dir / "neighbours.json",
         )
+
+    def for_partition(self, number: int, lifecycle: NodeLifecycle) -> NodeNetwork:
+        """Return the network of another partition, which shares the identity, the connections and gossip."""
+        network = copy.copy(self)
+        network.mesh = self.mesh.open_channel(number)
+        lifecycle.callback(network.mesh.close_channel)
+        network._attach_protocols(lifecycle)
+        return network
+
+    def _attach_protocols(self, lifecycle: NodeLifecycle) -> None:
+        """Create the components that each partition has for itself."""
+        self.calls = PeerRpc(self.mesh)
+        lifecycle.push_async_callback(self.calls.close)
+        self._connected_leader: str | None = None
+        self.watch = LeaderWatch()
+        self.watch.add_listener(self._leader_changed)
+        self.asker = LeaderClient(self.calls, self.watch)
+        self.tasks = TaskPort(self.node_id, MeshTaskLinks(self.mesh))
 
     def advertise_api(self, address: str) -> None:
         """Publish this node's API address through gossip, so that a partitioned region can refer clients to it."""

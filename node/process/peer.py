@@ -15,6 +15,8 @@ A worker has no stores (4) and no log (7), and a witness has no runners (8). `ki
 was acknowledged. The order only speeds up the next start and avoids errors for clients. If a background task ends
 unexpectedly, the node stops with a `PeerFailed` that names it.
 
+Steps 4, 7 and 8 are repeated for each further partition (partition_host.py).
+
 `_start` implements the left column, and `_drain` the right column up to 7. `NodeLifecycle` closes the rest in reverse
 order, which is also all the cleanup that a failed start needs.
 """
@@ -55,6 +57,7 @@ from node.process.failures import explain_start_failure
 from node.process.lifecycle import NodeLifecycle
 from node.process.memory import trim_heap_when_idle
 from node.process.network import LocalNodeInfo
+from node.process.partition_host import PartitionHost
 from node.process.readiness import monitor_readiness, why_not_ready
 from node.process.settings import NodeSettings
 from node.process.status import NodeStatusReporter, step_types
@@ -82,6 +85,7 @@ class _RunningNode(NamedTuple):
 
     node: NodeAssembly
     api: Api
+    partitions: PartitionHost
 
 
 class Peer:
@@ -121,10 +125,14 @@ class Peer:
         check_files(settings.access)
         local_node = await self._establish()
         node = NodeAssembly(settings, local_node, user_types, lifecycle)
-        network, endpoint, voter = node.links, node.api_endpoint, node.voter
-        api = Api(self._api_parts(node, user_types, modules), node.holding)
+        network, endpoint = node.links, node.api_endpoint
+        api_parts = partial(self._api_parts, user_types, modules)
+        api = Api(api_parts(node, lifecycle), node.holding)
         if node.holding is not None:
             node.holding.open(api)
+        partitions = PartitionHost(node, api, lifecycle, user_types, api_parts)
+        lifecycle.push_async_callback(partitions.close)
+        partitions.create_known()
         lifecycle.push_async_callback(api.close, ABORT_S)
         self.address = await api.start(
             endpoint.on_bound, tls=endpoint.tls.context if endpoint.tls is not None else None
@@ -136,31 +144,14 @@ class Peer:
         await network.neighbours.started
         if settings.cluster.site.region:
             network.advertise_api(endpoint.external_address(self.cluster_address))
-        if voter is not None:
-            self._reason = "starting: reading the log"
-            journal = await voter.open_log(
-                settings,
-                network.address,
-                control=node.control,
-                trust=node.trust,
-                services=node.background.values(),
-            )
-            lifecycle.run("log", journal.wait_stopped())
-            lifecycle.run("coordinator", voter.coordinator.serve())
-            lifecycle.run("access freshness", voter.access_freshness.run())
         if settings.cluster.site.region:
             lifecycle.run("region", remember_first_region(settings, node.runners.agent.welcome))
-        lifecycle.run("control", node.control.run())
-        lifecycle.run("trust", node.trust.run())
-        lifecycle.run("payloads", node.payloads.run())
-        for name, service in node.background.items():
-            if not (service.skip_on_witness and settings.cluster.site.is_witness):
-                lifecycle.run(name.replace("_", " "), service.run())
         if node.tracer is not None:
             lifecycle.run("traces", node.tracer.run())
-        self._reason = "starting: starting the runners"
-        await node.runners.start()
-        self._running = _RunningNode(node, api)
+        await node.start(lifecycle, self._set_stage)
+        await partitions.start()
+        lifecycle.run("partitions", partitions.run())
+        self._running = _RunningNode(node, api, partitions)
         lifecycle.run("memory", trim_heap_when_idle())
         lifecycle.run(
             "advice",
@@ -172,6 +163,9 @@ class Peer:
         _tune_gc()
         lifecycle.run("readiness", self._announce_ready(node))
         await asyncio.sleep(0)
+
+    def _set_stage(self, stage: str) -> None:
+        self._reason = f"starting: {stage}"
 
     async def _establish(self) -> LocalNodeInfo:
         """Determine this node's identity and cluster address."""
@@ -190,15 +184,22 @@ class Peer:
         )
 
     def _api_parts(
-        self, node: NodeAssembly, user_types: Mapping[str, StepType], modules: Sequence[StepModule]
+        self,
+        user_types: Mapping[str, StepType],
+        modules: Sequence[StepModule],
+        node: NodeAssembly,
+        lifecycle: NodeLifecycle,
     ) -> ApiDependencies:
         settings, access = self._settings, self._settings.access
-        reporter = NodeStatusReporter(node, self._lifecycle, started_at=self._started_at)
+        reporter = NodeStatusReporter(node, lifecycle, started_at=self._started_at)
         jwt = JwtVerifier(access) if access.oidc_issuer is not None else None
         return ApiDependencies(
             engine=node.engine,
             call_leader=node.engine.call_leader,
             watch=node.links.watch,
+            partition=node.partition,
+            partitions=node.partitions,
+            region=settings.cluster.site.region,
             authenticator=Authenticator(
                 local=node.api_endpoint.credential,
                 tokens=node.tokens,
@@ -306,24 +307,32 @@ class Peer:
 
     async def _drain(self, running: _RunningNode) -> None:
         """Finish or hand over all work, so that no client is left waiting and nothing has to be redone."""
-        node, runners = running.node, running.node.runners
+        running.partitions.freeze()
+        nodes = [running.node, *running.partitions.nodes]
         await running.api.stop_listening()
-        for service in node.background.values():
+        await asyncio.gather(*map(self._hand_over, nodes))
+        await running.api.close()
+        await asyncio.gather(*map(self._finish_tasks, nodes))
+        await running.node.links.neighbours.leave(GOSSIP_LEAVE_S)
+
+    async def _hand_over(self, node: NodeAssembly) -> None:
+        for service in node.own_services.values():
             await service.prepare_stop()
         if node.voter is not None:
             await node.control.membership.step_down(STEP_DOWN_S)
-        runners.agent.drain(self._settings.drain_s)
-        await running.api.close()
+        node.runners.agent.drain(self._settings.drain_s)
+
+    async def _finish_tasks(self, node: NodeAssembly) -> None:
+        runners = node.runners
         await runners.pool.close(drain_s=self._settings.drain_s)
         await runners.payloads.drain(REPORTS_S)
-        for service in node.background.values():
+        for service in node.own_services.values():
             await service.drain()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(REPORTS_S):
                 await runners.agent.wait_all_acknowledged()
         if node.voter is not None and node.voter.log.status().failure is None:
             await node.voter.coordinator.replica.flush()
-        await node.links.neighbours.leave(GOSSIP_LEAVE_S)
 
 
 def _log_data_dir(settings: NodeSettings) -> None:

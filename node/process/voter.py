@@ -26,7 +26,6 @@ from node.coordinator.coordinator import Coordinator
 from node.coordinator.leader.workers.remote_workers import RemoteWorkers
 from node.features import leader_request_types
 from node.peers import MeshTransport, TrafficClass
-from node.process.bootstrap import is_founding, record_log_started
 from node.process.network import NodeNetwork
 from node.process.settings import NodeSettings
 from node.sites import site_of
@@ -100,21 +99,23 @@ class Voter:
         settings: NodeSettings,
         address: str,
         *,
+        is_founder: bool,
         control: ClusterControl,
-        trust: TrustManager,
+        trust: TrustManager | None,
         services: Collection[BackgroundService],
     ) -> Raft:
         """Open the log and apply its tail. A founding node writes its cluster `address` into the log."""
         directory, coordinator = settings.data_dir, self.coordinator
 
         def members_changed() -> None:
-            trust.members_changed()
+            if trust is not None:
+                trust.members_changed()
             self.workers.members_changed()
             for service in services:
                 service.on_members_changed(coordinator.state)
             control.membership.poke()  # a new cluster has its feature level before anything runs on it
 
-        self.has_founded = is_founding(directory)
+        self.has_founded = is_founder
         self._log = log = await Raft.open(
             data_dir=directory,
             state_machine=coordinator.replica,
@@ -130,7 +131,6 @@ class Voter:
             meter=self.meter,
         )
         self._update_standby()
-        record_log_started(directory)
         coordinator.on_members = members_changed
         members_changed()
         coordinator.attach_log(log)

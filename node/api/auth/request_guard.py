@@ -76,6 +76,13 @@ class RequestGuard:
 
         `headers` overrides the request's own headers. Raises `Unauthenticated`, `Forbidden` or `Overloaded`.
         """
+        caller, credentials = await self.identify(request, route, headers)
+        return await self.authorize(caller, route, parameters), credentials
+
+    async def identify(
+        self, request: ApiRequest, route: RouteSpec, headers: Mapping[str, str] | None = None
+    ) -> tuple[Caller, RequestCredentials | None]:
+        """Authenticate and rate-limit a request, without authorizing it. Raises the errors of `admit`."""
         address = request.remote or ""
         if route.permission is Permission.OPEN:
             caller = Caller("anonymous", DEFAULT_TENANT, "", "none", address, request.request_id)
@@ -124,7 +131,7 @@ class RequestGuard:
             if not route.is_envelope:
                 raise DocumentsOnly(f"{caller.subject} may only run trusted GraphQL documents")
             caller = replace(caller, documents_only=True)
-        return await self.authorize(caller, route, parameters), credentials
+        return caller, credentials
 
     async def charge_extra_request(self, credentials: RequestCredentials | None) -> None:
         """Charge a further mutation in one request to the caller's rate limit. Raises the errors of `admit`."""
@@ -140,8 +147,10 @@ class RequestGuard:
         The tenant's policies and temporary grants decide if there are any. Otherwise, the role does. A
         `WORKFLOW/KEY` in the path is resolved first.
         """
+        if route.permission is Permission.OPEN:
+            return caller
         policies = self._node.policies
-        if policies is not None and caller.method != RECOVERY and route.permission is not Permission.OPEN:
+        if policies is not None and caller.method != RECOVERY:
             has_policies = policies.are_given(caller)
             if has_policies or (has_policies is None and await policies.learn(caller.tenant)):
                 caller = caller_for_route(caller, route)

@@ -46,6 +46,8 @@ class BodyReceiver:
 
         With `allows_gzip`, a compressed body is returned as it was sent. `decompress` expands it.
         """
+        if request.taken is not None:  # The call is being repeated in another partition.
+            return request.taken
         content = request.content
         limit = "open_body_bytes_max" if is_open else "body_bytes_max"
         if content.is_eof():

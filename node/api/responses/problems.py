@@ -263,6 +263,11 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
     "workflow_too_large": ProblemKind(
         413, "The workflow is too large", "Split the workflow, or raise the limit named in the error."
     ),
+    "outside_region": ProblemKind(
+        421,
+        "This node is in the wrong region",
+        "Send the request to a node in a region that the error names.",
+    ),
     "overloaded": ProblemKind(
         429, "Too many requests", "Retry after the number of seconds in the Retry-After header."
     ),
@@ -290,6 +295,7 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
         "Start it with the key that the others have (`--master-key-file`); until then ask one of them. `thaiyyal-node "
         "cluster encryption status` names the keys.",
     ),
+    "wrong_partition": ProblemKind(503, "The tenant is moving to another partition", "Retry the request."),
     "outcome_unknown": ProblemKind(503, "The request may or may not have taken effect", _SAME_KEY),
     "too_slow": ProblemKind(
         504,

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
-from node.caller import acting_as
+from node.caller import acting_as, current_caller
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.rpc import wire
 from node.cluster.rpc.deduplication import Deduplicator
@@ -198,6 +198,8 @@ class EngineServer:
     async def _start(self, caller: str, payload: bytes) -> bytes:
         call = wire.decode_start(payload)
         await self._check_leadership(call.term)
+        if homes := self._coordinator.state.tenant_homes:
+            homes.check_caller(current_caller())
         if self.arrivals is not None:
             self.arrivals.count_forwarded(caller, len(call.requests))
         try:
@@ -323,6 +325,7 @@ class EngineServer:
         await self._check_leadership(call.term)
         future = self._commands.join(call.operation)
         if future is None:
+            self._coordinator.state.tenant_homes.check_caller(current_caller())
             future = self._commands.begin(call.operation)
             self._spawn(
                 self._execute_mutation(call),

@@ -56,8 +56,10 @@ class CommandLog:
         `caller` defaults to the caller of the current task.
         """
         check_level(self._replica.state, command.feature_level)
+        caller = caller or current_caller()
+        self._replica.state.tenant_homes.check_caller(caller)
         call = PendingCall(1, self._loop, waits=False, watch=None)
-        self._proposer.submit(command, size=size, first=first, waiter=call, caller=caller or current_caller())
+        self._proposer.submit(command, size=size, first=first, waiter=call, caller=caller)
         await call.future
         answer = call.results[0]
         if isinstance(answer, ThaiyyalError | CommandRefused):
@@ -83,6 +85,8 @@ class CommandLog:
             await self.raft.read_barrier()
         except RaftError as error:
             raise to_client_error(error) from error
+        if homes := self._replica.state.tenant_homes:
+            homes.check_caller(current_caller())
 
 
 def check_level(state: State, required: int) -> None:

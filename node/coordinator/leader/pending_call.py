@@ -19,6 +19,7 @@ from node.errors import (
     ThaiyyalError,
     TooLarge,
     Unavailable,
+    WrongPartition,
 )
 from node.values.classified_inputs import CLASSIFICATION_NEEDED
 
@@ -108,6 +109,8 @@ def refusal_error(result: Any, by: Caller | None = None) -> ThaiyyalError:
         return RequestInvalid(result.message, code=CLASSIFICATION_NEEDED, status=409)
     if result.code in (KEY_IN_USE, NO_RECEIVER):
         return RequestInvalid(result.message, code=result.code, status=409)
+    if result.code == WrongPartition.code:
+        return WrongPartition(result.message)
     if result.code == "too_large":
         return TooLarge(result.message)
     if result.code == "storage_full":

@@ -20,6 +20,7 @@ from node.coordinator.state.auth.change_requests import ChangeRequests
 from node.coordinator.state.auth.rbac import RbacTables
 from node.coordinator.state.cluster.members import MembershipTables
 from node.coordinator.state.cluster.members import PauseInfo as PauseInfo
+from node.coordinator.state.cluster.tenant_homes import TenantHomes
 from node.coordinator.state.cost.node_time import NodeTime
 from node.coordinator.state.cost.usage import UsageTable
 from node.coordinator.state.executions.deadletters import DeadLetters
@@ -125,6 +126,7 @@ class State(TableOwner):
         "sent",
         "slots",
         "tables",
+        "tenant_homes",
         "tenants",
         "usage",
         "vault",
@@ -161,6 +163,7 @@ class State(TableOwner):
         self.runs_maybe_waiting: dict[tuple[str, str, str], dict[str, Execution]] = {}
         """A subset of `runs` with all those that wait at a gate. Read it with `waiting_runs_of`, which prunes it."""
         self.membership = MembershipTables()
+        self.tenant_homes = TenantHomes()
         self.payloads = PayloadTable()
         self.packages = StoredPackages()
         self.deadletters = DeadLetters()

@@ -214,6 +214,7 @@ class SqliteTable:
         self.name = name
         self.home: Home = home
         self.keys = keys
+        self.key_columns = tuple(named[:keys])
         self.is_copied = is_copied
         is_number = keys == 1 and columns.startswith(f"{key} INTEGER")
         primary = f"{columns.replace(',', ' NOT NULL,')} NOT NULL, PRIMARY KEY ({key})"

@@ -40,6 +40,7 @@ from node.coordinator.run.lifecycle.version_routing import record_routing
 from node.coordinator.run.lifecycle.waits import accept_signal
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
+from node.coordinator.state.cluster.tenant_homes import moved_text
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
 from node.coordinator.state.executions.execution import Execution, Gate
@@ -50,6 +51,7 @@ from node.coordinator.state.executions.start_options import KeyedSignal
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.flow_control.slots import workflow_name
 from node.coordinator.state.resources.workflows import NO_DRAW
+from node.errors import WrongPartition
 from node.feature_levels import APPROVAL_QUORUM_LEVEL
 from node.language.messages import NewDataKey, StepError
 from node.values.policy_keys import compute_keys_or_shared
@@ -88,6 +90,8 @@ class Start(Command, frozen=True, tag=1, gc=False):
 
     def apply(self, t: Transition) -> CommandResponse:
         state = t.state
+        if state.tenant_homes and not state.tenant_homes.serves(self.tenant):
+            return CommandRefused(WrongPartition.code, moved_text(self.tenant))
         if self.key is not None:  # first, because the workflow may have changed or been deleted
             earlier = response_if_repeated(state, self)
             if earlier is not None:

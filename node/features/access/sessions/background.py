@@ -45,6 +45,8 @@ _ENDED: Final = "the session has expired, or the user has logged out"
 class SessionService(BackgroundService):
     """Manages sessions and JWT revocations on one node. Implements `SessionSource`."""
 
+    is_cluster_wide = True
+
     @classmethod
     def of(cls, node: NodeContext) -> Self:
         """Create the service of a node."""

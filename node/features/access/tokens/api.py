@@ -85,7 +85,7 @@ class QuotaBody(Struct, frozen=True, forbid_unknown_fields=True):
     share: _Share | UnsetType | None = UNSET
 
 
-@Route("GET /v1/whoami", "whoAmI", Permission.LOOK, is_region_local=True)
+@Route("GET /v1/whoami", "whoAmI", Permission.LOOK, scope="cluster", is_region_local=True)
 async def whoami(call: Call) -> WhoAmI:
     """Get the caller's identity and permissions.
 
@@ -121,6 +121,7 @@ async def get_ca(call: Call) -> AnyReply:
     "POST /v1/access/tokens",
     "createApiToken",
     Permission.ACCESS,
+    scope="cluster",
     statuses=(201,),
     problems=UPDATE_PROBLEMS,
     is_secret=True,
@@ -147,6 +148,7 @@ async def create_token(call: Call, body: ApiTokenBody) -> NewApiToken:
     "POST /v1/access/tokens:recover",
     "recoverAccess",
     Permission.ACCESS,
+    scope="cluster",
     statuses=(201,),
     problems=UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
@@ -175,7 +177,14 @@ async def recover(call: Call) -> NewApiToken:
     return from_fields(NewApiToken, token, text=text)
 
 
-@Route("GET /v1/access/tokens", "listApiTokens", Permission.ACCESS, problems=(400, 503), is_dry_run=True)
+@Route(
+    "GET /v1/access/tokens",
+    "listApiTokens",
+    Permission.ACCESS,
+    scope="cluster",
+    problems=(400, 503),
+    is_dry_run=True,
+)
 async def list_tokens(call: Call) -> ApiTokens:
     """List the tenant's API tokens.
 
@@ -185,7 +194,13 @@ async def list_tokens(call: Call) -> ApiTokens:
     return [from_fields(TokenResponse, token) for token in await call.node.service(ApiAccess).tokens()]
 
 
-@Route("DELETE /v1/access/tokens/{id}", "revokeApiToken", Permission.ACCESS, problems=(404, 429, 503, 507))
+@Route(
+    "DELETE /v1/access/tokens/{id}",
+    "revokeApiToken",
+    Permission.ACCESS,
+    scope="cluster",
+    problems=(404, 429, 503, 507),
+)
 async def revoke_token(call: Call) -> None:
     """Revoke an API token.
 
@@ -194,7 +209,13 @@ async def revoke_token(call: Call) -> None:
     await call.node.service(ApiAccess).revoke(call.parameters["id"][:100])
 
 
-@Route("POST /v1/access/tokens/{id}/confirm", "confirmApiToken", Permission.ACCESS, problems=UPDATE_PROBLEMS)
+@Route(
+    "POST /v1/access/tokens/{id}/confirm",
+    "confirmApiToken",
+    Permission.ACCESS,
+    scope="cluster",
+    problems=UPDATE_PROBLEMS,
+)
 async def confirm_token(call: Call) -> None:
     """Make a suspended token valid again.
 

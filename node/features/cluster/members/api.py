@@ -89,7 +89,7 @@ class TrustBody(Struct, frozen=True, forbid_unknown_fields=True):
     finish: bool = False
 
 
-@Route("GET /v1/cluster", "getCluster", Permission.CLUSTER, problems=(400, 503))
+@Route("GET /v1/cluster", "getCluster", Permission.CLUSTER, scope="partition", problems=(400, 503))
 async def view(call: Call) -> Cluster:
     """Get the cluster's leader, its fault tolerance, and the changes in progress.
 
@@ -99,7 +99,7 @@ async def view(call: Call) -> Cluster:
     return Cluster(await call.node.admin.view(), str(call.node.facts().get("node_id", "")), time.time())
 
 
-@Route("GET /v1/cluster/members", "listMembers", Permission.CLUSTER, problems=(400, 503))
+@Route("GET /v1/cluster/members", "listMembers", Permission.CLUSTER, scope="partition", problems=(400, 503))
 async def list_members(call: Call) -> Members:
     """List all nodes with their voting role, status and load.
 
@@ -205,6 +205,7 @@ async def leave(call: Call) -> Leaving:
     "POST /v1/cluster/leadership",
     "transferLeadership",
     Permission.CLUSTER_OPERATE,
+    scope="partition",
     body_optional=True,
     problems=UPDATE_PROBLEMS,
     is_audited=True,

@@ -93,7 +93,7 @@ def _not_ready(reason: str, status: str = "not_ready") -> Response[Health]:
     return Response(Health(status, reason), status=503, headers=b"Retry-After: 1\r\n")
 
 
-@Route("GET /v1/status", "getStatus", Permission.CLUSTER, {200: NodeStatus})
+@Route("GET /v1/status", "getStatus", Permission.CLUSTER, {200: NodeStatus}, scope="partition")
 async def status(call: Call) -> AnyReply:
     """Get the current status of this node.
 

@@ -1,0 +1,101 @@
+"""Sends a request to the leader of any partition, from any node.
+
+A node that does not run the partition, because it is outside the partition's regions, sends the request through a node
+that does. Such a request and its response leave those regions, so they must not contain the data of a tenant that
+stays there.
+"""
+
+from __future__ import annotations
+
+import random
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+
+from node.cluster.partitions.directory import DEFAULT_PARTITION
+from node.cluster.partitions.local import LocalPartitions
+from node.cluster.rpc import wire
+from node.cluster.rpc.leader_client import LeaderClient
+from node.cluster.rpc.queries import A, Query, response_decoder, to_wire_form
+from node.errors import NotFound, OutcomeUnknown, Unavailable
+from node.identity.node_roles import may_send, role_forbidden_error
+from node.sites import site_of
+
+if TYPE_CHECKING:
+    from node.cluster.background import NodeContext
+
+RELAY: Final = "partitions.relay"
+_RELAY_EXTRA_S: Final = 1.0
+_TIMEOUT_S_MAX: Final = 120.0
+
+
+class _Relayed(Struct, frozen=True, array_like=True):
+    partition: str
+    method: str
+    payload: bytes
+    timeout_s: float
+
+
+class PartitionCalls:
+    """Calls the leaders of partitions. Every request must be safe to repeat."""
+
+    def __init__(self, partitions: LocalPartitions) -> None:
+        self._partitions = partitions
+        self._clients: dict[str, tuple[NodeContext, LeaderClient]] = {}
+
+    async def call(self, partition: str, method: str, payload: bytes, *, timeout_s: float) -> bytes:
+        """Call a method on a partition's leader. Raises its error, `NotFound`, `Unavailable` or `OutcomeUnknown`."""
+        if partition in self._partitions.contexts:
+            return await self._call_here(_Relayed(partition, method, payload, timeout_s))
+        known = self._partitions.directory.partitions.get(partition)
+        default = self._partitions.contexts.get(DEFAULT_PARTITION)
+        if known is None:
+            raise NotFound(f"there is no partition {partition[:80]!r}")
+        relays = [
+            peer.id
+            for peer in (default.discovery.live() if default is not None else ())
+            if peer.state == "alive"
+            and "voter" in peer.meta.roles
+            and known.allows(site_of(peer.meta.labels).region)
+        ]
+        if default is None or not relays:
+            raise Unavailable(f"this node reaches no node of the partition {partition}")
+        request = wire.encode(_Relayed(partition, method, payload, timeout_s))
+        relay = random.choice(relays)  # noqa: S311 - spreads retries over the nodes
+        return await default.calls.call(relay, RELAY, request, timeout_s=timeout_s + _RELAY_EXTRA_S)
+
+    async def query(self, partition: str, query: Query[A], *, timeout_s: float) -> A:
+        """Run a query on a partition's leader. Raises its error, `NotFound` or `Unavailable`."""
+        try:
+            payload = wire.encode(to_wire_form(query))
+            response = await self.call(partition, query.method, payload, timeout_s=timeout_s)
+        except OutcomeUnknown as error:
+            raise Unavailable(error.message) from None
+        result: A = response_decoder(type(query))(response)
+        return result
+
+    def serve_relays(self, default: NodeContext) -> None:
+        """Pass on the requests of nodes that do not run a partition."""
+
+        async def relay(sender: str, payload: bytes) -> bytes:
+            request, role = wire.decoded(payload, _Relayed), default.calls.role_of(sender)
+            # The leader sees this node as the sender, and could not enforce `Query.allowed_callers`.
+            is_query = request.method.startswith("engine.")
+            if not may_send(role, f"call.{request.method}") or (role == "worker" and is_query):
+                raise role_forbidden_error(default.node_id, request.method, role)
+            return await self._call_here(request)
+
+        default.calls.serve(RELAY, relay)
+
+    async def _call_here(self, request: _Relayed) -> bytes:
+        context = self._partitions.contexts.get(request.partition)
+        if context is None:
+            raise Unavailable(f"the partition {request.partition[:80]} has not started on this node")
+        owner, client = self._clients.get(request.partition, (None, None))
+        if owner is not context or client is None:
+            client = LeaderClient(context.calls, context.watch)
+            self._clients[request.partition] = context, client
+        limit_s = min(request.timeout_s, _TIMEOUT_S_MAX)
+        return await client.call(
+            request.method, request.payload, patience_s=limit_s, try_s=limit_s, repeatable=True
+        )

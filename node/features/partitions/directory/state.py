@@ -1,0 +1,179 @@
+"""The tables of the partition directory, and the commands that change them. Only `default` applies these commands."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from node.caller import DEFAULT_TENANT
+from node.cluster.partitions.directory import (
+    DEFAULT_PARTITION,
+    UNPLACED,
+    Directory,
+    Partition,
+    TenantPlacement,
+)
+from node.coordinator.interface.members import TenantHome
+from node.coordinator.interface.state import ApplyContext, State
+from node.coordinator.interface.tables import (
+    AuditDescription,
+    Command,
+    InternalCommand,
+    Refusal,
+    Rows,
+    Table,
+)
+from node.feature_levels import LEVEL_0_23
+from node.tenants import name_of
+
+partitions_max: Final = 64
+"""Maximum partitions besides `default`. Every node keeps some files, threads and connections open for each."""
+placed_tenants_max: Final = 100_000
+"""Maximum tenants that have been moved. Every node holds their names in memory."""
+deleted_partitions_max: Final = 1_000
+"""Maximum deleted partitions that are remembered, so that a node that was down deletes their files."""
+
+PARTITIONS: Final = Table("partitions", "number INTEGER, row BLOB", Rows[int, Partition], home="cluster")
+PLACEMENTS: Final = Table(
+    "tenant_placements", "name TEXT, row BLOB", Rows[str, TenantPlacement], home="cluster"
+)
+
+
+def directory_of(state: State) -> Directory:
+    """Return a copy of the directory in this state."""
+    rows = PARTITIONS.of(state).values()
+    return Directory(
+        {row.name: row for row in rows if not row.is_deleted},
+        dict(PLACEMENTS.of(state)),
+        tuple(sorted(row.number for row in rows if row.is_deleted)),
+    )
+
+
+def find_partition(state: State, name: str) -> Partition | None:
+    """Return the partition with this name, or None. `default` has no row."""
+    return next(
+        (row for row in PARTITIONS.of(state).values() if row.name == name and not row.is_deleted), None
+    )
+
+
+def require_partition(state: State, name: str) -> Partition:
+    """Return the partition with this name, or raise `Refusal`."""
+    found = find_partition(state, name)
+    if found is None:
+        text = f"there is no partition {name[:80]!r}; `thaiyyal-node cluster partitions list` lists them"
+        raise Refusal("not_found", text)
+    return found
+
+
+def announce_change(state: State) -> None:
+    """Wake the services that send the directory to the nodes. Call this after each change to the tables."""
+    state.membership.revision += 1
+
+
+class CreatePartition(Command, frozen=True, tag=511):
+    """Add a partition. The command assigns its number and creation time."""
+
+    feature_level = LEVEL_0_23
+    partition: Partition
+
+    def apply(self, at: ApplyContext) -> Partition:
+        rows, name = PARTITIONS.of(at.state), self.partition.name
+        if name == DEFAULT_PARTITION or find_partition(at.state, name) is not None:
+            raise Refusal("conflict", f"the partition {name} already exists")
+        if sum(not row.is_deleted for row in rows.values()) >= partitions_max:
+            text = f"the cluster already has {partitions_max} partitions besides `default`; delete one first"
+            raise Refusal("overloaded", text, limit="partitions_max")
+        created = replace(self.partition, number=max(rows, default=0) + 1, created_at=at.now)
+        rows[created.number] = created
+        announce_change(at.state)
+        return created
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("createPartition", self.partition.name, " ".join(self.partition.within), True)
+
+
+class RecordPartitionFounded(InternalCommand, frozen=True, tag=512):
+    """Record that a partition's log exists, so that no node ever starts a second one."""
+
+    feature_level = LEVEL_0_23
+    number: int
+
+    def apply(self, at: ApplyContext) -> None:
+        rows = PARTITIONS.of(at.state)
+        if (row := rows.get(self.number)) is not None and row.founder:
+            rows[self.number] = replace(row, founder="")
+            announce_change(at.state)
+
+
+class DeletePartition(Command, frozen=True, tag=513):
+    """Delete a partition that has no tenants."""
+
+    feature_level = LEVEL_0_23
+    name: str
+
+    def apply(self, at: ApplyContext) -> None:
+        if self.name == DEFAULT_PARTITION:
+            raise Refusal(
+                "conflict", "the partition `default` cannot be deleted: it has the cluster's shared data"
+            )
+        row, rows = require_partition(at.state, self.name), PARTITIONS.of(at.state)
+        tenants = sorted(
+            name for name, each in PLACEMENTS.of(at.state).items() if each.partition == self.name
+        )
+        if tenants:
+            raise Refusal(
+                "conflict",
+                f"the partition {self.name} still has tenants ({', '.join(tenants[:5])}); move each with "
+                "`thaiyyal-node tenants move TENANT --to PARTITION`",
+            )
+        rows[row.number] = replace(row, is_deleted=True)
+        deleted = sorted(number for number, each in rows.items() if each.is_deleted)
+        if len(deleted) > deleted_partitions_max:
+            del rows[deleted[0]]
+        announce_change(at.state)
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("deletePartition", self.name, "", True)
+
+
+class PlaceNewTenant(Command, frozen=True, tag=514):
+    """Assign a tenant that has no data yet to a partition."""
+
+    feature_level = LEVEL_0_23
+    name: str
+    partition: str
+
+    def apply(self, at: ApplyContext) -> TenantPlacement:
+        placements = PLACEMENTS.of(at.state)
+        current = placements.get(self.name, UNPLACED)
+        if current.partition == self.partition:
+            return current
+        if self.partition != DEFAULT_PARTITION:
+            require_partition(at.state, self.partition)
+        if self.name == DEFAULT_TENANT:
+            raise Refusal("conflict", "the tenant `default` always lives in the partition `default`")
+        if current != UNPLACED or has_data(at.state, self.name):
+            raise Refusal("conflict", f"the tenant {self.name} already has data in {current.partition}")
+        if len(placements) >= placed_tenants_max:
+            text = f"{len(placements)} tenants have been moved to other partitions"
+            raise Refusal("overloaded", text, limit="placed_tenants_max")
+        placed = placements[self.name] = TenantPlacement(self.partition, 1)
+        at.state.tenant_homes[self.name] = TenantHome(placed.epoch, is_served=False)
+        announce_change(at.state)
+        return placed
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("moveTenant", self.name, self.partition, True)
+
+
+def has_data(state: State, tenant: str) -> bool:
+    """Return whether the tenant has executions, workflows, or rows in a table that has a `tenant` column."""
+    if tenant in state.tenants or any(name_of(key)[0] == tenant for key in state.workflows):
+        return True
+    for table in state.tables:
+        if isinstance(table, Table) and "tenant" in table.key_columns:
+            at = table.key_columns.index("tenant")
+            if any((key[at] if table.keys > 1 else key) == tenant for key in table.of(state)):
+                return True
+    return False
