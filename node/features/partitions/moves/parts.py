@@ -1,0 +1,144 @@
+"""The interface between the protocol of a move and the *parts* that copy a tenant's data.
+
+Each part copies one kind of data, such as rows or history. It runs on the source's leader, and writes to the target
+with subclasses of `ImportCommand`:
+
+    class ImportNotes(ImportCommand, frozen=True, tag=559):
+        notes: list[Note]
+
+        def write(self, at: ApplyContext) -> None: ...
+
+    await move.send(ImportNotes(move.ticket, notes))
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final, Protocol
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.coordinator.interface.state import ApplyContext
+from node.coordinator.interface.tables import InternalCommand, Refusal, Rows, Table
+from node.feature_levels import LEVEL_0_23
+
+if TYPE_CHECKING:
+    from node.cluster.background import NodeContext
+    from node.coordinator.interface.leader import Coordinator
+
+
+class Import(Struct, frozen=True, array_like=True):
+    """The progress of an incoming tenant at the target. The row exists only until the target opens or refuses it."""
+
+    epoch: int
+    clock_offset_s: float  # add this to a cluster time of the source to get the target's
+    applied: int = 0  # the sequence number of the last command
+    result: bytes = b""  # of the last command, for its duplicates
+
+
+IMPORTS: Final = Table("tenant_imports", "name TEXT, row BLOB", Rows[str, Import], home="cluster")
+
+
+class ImportTicket(Struct, frozen=True, array_like=True):
+    """Identifies the attempt of a move that a command belongs to, and the command's position in it."""
+
+    tenant: str
+    epoch: int
+    sequence: int = 0  # set by `Move.send`
+
+
+class ImportCommand(InternalCommand, frozen=True):
+    """A command that writes data of an incoming tenant at the target.
+
+    `write` runs exactly once for each command, in the order of sending, and only while the tenant is incoming with the
+    ticket's epoch. Subclasses need no protection against duplicates.
+    """
+
+    feature_level = LEVEL_0_23
+    ticket: ImportTicket
+
+    def write(self, at: Any) -> bytes | None:
+        """Store the data, and optionally return a small result. A `Refusal` abandons the move, with its message."""
+        raise NotImplementedError
+
+    def clock_offset_s(self, at: ApplyContext) -> float:
+        """Return the number to add to a cluster time of the source. It is constant during one attempt."""
+        return IMPORTS.of(at.state)[self.ticket.tenant].clock_offset_s
+
+    def apply(self, at: ApplyContext) -> bytes:
+        imports, ticket = IMPORTS.of(at.state), self.ticket
+        row = imports.get(ticket.tenant)
+        if row is None or row.epoch != ticket.epoch:
+            raise Refusal("conflict", f"this partition no longer receives the tenant {ticket.tenant}")
+        if ticket.sequence <= row.applied:
+            return row.result
+        if ticket.sequence != row.applied + 1:
+            raise Refusal("conflict", f"a part of the data of tenant {ticket.tenant} has not arrived")
+        result = self.write(at) or b""
+        imports[ticket.tenant] = replace(row, applied=ticket.sequence, result=result)
+        return result
+
+
+class ImportSender(Protocol):
+    """Commits commands in the target's log."""
+
+    async def __call__(self, *commands: ImportCommand) -> bytes:
+        """Commit the commands in order, in one round trip, and return the result of the last one.
+
+        Together they must stay under 1 MB, unless there is only one. The call retries while the target changes its
+        leader. If it raises, the attempt is over, so let the error propagate.
+        """
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class Move:
+    """One attempt to move a tenant, as its parts see it on the source's leader."""
+
+    tenant: str
+    epoch: int
+    target: str  # the partition's name
+    clock_offset_s: float
+    node: NodeContext  # of the source
+    leader: Coordinator  # of the source
+    send: ImportSender
+
+    @property
+    def ticket(self) -> ImportTicket:
+        """The first argument of each `ImportCommand`."""
+        return ImportTicket(self.tenant, self.epoch)
+
+
+class MovePart:
+    """Copies one kind of a tenant's data. An instance lives for one attempt, within one term of the source's leader.
+
+    The driver calls the parts one after another, always in the same order. Any exception abandons the attempt.
+    """
+
+    def __init__(self, move: Move) -> None:
+        self.move = move
+
+    async def copy(self) -> int:
+        """Send everything that has not been sent or has changed since, while the tenant works.
+
+        Return the number of items (such as rows or executions) that have changed meanwhile. The driver repeats the
+        call until that number is small or stops shrinking.
+        """
+        raise NotImplementedError
+
+    async def finish(self) -> None:
+        """Send the remainder. The source has applied `Close`, and the tenant is paused until this returns."""
+        raise NotImplementedError
+
+    def close(self) -> None:
+        """Stop tracking changes, and release resources. This is always called, also after an error."""
+
+    @classmethod
+    async def purge(cls, node: NodeContext, leader: Coordinator, tenant: str, epoch: int) -> None:
+        """Delete the tenant's data from this leader's partition, in bounded steps.
+
+        It runs at the source after the release, and at the target after a refusal. It starts again after an error or a
+        change of leader. Its commands must have no effect unless the tenant still awaits its purge with this epoch.
+        """
+        raise NotImplementedError
