@@ -25,6 +25,8 @@ from msgspec import Struct, structs
 DEFAULT_TENANT: Final = "default"
 ANY_EPOCH: Final = -1
 """The `Caller.epoch` of a call that concerns the cluster, so that a partition serves it wherever the tenant lives."""
+NO_EPOCH: Final = -2
+"""The `Caller.epoch` of a caller that was not routed. The partition that serves the tenant accepts it."""
 DRY_RUN: Final = "*"
 """The entry of `Caller.agreed` that indicates a dry run. No policy can have this name."""
 LINK: Final = "link"
@@ -93,8 +95,8 @@ class Caller(LoggedCaller, frozen=True, array_like=True, gc=False):
     """Whether the call is a manual intervention. Access rules read this as `context.intervention`."""
     parent: str = ""
     """The workflow whose `sub_workflow` step acts for the caller. Policies read it as `context.parent`."""
-    epoch: int = 0
-    """The epoch of the tenant in the directory of partitions that routed the call, or `ANY_EPOCH`."""
+    epoch: int = NO_EPOCH
+    """The epoch of the tenant in the directory of partitions that routed the call, `ANY_EPOCH` or `NO_EPOCH`."""
 
     def as_logged(self) -> LoggedCaller:
         """Return the fields that are stored in the Raft log."""

@@ -50,6 +50,8 @@ class Command(Struct, frozen=True, array_like=True):
 
     feature_level: ClassVar[int] = BASE_LEVEL
     """The feature level that introduces the command. The command is rejected until every member supports it."""
+    is_part_of_move: ClassVar[bool] = False
+    """Whether the command copies, purges or hands over a tenant, and so may change one that is not served."""
 
     def apply(self, at: Any) -> object:
         """Change the state and return the response.

@@ -108,6 +108,7 @@ class Effects(Struct):
     letters: tuple[DeadLetter, ...] = ()  # added, changed or removed
     workflows: tuple[str, ...] = ()  # keys of added, changed or removed workflows
     ended_children: list[EndedChild] = []  # the leader reads their records and proposes `ContinueChild`
+    homes: tuple[str, ...] = ()  # tenants that this partition has started or stopped serving
 
 
 def no_effects() -> Effects:

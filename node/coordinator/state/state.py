@@ -20,7 +20,7 @@ from node.coordinator.state.auth.change_requests import ChangeRequests
 from node.coordinator.state.auth.rbac import RbacTables
 from node.coordinator.state.cluster.members import MembershipTables
 from node.coordinator.state.cluster.members import PauseInfo as PauseInfo
-from node.coordinator.state.cluster.tenant_homes import TenantHomes
+from node.coordinator.state.cluster.tenant_homes import HandedAttempts, TenantHomes
 from node.coordinator.state.cost.node_time import NodeTime
 from node.coordinator.state.cost.usage import UsageTable
 from node.coordinator.state.executions.deadletters import DeadLetters
@@ -106,6 +106,7 @@ class State(TableOwner):
         "extensions",
         "frozen",
         "granted",
+        "handed",
         "held",
         "images",
         "keyed",
@@ -164,6 +165,7 @@ class State(TableOwner):
         """A subset of `runs` with all those that wait at a gate. Read it with `waiting_runs_of`, which prunes it."""
         self.membership = MembershipTables()
         self.tenant_homes = TenantHomes()
+        self.handed = HandedAttempts()
         self.payloads = PayloadTable()
         self.packages = StoredPackages()
         self.deadletters = DeadLetters()

@@ -1,48 +1,144 @@
-"""Records which tenants have left this partition.
+"""Records which tenants this partition serves, and the running attempts of a tenant that has moved.
 
 The directory (node/cluster/partitions/directory.py) only routes requests, and a node's copy of it can be outdated.
-This table decides whether a partition serves a tenant. It is part of each partition's own log.
+These tables are part of each partition's own log. Change them only through node/coordinator/run/handover.py.
 """
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Iterable
+from typing import Final, Literal
 
 from msgspec import Struct
 
-from node.caller import ANY_EPOCH, Caller
+from node.caller import ANY_EPOCH, NO_EPOCH, Caller
+from node.coordinator.state.executions.execution import AttemptKey
 from node.coordinator.state.tables import Rows, Table
 from node.errors import WrongPartition
 
+Phase = Literal["open", "closed", "released", "incoming", "refused"]
+"""A source goes from `open` to `closed`, and then to `released` or back to `open`. A target goes from `incoming` to
+`open` or `refused`.
+"""
+
 
 class TenantHome(Struct, frozen=True, array_like=True):
-    """The status of a tenant that has arrived in this partition or has left it."""
+    """The status of a tenant that has taken part in a move. This is a stored row, so add new fields last."""
 
-    epoch: int
-    is_served: bool
+    epoch: int  # of the newest move that this partition has recorded
+    phase: Phase
+    other: str = ""  # the other partition of that move
+    is_purged: bool = False  # the data of a `released` or `refused` tenant has been deleted
+    arrived_in: int = 0  # the epoch of the last arrival; `change_home` maintains it
+
+    @property
+    def is_served(self) -> bool:
+        """Whether this partition serves the tenant."""
+        return self.phase == "open"
 
 
 class TenantHomes(Rows[str, TenantHome]):
-    """The tenants that have arrived or left. The partition serves a tenant that has no row."""
+    """The tenants that have taken part in a move. The partition serves a tenant that has no row."""
 
-    __slots__ = ()
+    __slots__ = ("fenced",)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.fenced: set[str] = set()
+        """The tenants that may have data here, but are not served. Nothing may act on that data."""
+
+    def __setitem__(self, tenant: str, home: TenantHome) -> None:
+        super().__setitem__(tenant, home)
+        self._index(tenant, home)
+
+    def __delitem__(self, tenant: str) -> None:
+        super().__delitem__(tenant)
+        self.fenced.discard(tenant)
+
+    def load(self, rows: Iterable[tuple[str, TenantHome]]) -> None:
+        super().load(rows)
+        for tenant, home in self.items():
+            self._index(tenant, home)
+
+    def _index(self, tenant: str, home: TenantHome) -> None:
+        if home.is_served or home.is_purged:
+            self.fenced.discard(tenant)
+        else:
+            self.fenced.add(tenant)
 
     def serves(self, tenant: str) -> bool:
         """Return whether this partition serves the tenant."""
         home = self.get(tenant)
         return home is None or home.is_served
 
+    def check_tenant(self, tenant: str) -> None:
+        """Raise `WrongPartition` unless this partition serves the tenant."""
+        if not self.serves(tenant):
+            raise WrongPartition(moved_text(tenant))
+
     def check_caller(self, caller: Caller | None) -> None:
-        """Raise `WrongPartition` if the call concerns a tenant that this partition does not serve."""
-        if self and caller is not None and caller.epoch != ANY_EPOCH and not self.serves(caller.tenant):
+        """Raise `WrongPartition` unless this partition serves the caller's tenant, in the epoch of the call.
+
+        An older epoch belongs to an earlier stay of the tenant. A newer one means that this replica is behind.
+        """
+        if caller is None or caller.epoch == ANY_EPOCH or (home := self.get(caller.tenant)) is None:
+            return
+        if not home.is_served or not (
+            caller.epoch == NO_EPOCH or home.arrived_in <= caller.epoch <= home.epoch
+        ):
             raise WrongPartition(moved_text(caller.tenant))
+
+
+class HandedAttempt(Struct, frozen=True, array_like=True):
+    """An attempt that may have been running at one of the source's workers when its tenant was closed."""
+
+    tenant: str
+    key: AttemptKey
+    outcome: bytes = b""  # only at the source: the encoded command that reports its end
+
+
+class HandedAttempts(Rows[str, HandedAttempt]):
+    """The attempts whose outcomes the source must still send, or that the target still waits for."""
+
+    __slots__ = ("by_tenant",)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.by_tenant: dict[str, dict[AttemptKey, HandedAttempt]] = {}
+
+    def load(self, rows: Iterable[tuple[str, HandedAttempt]]) -> None:
+        super().load(rows)
+        for row in self.values():
+            self.by_tenant.setdefault(row.tenant, {})[row.key] = row
+
+    def find(self, tenant: str, key: AttemptKey) -> HandedAttempt | None:
+        """Return the row of an attempt, or None."""
+        rows = self.by_tenant.get(tenant)
+        return None if rows is None else rows.get(key)
+
+    def put(self, row: HandedAttempt) -> None:
+        """Add or replace a row."""
+        self[_row_key(row.key)] = self.by_tenant.setdefault(row.tenant, {})[row.key] = row
+
+    def remove(self, row: HandedAttempt) -> None:
+        """Delete a row."""
+        del self[_row_key(row.key)], self.by_tenant[row.tenant][row.key]
+        if not self.by_tenant[row.tenant]:
+            del self.by_tenant[row.tenant]
+
+
+def _row_key(key: AttemptKey) -> str:
+    return f"{key[0]} {key[1]} {'.'.join(map(str, key[2]))} {key[3]}"
 
 
 def moved_text(tenant: str) -> str:
     """Return the message for a request that has reached a partition that does not serve its tenant."""
-    return f"tenant {tenant} has moved to another partition; the request was not accepted"
+    return f"tenant {tenant} is moving or has moved to another partition; the request was not accepted"
 
 
 TENANT_HOMES: Final = Table(
     "tenant_homes", "name TEXT, row BLOB", TenantHomes, home="cluster", at="tenant_homes"
+)
+HANDED_ATTEMPTS: Final = Table(
+    "handed_attempts", "attempt TEXT, row BLOB", HandedAttempts, home="cluster", at="handed", is_big=True
 )

@@ -159,7 +159,7 @@ class PlaceNewTenant(Command, frozen=True, tag=514):
             text = f"{len(placements)} tenants have been moved to other partitions"
             raise Refusal("overloaded", text, limit="placed_tenants_max")
         placed = placements[self.name] = TenantPlacement(self.partition, 1)
-        at.state.tenant_homes[self.name] = TenantHome(placed.epoch, is_served=False)
+        at.state.tenant_homes[self.name] = TenantHome(placed.epoch, "released", self.partition, True)
         announce_change(at.state)
         return placed
 

@@ -56,6 +56,7 @@ class ImportCommand(InternalCommand, frozen=True):
     """
 
     feature_level = LEVEL_0_23
+    is_part_of_move = True
     ticket: ImportTicket
 
     def write(self, at: Any) -> bytes | None:

@@ -1,0 +1,11 @@
+"""The phases of a moving tenant, and the attempts that run while it moves."""
+
+from node.coordinator.run.handover import (
+    AttemptOutcome,
+    active_attempt,
+    apply_outcome,
+    change_home,
+    decode_outcome,
+    handed_keys,
+)
+from node.coordinator.state.cluster.tenant_homes import HandedAttempt, Phase, TenantHome, moved_text
