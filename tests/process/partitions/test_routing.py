@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.nodes.cluster_process import running_cluster
-from tests.support.nodes.partitions import create_partition, partition_view, request
+from tests.support.nodes.partitions import create_partition, move_tenant, partition_view, request
 from tests.waiting import eventually
 
 WORKFLOW = {"nodes": [{"id": "n", "type": "number", "data": {"value": 7}}], "edges": []}
@@ -14,7 +14,7 @@ def cluster(tmp_path_factory):
     with running_cluster(tmp_path_factory.mktemp("partitions"), voters=3, workers=1) as cluster:
         first = cluster.nodes["v0"]
         create_partition(first, "eu", voters=3)
-        first.request("POST", "/v1/tenants/shop/move", {"to": "eu"})
+        move_tenant(first, "shop", "eu")
         yield cluster
 
 

@@ -39,3 +39,17 @@ def create_partition(node, name, *, voters, **settings):
         every_s=0.2,
         what=f"{voters} voters in partition {name}",
     )
+
+
+def move_tenant(node, tenant, to, *, timeout_s=120):
+    """Move a tenant, wait until the move has completed, and return the tenant's status."""
+
+    def ended():
+        view = request(node, "GET", f"/v1/tenants/{tenant}")[1]
+        return view if view.get("move") and view["move"]["ended_at"] else None
+
+    status, view = request(node, "POST", f"/v1/tenants/{tenant}/move", {"to": to})
+    if status == 202:
+        view = eventually(ended, timeout_s=timeout_s, every_s=0.1, what=f"the move of {tenant} to {to}")
+    assert view.get("partition") == to, view
+    return view
