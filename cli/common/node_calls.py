@@ -26,6 +26,7 @@ def call_node(
     retry: RetrySettings | None = None,
     token: str | None = None,
     masked: bool = False,
+    tenant: str | None = None,
 ) -> T:
     """Run `request` against the first node that responds, and return its result.
 
@@ -34,7 +35,7 @@ def call_node(
 
     async def with_client(when_held: ApprovalOptions) -> T:
         async with open_client(
-            addresses, token=token, retry=retry, approval=when_held, masked=masked
+            addresses, token=token, retry=retry, approval=when_held, masked=masked, tenant=tenant
         ) as client:
             return await request(client)
 

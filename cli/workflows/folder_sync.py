@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Self
 
 import click
 
@@ -199,6 +199,13 @@ def _matches_registered(file: Tree, registered: Tree) -> bool:
 def _plan_options(command: Command) -> Command:
     for option in (
         on_option,
+        click.option(
+            "--tenant",
+            "tenants",
+            metavar="NAME",
+            multiple=True,
+            help="The tenant to sync instead of your own. Repeat it to sync several.",
+        ),
         click.option("--stage", "hold", is_flag=True, help="Register new versions without making them live."),
         click.option(
             "--prune",
@@ -223,6 +230,7 @@ def plan_command(
     prune: bool,
     hold: bool,
     on: dict[str, str],
+    tenants: tuple[str, ...],
     check: bool,
     addresses: list[str],
     as_json: bool,
@@ -231,15 +239,21 @@ def plan_command(
     project = _project_in(folder)
     planner = _read(folder, project, on, FolderSyncOptions(hold, prune))
     require_strong_reads()
-    plan = call_node(addresses, planner)
-    differs = any(item.differs for item in plan.items)
-    if as_json:
-        print_tree({"differs": differs} | _plan_object(plan, lambda item: {}, is_project=bool(project)))
-    else:
-        _print_plan(plan)
-        _print_missing_secrets(plan)
-        for line in _blockers(plan, force=False):
-            note(one_line(f"apply would stop at {line}"))
+    differs = False
+    with _TenantOutput(tenants, as_json=as_json) as output:
+        for tenant in output:
+            plan = call_node(addresses, planner, tenant=tenant)
+            has_changes = any(item.differs for item in plan.items)
+            differs |= has_changes
+            if as_json:
+                output.add(
+                    {"differs": has_changes} | _plan_object(plan, lambda item: {}, is_project=bool(project))
+                )
+                continue
+            _print_plan(plan)
+            _print_missing_secrets(plan)
+            for line in _blockers(plan, force=False):
+                note(one_line(f"apply would stop at {line}"))
     if check and differs:
         raise SystemExit(exits.NOT_OK)
 
@@ -263,6 +277,7 @@ def apply_command(
     prune: bool,
     hold: bool,
     on: dict[str, str],
+    tenants: tuple[str, ...],
     force: bool,
     reason: str,
     addresses: list[str],
@@ -283,12 +298,57 @@ def apply_command(
             await applier.apply(plan.actions())
         finally:
             if as_json:
-                print_tree(_plan_object(plan, applier.result_of, is_project=bool(project)))
+                output.add(_plan_object(plan, applier.result_of, is_project=bool(project)))
         _print_missing_secrets(plan)
         return bool(applier.blocked)
 
-    if call_node(addresses, plan_and_apply):
+    output = _TenantOutput(tenants, as_json=as_json)
+    if output.has_several:  # An obstacle in one tenant must stop the command before it changes another.
+        require_strong_reads()
+        plans = {tenant: call_node(addresses, planner, tenant=tenant) for tenant in tenants}
+        exit_on_problems(
+            [
+                f"tenant {tenant}: {line}"
+                for tenant, plan in plans.items()
+                for line in _blockers(plan, force=force)
+            ]
+        )
+    with output:
+        waits = [call_node(addresses, plan_and_apply, tenant=tenant) for tenant in output]
+    if any(waits):
         raise SystemExit(exits.WAITS)
+
+
+class _TenantOutput:
+    """Iterates over the selected tenants, and labels the output of each if there are several."""
+
+    def __init__(self, tenants: tuple[str, ...], *, as_json: bool) -> None:
+        self._tenants: list[str | None] = [*dict.fromkeys(tenants)] or [None]
+        self.has_several = len(self._tenants) > 1
+        self._as_json = as_json
+        self._current: str | None = None
+        self._documents: dict[str, Any] = {}
+
+    def __iter__(self) -> Iterator[str | None]:
+        for tenant in self._tenants:
+            self._current = tenant
+            if self.has_several and not self._as_json:
+                click.echo(one_line(f"Tenant {tenant}:"))
+            yield tenant
+
+    def add(self, document: dict[str, Any]) -> None:
+        """Print the current tenant's JSON, or collect it for one document that has all tenants."""
+        if self.has_several:
+            self._documents[str(self._current)] = document
+        else:
+            print_tree(document)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        if self._documents:
+            print_tree({"tenants": self._documents})
 
 
 def _ignore(line: str) -> None:

@@ -49,7 +49,14 @@ DASHBOARDS: Final = (
         "cluster",
         "Thaiyyal: cluster",
         (
-            Panel("Leaders", "none", 4, (("", 'sum(thaiyyal_leader{job="$job"})'),), "Must be 1.", "stat"),
+            Panel(
+                "Leaders",
+                "none",
+                4,
+                (("", 'min(sum by (partition) (thaiyyal_leader{job="$job"}))'),),
+                "Must be 1.",
+                "stat",
+            ),
             Panel(
                 "Voters to spare",
                 "none",
@@ -57,7 +64,7 @@ DASHBOARDS: Final = (
                 (
                     (
                         "",
-                        'max(thaiyyal_voters_live{job="$job"}) - floor(max(thaiyyal_voters{job="$job"}) / 2) - 1',
+                        'min(thaiyyal:voters_to_spare{job="$job"})',
                     ),
                 ),
                 "How many more may be lost before the cluster stops.",
@@ -78,12 +85,17 @@ DASHBOARDS: Final = (
                 "Dead letters",
                 "none",
                 4,
-                (("", 'sum(max by (queue) (thaiyyal_dead_letters{job="$job"}))'),),
+                (("", 'sum(max by (partition, queue) (thaiyyal_dead_letters{job="$job"}))'),),
                 "",
                 "stat",
             ),
             Panel(
-                "Live executions", "none", 4, (("", 'max(thaiyyal_executions_live{job="$job"})'),), "", "stat"
+                "Live executions",
+                "none",
+                4,
+                (("", 'sum(max by (partition) (thaiyyal_executions_live{job="$job"}))'),),
+                "",
+                "stat",
             ),
             Panel(
                 "Executions per second",
@@ -118,7 +130,7 @@ DASHBOARDS: Final = (
                     (
                         "{{instance}}",
                         rate("thaiyyal_runner_busy_seconds_total", "instance")
-                        + ' / sum by (instance) (thaiyyal_slots{job="$job"})',
+                        + ' / sum by (instance) (thaiyyal_slots{job="$job",partition=""})',
                     ),
                 ),
             ),
@@ -265,14 +277,19 @@ DASHBOARDS: Final = (
                 12,
                 (
                     ("running", 'sum(thaiyyal_tasks_running{job="$job"})'),
-                    ("slots", 'sum(thaiyyal_slots{job="$job"})'),
+                    ("slots", 'sum(thaiyyal_slots{job="$job",partition=""})'),
                 ),
             ),
             Panel(
                 "Dead letters",
                 "none",
                 12,
-                (("{{queue}}", 'max by (queue) (thaiyyal_dead_letters{job="$job"})'),),
+                (
+                    (
+                        "{{queue}}",
+                        'sum by (queue) (max by (partition, queue) (thaiyyal_dead_letters{job="$job"}))',
+                    ),
+                ),
             ),
             Panel(
                 "Circuit breakers",
@@ -280,7 +297,7 @@ DASHBOARDS: Final = (
                 12,
                 (
                     ("{{state}}", 'max by (state) (thaiyyal_breakers{job="$job"})'),
-                    ("tasks held", 'max(thaiyyal_breaker_tasks{job="$job"})'),
+                    ("tasks held", 'sum(max by (partition) (thaiyyal_breaker_tasks{job="$job"}))'),
                 ),
             ),
         ),
@@ -332,11 +349,21 @@ DASHBOARDS: Final = (
                 (
                     ("timers", 'sum(thaiyyal_timers{job="$job"})'),
                     ("clients", 'sum(thaiyyal_waiting_clients{job="$job"})'),
-                    ("paused steps", 'max(thaiyyal_steps_paused{job="$job"})'),
+                    ("paused steps", 'sum(max by (partition) (thaiyyal_steps_paused{job="$job"}))'),
                 ),
             ),
-            Panel("Values in memory", "bytes", 12, (("state", 'max(thaiyyal_state_bytes{job="$job"})'),)),
-            Panel("Payloads", "bytes", 12, (("kept", 'max(thaiyyal_payload_bytes{job="$job"})'),)),
+            Panel(
+                "Values in memory",
+                "bytes",
+                12,
+                (("state", 'sum(max by (partition) (thaiyyal_state_bytes{job="$job"}))'),),
+            ),
+            Panel(
+                "Payloads",
+                "bytes",
+                12,
+                (("kept", 'sum(max by (partition) (thaiyyal_payload_bytes{job="$job"}))'),),
+            ),
         ),
     ),
     Dashboard(

@@ -5,11 +5,11 @@ groups:
   - name: thaiyyal-cluster
     rules:
       - alert: ThaiyyalNoLeader
-        expr: (sum by (job) (thaiyyal_leader) == 0) or (max by (job) (thaiyyal_leader_known) == 0)
+        expr: (sum by (job, partition) (thaiyyal_leader) == 0) or (max by (job, partition) (thaiyyal_leader_known) == 0)
         for: 30s
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.job }}: the cluster has no leader, so it cannot accept executions or dispatch tasks"
+          summary: "{{ $labels.job }}: {{ with $labels.partition }}partition {{ . }}{{ else }}the cluster{{ end }} has no leader, so it cannot accept executions or dispatch tasks"
           runbook: docs/operations/runbooks.md#thaiyyalnoleader
       - alert: ThaiyyalNodeDown
         expr: up{job=~".*thaiyyal.*"} == 0
@@ -20,12 +20,12 @@ groups:
           runbook: docs/operations/runbooks.md#thaiyyalnodedown
       - alert: ThaiyyalQuorumAtRisk
         expr: >-
-          thaiyyal:voters_to_spare < 1 and on (job) max by (job) (thaiyyal_voters) > 1
+          thaiyyal:voters_to_spare < 1 and on (job, partition) max by (job, partition) (thaiyyal_voters) > 1
           unless on (job) thaiyyal_region_drill == 1
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.job }}: losing one more voter would stop the cluster"
+          summary: "{{ $labels.job }}: losing one more voter would stop {{ with $labels.partition }}partition {{ . }}{{ else }}the cluster{{ end }}"
           runbook: docs/operations/runbooks.md#thaiyyalquorumatrisk
       - alert: ThaiyyalRegionLost
         expr: >-
@@ -38,7 +38,7 @@ groups:
           runbook: docs/operations/runbooks.md#thaiyyalregionlost
       - alert: ThaiyyalRegionLossNotSurvived
         expr: >-
-          max by (job) (thaiyyal_region_loss_survived) == 0
+          max by (job) (thaiyyal_region_loss_survived{partition=""}) == 0
           and on (job) count by (job) (max by (job, region) (thaiyyal_region_nodes_up)) > 2
           unless on (job) thaiyyal_region_drill == 1
         for: 30m

@@ -5,14 +5,14 @@ groups:
     interval: 30s
     rules:
       - record: thaiyyal:commit_seconds:p99
-        expr: histogram_quantile(0.99, sum by (job, le) (rate(thaiyyal_raft_commit_seconds_bucket[5m])))
+        expr: histogram_quantile(0.99, sum by (job, partition, le) (rate(thaiyyal_raft_commit_seconds_bucket[5m])))
       - record: thaiyyal:task_wait_seconds:p95
         expr: histogram_quantile(0.95, sum by (job, queue, le) (rate(thaiyyal_task_wait_seconds_bucket[5m])))
       - record: thaiyyal:loop_lag_seconds:p99
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(thaiyyal_loop_lag_seconds_bucket[5m])))
       - record: thaiyyal:voters_to_spare
         # The number of further voters that the cluster can lose: the live voters minus the size of a majority.
-        expr: max by (job) (thaiyyal_voters_live) - floor(max by (job) (thaiyyal_voters) / 2) - 1
+        expr: max by (job, partition) (thaiyyal_voters_live) - floor(max by (job, partition) (thaiyyal_voters) / 2) - 1
 
   # The SLO is that 99.9% of requests get a response without a server error (5xx). Health probes and requests that the
   # client abandoned (499) are excluded. An overload response (429) counts as a success, because it says when to retry.

@@ -19,15 +19,22 @@ from prometheus_client.core import (
 from prometheus_client.registry import Collector
 
 from node.telemetry.histograms import Histogram
-from node.telemetry.metrics import OTHER, SERIES_MAX, Metric, MetricGroup
+from node.telemetry.metrics import NODE_WIDE, OTHER, SERIES_MAX, Metric, MetricGroup
 
 MetricValues = Mapping[str, Any]
 
 
-def build_registry(groups: Iterable[MetricGroup], figures: Callable[[], MetricValues]) -> CollectorRegistry:
-    """Build the registry for `/metrics`: the given groups, and the process and interpreter metrics."""
+def build_registry(
+    groups: Iterable[MetricGroup],
+    figures: Callable[[], MetricValues],
+    other_partitions: Callable[[], Mapping[str, MetricValues]] = dict,
+) -> CollectorRegistry:
+    """Build the registry for `/metrics`: the given groups, and the process and interpreter metrics.
+
+    The series of `other_partitions` get the label `partition`. Those of `default` have none.
+    """
     registry = CollectorRegistry()
-    registry.register(NodeCollector(groups, figures))
+    registry.register(NodeCollector(groups, figures, other_partitions))
     ProcessCollector(registry=registry)
     PlatformCollector(registry=registry)
     GCCollector(registry=registry)
@@ -37,9 +44,15 @@ def build_registry(groups: Iterable[MetricGroup], figures: Callable[[], MetricVa
 class NodeCollector(Collector):
     """A Prometheus collector that looks up the current value of each declared metric."""
 
-    def __init__(self, groups: Iterable[MetricGroup], figures: Callable[[], MetricValues]) -> None:
+    def __init__(
+        self,
+        groups: Iterable[MetricGroup],
+        figures: Callable[[], MetricValues],
+        other_partitions: Callable[[], Mapping[str, MetricValues]],
+    ) -> None:
         self._metrics = [metric for group in groups for metric in group.metrics]
         self._figures = figures
+        self._other_partitions = other_partitions
 
     def describe(self) -> list[Family]:
         """Return nothing. Without this method, the registry could collect before the components exist."""
@@ -47,11 +60,23 @@ class NodeCollector(Collector):
 
     def collect(self) -> Iterator[Family]:
         """Yield a family for each metric that has a value."""
-        figures = self._figures()
+        figures, others = self._figures(), self._other_partitions()
         for metric in self._metrics:
             found = _value_at(figures, metric.path)
-            if found is not None:
-                yield _family(metric, found)
+            family = None if found is None else _family(metric, found)
+            for partition, values in others.items() if metric.path.partition(".")[0] not in NODE_WIDE else ():
+                if (found := _value_at(values, metric.path)) is None:
+                    continue
+                more = _family(metric, found)
+                more.samples = [
+                    each._replace(labels={**each.labels, "partition": partition}) for each in more.samples
+                ]
+                if family is None:
+                    family = more
+                else:
+                    family.samples += more.samples
+            if family is not None:
+                yield family
 
 
 def _value_at(figures: MetricValues, path: str) -> Any:

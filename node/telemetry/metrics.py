@@ -16,6 +16,10 @@ from typing import Final, Literal
 SERIES_MAX: Final = 100
 """The maximum number of series per gauge, because users choose the names of queues."""
 OTHER: Final = "other"
+NODE_WIDE: Final = frozenset(
+    {"api", "certificate_ends_at", "disk", "gossip", "link_totals", "loop_lag", "node", "tracing"}
+)
+"""The first keys of the paths whose values a node has only once, and not for each partition."""
 
 Kind = Literal["gauge", "counter", "histogram", "summary", "info"]
 MetricScope = Literal["node", "voter", "leader"]

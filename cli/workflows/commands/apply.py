@@ -7,6 +7,7 @@ schedules, access rules and budgets are sent in that order. If any file is inval
 Example:
   thaiyyal-node apply --node prod.example.com:7410
   thaiyyal-node apply ./shop --prune --reason "release 42"
+  thaiyyal-node apply --tenant shop-eu --tenant shop-us
 """
 
 from __future__ import annotations

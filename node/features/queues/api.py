@@ -18,10 +18,12 @@ from node.api.requests.bodies import ClaimedBy, OperationBody, ReasonText
 from node.api.responses.problems import ApiError
 from node.api.router import Route
 from node.api.server import Call
+from node.api.shared.partitions import UnavailablePartitions, query_partitions
 from node.authorization.permissions import Permission
 from node.coordinator.interface.views import BreakerView, ForcedState, QueueView
 from node.errors import Problem
 from node.features.queues.autoscale import Autoscale, AutoscaleWork, WorkerDemand
+from node.features.queues.merging import merge_demands, merge_pools, merge_queues
 from node.features.queues.queries import (
     ForceBreakerState,
     GetPoolDemand,
@@ -45,14 +47,20 @@ class ForceBody(Struct, frozen=True, forbid_unknown_fields=True):
     by: ClaimedBy = ""
 
 
-Queues = Annotated[list[QueueView], Envelope("Queues", "queues")]
+class Queues(Struct, frozen=True):
+    """The queues of the cluster, with the tasks of all partitions."""
+
+    queues: list[QueueView]
+    unavailable_partitions: UnavailablePartitions = ()
+
+
 Breakers = Annotated[list[BreakerView], Envelope("Breakers", "breakers")]
 
 
 @Route("GET /v1/queues", "listQueues", Permission.CLUSTER, problems=(503,))
 async def queues(call: Call) -> Queues:
     """List the queues that have tasks, are paused, or are named by a worker."""
-    return await call.call_leader(ListQueues())
+    return await _all_queues(call)
 
 
 @Route(
@@ -67,7 +75,7 @@ async def queues(call: Call) -> Queues:
 async def pause_queue(call: Call, body: OperationBody) -> Queues:
     """Pause a queue, so that none of its tasks are dispatched. Running tasks continue."""
     name = _validated_queue_name(call.parameters["queue"])
-    return await call.call_leader(SetQueuePaused(name, True, by=body.by, reason=body.reason))
+    return await _set_paused(call, SetQueuePaused(name, True, by=body.by, reason=body.reason))
 
 
 @Route(
@@ -82,7 +90,17 @@ async def pause_queue(call: Call, body: OperationBody) -> Queues:
 async def resume_queue(call: Call, body: OperationBody) -> Queues:
     """Resume dispatching the tasks of a paused queue."""
     name = _validated_queue_name(call.parameters["queue"])
-    return await call.call_leader(SetQueuePaused(name, False, by=body.by, reason=body.reason))
+    return await _set_paused(call, SetQueuePaused(name, False, by=body.by, reason=body.reason))
+
+
+async def _set_paused(call: Call, mutation: SetQueuePaused) -> Queues:
+    own = await call.call_leader(mutation)
+    return await _all_queues(call) if call.node.partitions.directory.partitions else Queues(own)
+
+
+async def _all_queues(call: Call) -> Queues:
+    results = await query_partitions(call, ListQueues())
+    return Queues(merge_queues(results.found.values()), tuple(results.problems))
 
 
 @Route("GET /v1/breakers", "listBreakers", Permission.READ, problems=(503,))
@@ -132,13 +150,15 @@ async def autoscale(
     """
     if queue is not None:
         _validated_queue_name(queue)
-    total, *queues = await call.call_leader(GetQueueDemand(queue))
+    results = await query_partitions(call, GetQueueDemand(queue))
+    total, *queues = merge_demands(results.found.values())
     by_name = {view.name: WorkerDemand.of(view, slots_per_worker) for view in queues}
-    return Autoscale(WorkerDemand.of(total, slots_per_worker), by_name)
+    return Autoscale(WorkerDemand.of(total, slots_per_worker), by_name, tuple(results.problems))
 
 
 @Route("GET /v1/autoscale/work", "getAutoscaleWork", Permission.CLUSTER, problems=(400, 503))
 async def work(call: Call) -> AutoscaleWork:
     """Get running and waiting tasks by node requirements, and each node's capacity, to choose a node type."""
     call.query()
-    return AutoscaleWork.of(await call.call_leader(GetPoolDemand()))
+    results = await query_partitions(call, GetPoolDemand())
+    return AutoscaleWork.of(merge_pools(list(results.found.values())), tuple(results.problems))

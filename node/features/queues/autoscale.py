@@ -7,6 +7,7 @@ from typing import Annotated
 from msgspec import Struct
 
 from node.api.openapi.schema import COUNT
+from node.api.shared.partitions import UnavailablePartitions
 from node.coordinator.interface.views import QueueDemand, WaitingByRegion
 from node.features.queues.pool_demand import PoolDemand
 from node.json_fields import (
@@ -62,6 +63,7 @@ class Autoscale(Struct, frozen=True):
 
     total: WorkerDemand
     queues: dict[str, WorkerDemand]
+    unavailable_partitions: UnavailablePartitions = ()
 
 
 class TaskGroup(Struct, frozen=True):
@@ -110,9 +112,10 @@ class AutoscaleWork(Struct, frozen=True):
 
     needs: list[TaskGroup]
     nodes: list[NodeCapacity]
+    unavailable_partitions: UnavailablePartitions = ()
 
     @classmethod
-    def of(cls, found: PoolDemand) -> AutoscaleWork:
+    def of(cls, found: PoolDemand, unavailable_partitions: tuple[str, ...]) -> AutoscaleWork:
         """Convert the leader's response."""
         return cls(
             [from_fields(TaskGroup, each, **to_policy_fields(each.labels)) for each in found.needs],
@@ -120,4 +123,5 @@ class AutoscaleWork(Struct, frozen=True):
                 from_fields(NodeCapacity, each, region=site_of(each.labels).region)
                 for each in found.capacities
             ],
+            unavailable_partitions,
         )

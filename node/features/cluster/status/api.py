@@ -189,7 +189,9 @@ async def metrics(call: Call) -> AnyReply:
 
     encode, content_type = _negotiate_format(call.request.headers.get("Accept", ""))
     return Reply(
-        encode(build_registry(features.metrics(), lambda: _metric_values(call))),
+        encode(
+            build_registry(features.metrics(), lambda: _metric_values(call), lambda: _partition_values(call))
+        ),
         content_type=content_type,
         headers=b"Vary: Accept\r\n",
     )
@@ -204,6 +206,20 @@ def _metric_values(call: Call) -> Mapping[str, Any]:
         "durations": counters.durations,
     }
     return {**call.node.facts(), **call.node.engine.stats(), **call.node.figures(), "api": requests}
+
+
+def _partition_values(call: Call) -> dict[str, Mapping[str, Any]]:
+    """Return the values of the other partitions on this node, without those of the services that they share."""
+    shared = {name for name, service in call.node.background.items() if service.is_cluster_wide}
+    return {
+        partition: {
+            name: value
+            for name, value in {**node.facts(), **node.engine.stats(), **node.figures()}.items()
+            if name not in shared
+        }
+        for partition, server in call.server.routing.servers.items()
+        if (node := server.node) is not call.node
+    }
 
 
 def _negotiate_format(accept: str) -> tuple[Callable[[Collector], bytes], str]:

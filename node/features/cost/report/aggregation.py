@@ -53,6 +53,7 @@ class CostAggregator:
         self.totals = CostTotals()
         self.unpriced_kinds: set[str] = set()
         self.unpriced_meters: dict[str, float] = {}
+        self.node_usage: Counter[int | None] = Counter()  # the cost without meters and idle, by day or None
         self._idle: Counter[int | None] = Counter()
         self._used: dict[tuple[int | None, str | None, str | None], int] = {}
         # Replaces `_used` for groupings that need the analytics tables.
@@ -71,6 +72,8 @@ class CostAggregator:
                 totals.idle += line.billionths
                 self._idle[day] += line.billionths
                 continue
+            if not line.is_meter:
+                self.node_usage[day] += line.billionths
             if line.is_lost:
                 totals.lost += line.billionths
             elif line.is_meter:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import re
 from collections.abc import AsyncIterator, Callable
 from typing import Annotated, Final, Literal, cast, get_args
@@ -11,6 +12,7 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from node.analytics_query import Freshness
 from node.api.requests.query_parameters import IfInvalid, Parse
 from node.api.responses.problems import invalid_query
 from node.api.responses.replies import AnyReply, StreamReply, header_lines
@@ -18,7 +20,9 @@ from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
 from node.api.shared.analytics import ANALYTICS_PROBLEMS, query_analytics, tenant_scope_of
+from node.api.shared.partitions import query_partitions
 from node.authorization.permissions import Permission
+from node.caller import ANY_EPOCH, acting_as
 from node.coordinator.interface.usage import DAY_S
 from node.errors import Conflict
 from node.feature_levels import COST_LEVEL
@@ -26,8 +30,9 @@ from node.features.cost.calendar_days import day_text, parse_day, parse_month
 from node.features.cost.money import DIGITS, format_fixed_point, round_preserving_sum
 from node.features.cost.pricing import HOUR_S, BillLine
 from node.features.cost.report import focus
-from node.features.cost.report.aggregation import CostGrouping, CostReportLine, allocate_cost
+from node.features.cost.report.aggregation import CostGrouping, CostReportLine, CostTotals, allocate_cost
 from node.features.cost.report.analytics_queries import SplitCharges
+from node.features.cost.report.partitions import merge_bill_lines, merge_reports
 from node.features.cost.report.queries import CostReport, CostScope, GetCost, GetCostLines, GetCostPeriod
 from node.features.cost.report.responses import (
     CostLine,
@@ -127,14 +132,18 @@ async def get_cost(
     """
     (by, tag), scope = _parse_grouping(grouping), _parse_scope(call, selection)
     call.check_level(COST_LEVEL, "cost reports")
-    text = await call.call_leader(GetCost(scope, by, limit))
-    report = msgspec.json.decode(text, type=CostReport)
-    period, sums, tables = report.period, report.sums, None
-    if report.charges:
-        split_query = SplitCharges(report.charges, max(period.since, period.kept_since), by, tag, limit)
-        found = await query_analytics(call, split_query, all_tenants=scope.tenant != call.caller.tenant)
-        sums = allocate_cost(report.totals.whole - report.totals.idle, found.value, by_tag=by == "tag") + sums
-        tables = found.freshness
+    texts = (await query_partitions(call, GetCost(scope, by, limit), tenant=scope.tenant)).complete()
+    reports, tables = {}, None
+    for partition, text in texts.items():
+        report = reports[partition] = msgspec.json.decode(text, type=CostReport)
+        if report.charges:
+            since = max(report.period.since, report.period.kept_since)
+            split_query = SplitCharges(report.charges, since, by, tag, limit)
+            lines, freshness = await _split(call, partition, split_query, scope, report.totals)
+            report.sums[:0] = lines
+            tables = tables or freshness
+    report = merge_reports(reports, limit)
+    period, sums = report.period, report.sums
     sums.sort(key=lambda each: each.day or 0)
     digits = _digits_for(report.totals.whole) if digits is None else digits
     shown = round_preserving_sum([each.billionths for each in sums], digits)
@@ -151,6 +160,21 @@ async def get_cost(
         unpriced=_unpriced(report),
         tables=tables,
     )
+
+
+async def _split(
+    call: Call, partition: str, query: SplitCharges, scope: CostScope, totals: CostTotals
+) -> tuple[list[CostReportLine], Freshness | None]:
+    """Split a partition's cost with its analytics tables, which only nodes in the partition's regions can read."""
+    amount, server = totals.whole - totals.idle, call.server.routing.servers.get(partition)
+    if server is None:
+        return [CostReportLine("not_in_tables", amount)], None
+    caller = call.caller if server is call.server else replace(call.caller, epoch=ANY_EPOCH)
+    with acting_as(caller):
+        found = await query_analytics(
+            dataclasses.replace(call, server=server), query, all_tenants=scope.tenant != caller.tenant
+        )
+    return allocate_cost(amount, found.value, by_tag=query.by == "tag"), found.freshness
 
 
 @Route(
@@ -194,10 +218,11 @@ async def export_cost(
         )
     days = []  # Fetch all days first, because an error cannot be returned once the file has started.
     for day in range(period.since, min(period.until, int(period.as_of // DAY_S)) + 1):
-        currency, arrays = await call.call_leader(GetCostLines(replace(scope, since=day, until=day)))
-        if currency != period.currency:
+        query = GetCostLines(replace(scope, since=day, until=day))
+        found = (await query_partitions(call, query, tenant=scope.tenant)).complete()
+        if any(currency != period.currency for currency, _ in found.values()):
             raise Conflict("the currency of the price list changed during the export; try again")
-        days.append(arrays)
+        days.append({partition: arrays for partition, (_, arrays) in found.items()})
     name = f"cost-{day_text(period.since)}-{day_text(period.until)}.csv"
     return StreamReply(
         _stream_csv(
@@ -209,14 +234,16 @@ async def export_cost(
 
 
 async def _stream_csv(
-    days: list[list[str]], columns: tuple[str, ...], cluster_id: str, currency: str
+    days: list[dict[str, list[str]]], columns: tuple[str, ...], cluster_id: str, currency: str
 ) -> AsyncIterator[bytes]:
     yield focus.format_header(columns)
-    for arrays in days:
-        lines: list[BillLine] = []
-        for array in arrays:
-            lines += msgspec.json.decode(array, type=list[BillLine])
-            await asyncio.sleep(0)
+    for day in days:
+        bills: dict[str, list[BillLine]] = {partition: [] for partition in day}
+        for partition, arrays in day.items():
+            for array in arrays:
+                bills[partition] += msgspec.json.decode(array, type=list[BillLine])
+                await asyncio.sleep(0)
+        lines = merge_bill_lines(bills)
         lines.sort(key=focus.sort_key)
         for start in range(0, len(lines), _ROWS_PER_CHUNK):
             await asyncio.sleep(0)

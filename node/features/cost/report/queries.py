@@ -73,6 +73,7 @@ class CostReport(Struct, array_like=True, frozen=True):
     unpriced_nodes: list[tuple[str, float]]  # (labels as JSON, seconds)
     unpriced_kinds: list[str]
     unpriced_meters: list[tuple[str, float]]
+    node_usage: list[tuple[int | None, int]] = []  # See `CostAggregator`.
 
 
 class GetCostPeriod(Query[CostPeriod], frozen=True, tag=2):
@@ -117,6 +118,7 @@ class GetCost(Query[str], frozen=True, tag=3):
             _largest(nodes.unpriced_nodes),
             sorted(aggregator.unpriced_kinds)[:unpriced_max],
             _largest(aggregator.unpriced_meters),
+            list(aggregator.node_usage.items()),
         )
         return msgspec.json.encode(report).decode()
 

@@ -7,9 +7,10 @@ from typing import Final
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
+from node.api.shared.partitions import query_partitions
 from node.authorization.permissions import Permission
 from node.features.executions.blockers.queries import ListBlockers
-from node.features.executions.blockers.report import Blockers
+from node.features.executions.blockers.report import Blockers, merge_blockers
 
 TAG: Final = "executions"
 
@@ -20,4 +21,6 @@ async def blockers(call: Call) -> Blockers:
 
     Blockers that need action come first. A caller with a role in all tenants gets the blockers of all tenants.
     """
-    return await call.call_leader(ListBlockers())
+    tenant = None if call.caller.everywhere else call.caller.tenant
+    results = await query_partitions(call, ListBlockers(), tenant=tenant)
+    return merge_blockers(results.found, results.problems)

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Mapping
 from typing import TYPE_CHECKING, Annotated, Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from node.authorization.evaluator import CLUSTER
 from node.authorization.permissions import Permission
@@ -87,3 +88,26 @@ class BlockerReport:
         """Return the most important blockers."""
         found = sorted(self._found.values(), key=lambda each: (not each.needs_action, -each.waiting))
         return Blockers(found[:BLOCKERS_MAX], self.is_incomplete or sum(self._counts.values()) > BLOCKERS_MAX)
+
+
+def merge_blockers(reports: Mapping[str, Blockers], problems: Mapping[str, str]) -> Blockers:
+    """Combine the reports of several partitions. `problems` says why each other partition did not respond."""
+    if len(reports) + len(problems) == 1:
+        return next(iter(reports.values()))
+    found = [
+        Blocker(
+            "partition_unavailable",
+            f"partition {name} does not respond, so its tenants cannot start executions: {reason}",
+            "thaiyyal-node cluster partitions list",
+            needs_action=True,
+        )
+        for name, reason in problems.items()
+    ]
+    for name, report in reports.items():
+        found += [
+            each if each.tenant else replace(each, text=f"{each.text} (partition {name})")
+            for each in report.blockers
+        ]
+    found.sort(key=lambda each: (not each.needs_action, -each.waiting))
+    is_truncated = len(found) > BLOCKERS_MAX or any(report.is_truncated for report in reports.values())
+    return Blockers(found[:BLOCKERS_MAX], is_truncated)

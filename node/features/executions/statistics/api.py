@@ -16,10 +16,16 @@ from node.api.responses.render import value_json
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
+from node.api.shared.partitions import query_partitions
 from node.authorization.permissions import Permission
 from node.coordinator.interface.views import usage_object
 from node.features.executions.statistics.queries import GetExecutionDefinition, GetStatistics, GetUsage
-from node.features.executions.statistics.summary import ExecutionStatistics, GroupBy, UsageLine
+from node.features.executions.statistics.summary import (
+    ExecutionStatistics,
+    GroupBy,
+    UsageLine,
+    merge_usage_reports,
+)
 from node.json_fields import (
     Convert,
     Count,
@@ -188,7 +194,10 @@ async def usage(
     if since is not None and until is not None and since > until:
         raise invalid_query("since", "must not be after `until`")
     tenant = tenant if call.caller.everywhere else call.caller.tenant
-    found = await call.call_leader(GetUsage(by, since, until, tenant, workflow, limit))
+    query = GetUsage(by, since, until, tenant, workflow, limit)
+    found = merge_usage_reports(
+        [*(await query_partitions(call, query, tenant=tenant)).complete().values()], query
+    )
     groups = [_usage_group(line) for line in found.lines]
     return UsageResponse(since=found.since, until=found.until, usage=groups, total=_usage_group(found.total))
 

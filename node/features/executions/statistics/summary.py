@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Annotated, Final, Literal, NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from node.coordinator.interface.usage import DAY_S, UsageKey, UsageRow, sum_usages
 from node.execution_duration import duration_s
@@ -176,12 +177,35 @@ def build_usage_report(rows: Mapping[UsageKey, UsageRow], query: GetUsage, now: 
             }[query.by]
             groups.setdefault(group, []).append(row)
     lines = [_sum_group(group, found) for group, found in groups.items()]
+    total = _sum_group((None, None, None), [row for found in groups.values() for row in found])
+    return UsageReport(since=since, until=until, lines=_first_lines(lines, query), total=total)
+
+
+def merge_usage_reports(reports: list[UsageReport], query: GetUsage) -> UsageReport:
+    """Combine the reports of several partitions."""
+    groups: dict[tuple[int | None, str | None, str | None], list[UsageLine]] = {}
+    for report in reports:
+        for line in report.lines:
+            groups.setdefault((line.day, line.tenant, line.workflow_id), []).append(line)
+    lines = _first_lines([*map(_sum_lines, groups.values())], query)
+    return replace(reports[0], lines=lines, total=_sum_lines([report.total for report in reports]))
+
+
+def _first_lines(lines: list[UsageLine], query: GetUsage) -> list[UsageLine]:
     if query.by == "day":
         lines.sort(key=lambda line: line.day or 0)
     else:
         lines.sort(key=lambda line: (-line.usage.wall_us, line.tenant, line.workflow_id))
-    total = _sum_group((None, None, None), [row for found in groups.values() for row in found])
-    return UsageReport(since=since, until=until, lines=lines[: query.limit], total=total)
+    return lines[: query.limit]
+
+
+def _sum_lines(lines: list[UsageLine]) -> UsageLine:
+    return replace(
+        lines[0],
+        executions=sum(line.executions for line in lines),
+        attempts=sum(line.attempts for line in lines),
+        usage=sum_usages(line.usage for line in lines),
+    )
 
 
 def _sum_group(group: tuple[int | None, str | None, str | None], rows: list[UsageRow]) -> UsageLine:
