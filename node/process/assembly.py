@@ -242,6 +242,7 @@ class NodeAssembly:
             api_url=lambda: self.api_endpoint.public_url(links.address),
             tracer=self.tracer,
             on_lines=self._take_lines,
+            default=None if default is None else default.runners,
         )
         self.trust = self._create_trust(coordinator, voters, witnesses) if default is None else None
         self.control = ClusterControl(

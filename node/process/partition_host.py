@@ -41,7 +41,7 @@ class PartitionHost:
         api: ApiServer,
         lifecycle: NodeLifecycle,
         user_types: Mapping[str, StepType],
-        api_parts: Callable[[NodeAssembly, NodeLifecycle], ApiDependencies],
+        api_parts: Callable[[NodeAssembly], ApiDependencies],
     ) -> None:
         self._default = default
         self._partitions = default.partitions
@@ -67,7 +67,7 @@ class PartitionHost:
         for node, lifecycle in list(self._hosted.values()):
             if not node.has_started:
                 await node.start(lifecycle, lambda stage: None)
-                self._api.add_partition(self._api_parts(node, lifecycle), node.holding)
+                self._api.add_partition(self._api_parts(node), node.holding)
                 lifecycle.run("supervisor", self._supervise(lifecycle))
                 self._partitions.notify()
                 log.info(

@@ -61,6 +61,7 @@ from node.process.partition_host import PartitionHost
 from node.process.readiness import monitor_readiness, why_not_ready
 from node.process.settings import NodeSettings
 from node.process.status import NodeStatusReporter, step_types
+from node.telemetry.measurements import LoopLag
 from node.worker.python_steps.module_inventory import StepModule, step_modules
 from node.worker.python_steps.user_steps import load_step_types
 from raft.files import DirectoryLock
@@ -126,8 +127,10 @@ class Peer:
         local_node = await self._establish()
         node = NodeAssembly(settings, local_node, user_types, lifecycle)
         network, endpoint = node.links, node.api_endpoint
-        api_parts = partial(self._api_parts, user_types, modules)
-        api = Api(api_parts(node, lifecycle), node.holding)
+        lag = LoopLag()
+        lifecycle.callback(lag.close)
+        api_parts = partial(self._api_parts, user_types, modules, lag)
+        api = Api(api_parts(node), node.holding)
         if node.holding is not None:
             node.holding.open(api)
         partitions = PartitionHost(node, api, lifecycle, user_types, api_parts)
@@ -187,11 +190,11 @@ class Peer:
         self,
         user_types: Mapping[str, StepType],
         modules: Sequence[StepModule],
+        lag: LoopLag,
         node: NodeAssembly,
-        lifecycle: NodeLifecycle,
     ) -> ApiDependencies:
         settings, access = self._settings, self._settings.access
-        reporter = NodeStatusReporter(node, lifecycle, started_at=self._started_at)
+        reporter = NodeStatusReporter(node, lag, started_at=self._started_at)
         jwt = JwtVerifier(access) if access.oidc_issuer is not None else None
         return ApiDependencies(
             engine=node.engine,

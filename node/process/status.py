@@ -16,7 +16,6 @@ from node.language.catalogue.steps import describe_builtin_types
 from node.language.steps.base import StepType
 from node.peers.status import PeerConnectionStatus
 from node.process.assembly import NodeAssembly
-from node.process.lifecycle import NodeLifecycle
 from node.process.network import VERSION
 from node.telemetry.measurements import LoopLag, measure_disk
 from node.worker.pool_stats import PoolStats
@@ -27,11 +26,10 @@ from thaiyyal.step_types import registered
 class NodeStatusReporter:
     """Collects the status and metrics of one node on each request."""
 
-    def __init__(self, node: NodeAssembly, lifecycle: NodeLifecycle, *, started_at: float) -> None:
-        """Start measuring event loop lag. `started_at` is a `clocks.elapsed` time."""
+    def __init__(self, node: NodeAssembly, lag: LoopLag, *, started_at: float) -> None:
+        """Create the reporter for one partition. `started_at` is a `clocks.elapsed` time."""
         self._node = node
-        self._lag = LoopLag()
-        lifecycle.callback(self._lag.close)
+        self._lag = lag
         self._started_at = started_at
         self._commit = build().get("commit")
 

@@ -29,6 +29,7 @@ from node.site_file import SiteRefused
 from node.telemetry.tracing import Tracer
 from node.worker.agent import WorkerAgent
 from node.worker.autoscaling.pool_resizer import follow_load, slot_bounds
+from node.worker.autoscaling.runner_budget import IDLE_S, RunnerBudget
 from node.worker.broker.access_broker import AccessBroker
 from node.worker.broker.secret_stores import hidden_store_paths
 from node.worker.capabilities import detect_capabilities
@@ -38,6 +39,7 @@ from node.worker.messages import LogLine
 from node.worker.pool import WorkerPool
 from node.worker.resource_limits.limiter import ResourceLimiter
 from node.worker.sandbox.runners import NOT_PROBED
+from node.worker.shared_limit import SharedLimit
 from node.worker.task_protocol import WorkerInfo
 
 log = logging.getLogger(__name__)
@@ -46,7 +48,7 @@ PLAN_WAIT_S: Final = 10.0
 
 
 class NodeWorker:
-    """Owns a node's pool and agent. The agent exists from the start, and accepts tasks once the runners are up."""
+    """Owns one partition's pool and agent. The agent exists from the start, and accepts tasks after `start`."""
 
     def __init__(
         self,
@@ -63,8 +65,13 @@ class NodeWorker:
         api_url: Callable[[], str],
         tracer: Tracer | None,
         on_lines: Callable[[list[LogLine]], None],
+        default: NodeWorker | None = None,
     ) -> None:
-        """Build the worker. `api_url` is the base of signed links, and `on_lines` receives step output."""
+        """Build the worker. `api_url` is the base of signed links, and `on_lines` receives step output.
+
+        `default` is the worker of the partition `default`, with which any other shares the node's capacity.
+        """
+        self._default = default
         self._settings = settings
         self._network = network
         self._lifecycle = lifecycle
@@ -76,7 +83,15 @@ class NodeWorker:
             detect_capabilities, settings.worker, user_types, masters.ids() if masters is not None else ()
         )
         is_witness = settings.cluster.site.is_witness
-        limiter = ResourceLimiter(settings.worker, max(settings.slots, settings.slots_max))
+        if default is None:
+            self._limiter: ResourceLimiter = ResourceLimiter(
+                settings.worker, max(settings.slots, settings.slots_max)
+            )
+            self.budget: RunnerBudget = RunnerBudget(settings.slots)
+        else:
+            self._limiter, self.budget = default._limiter, default.budget
+            settings = replace(settings, worker=replace(settings.worker, walled_reserve_s=IDLE_S))
+        limiter = self._limiter
         self.agent = agent = WorkerAgent(
             network.tasks,
             WorkerInfo(
@@ -84,7 +99,7 @@ class NodeWorker:
                 api_address="",
                 role=settings.cluster.role,
                 version=VERSION,
-                slots=settings.slots,
+                slots=self.budget.slots,
                 queues=settings.cluster.advertised_queues(),
                 labels=settings.cluster.advertised_labels(),
                 level=schema().level,
@@ -132,7 +147,17 @@ class NodeWorker:
             may_write_until=lambda: agent.may_write_until,
         )
         lifecycle.push_async_callback(self.pool.close)
+        lifecycle.callback(self.budget.remove, self.pool)
         self.payloads.use(self.pool)
+        self._limits: tuple[SharedLimit, ...] = (
+            self.pool.sandboxes.limit,
+            hosts.limit,
+            access_broker.connection_limit,
+        )
+        if default is not None:
+            for own, shared in zip(self._limits, default._limits, strict=True):
+                own.join(shared)
+                lifecycle.callback(own.leave)
 
     async def start(self) -> None:
         """Start the runners, unless this node is a witness. Raises `WorkerStartFailed`."""
@@ -143,6 +168,20 @@ class NodeWorker:
                 "this node cannot decrypt encrypted data",
                 extra={"event": "node.key_missing", "reason": problem},
             )
+        if self._default is None:
+            await self._start_pool()
+        else:
+            self.pool.sandboxes.use_probe_of(self._default.pool.sandboxes)
+            await self.pool.start(is_lazy=True)
+            self.agent.set_slots(self.budget.slots)
+        self.budget.add(self.pool, self.agent.set_slots)
+        self.agent.set_capabilities(self._capabilities(self.pool.sandboxes.unavailable_reason))
+        self.agent.set_pool(self.payloads, self.pool.busy)
+        if self._default is None and self._settings.slots_max > self.pool.slots:
+            limits = slot_bounds(self.pool.slots, self._settings.slots_max)
+            self._lifecycle.run("runners", follow_load(self.budget, limits, self.budget.announce))
+
+    async def _start_pool(self) -> None:
         # finishes long before the runners are ready
         probing = asyncio.create_task(self.pool.sandboxes.probe(), name="walls")
         try:
@@ -150,11 +189,6 @@ class NodeWorker:
             await probing
         finally:
             probing.cancel()
-        self.agent.set_capabilities(self._capabilities(self.pool.sandboxes.unavailable_reason))
-        self.agent.set_pool(self.payloads, self.pool.busy)
-        if self._settings.slots_max > self.pool.slots:
-            limits = slot_bounds(self.pool.slots, self._settings.slots_max)
-            self._lifecycle.run("runners", follow_load(self.pool, limits, self.agent.set_slots))
 
     def _follow_vault(self, index: int) -> None:
         self._vault.changed_at(index)

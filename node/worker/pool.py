@@ -196,11 +196,18 @@ class WorkerPool:
         self._load = LoadMeter(clocks.awake(), settings.io_tasks_max)
         self._finished = self._lost = self._reassigned = self._garbage = self._outstanding_peak = 0
         self._busy_us = 0
+        self.on_first_task: Callable[[], None] = lambda: self.resize(1)
+        """Called when a task arrives while the pool has no slots. It must call `resize`."""
 
     # ---- lifecycle
 
-    async def start(self) -> None:
-        """Start the runners and wait until all are ready. Raises WorkerStartFailed, with nothing left running."""
+    async def start(self, *, is_lazy: bool = False) -> None:
+        """Start the runners and wait until all are ready. Raises WorkerStartFailed, with nothing left running.
+
+        With `is_lazy`, the pool has no slots until its first task arrives.
+        """
+        if is_lazy:
+            self._supervisor.resize(0)
         await self._supervisor.start()
 
     async def close(self, *, drain_s: float = 0.0) -> None:
@@ -237,7 +244,7 @@ class WorkerPool:
     def credits_max(self) -> int:
         """The number of tasks that the pool can usefully hold at once. Further tasks wait in its backlog."""
         extra = 0 if self._pending_secrets is None else self._pending_secrets.extra_capacity
-        return self.slots * (self._settings.cpu_tasks_max + self._settings.io_tasks_max) + extra
+        return (self.slots or 1) * (self._settings.cpu_tasks_max + self._settings.io_tasks_max) + extra
 
     @property
     def slots(self) -> int:
@@ -258,6 +265,12 @@ class WorkerPool:
                 self._retire_if_idle(runner)
         self._plans.request_pending()
         self._assign_backlogs()
+
+    def stop_runners(self) -> None:
+        """Stop the shared runners of a pool that is not in use. The next task starts one again."""
+        self._supervisor.resize(0)
+        for runner in list(self._runners):
+            self._retire_if_idle(runner)
 
     def _retire_if_idle(self, runner: RunnerSlot) -> None:
         """Stop a surplus runner, unless it still has work."""
@@ -290,6 +303,26 @@ class WorkerPool:
         """The number of tasks that have no outcome yet."""
         return len(self._tasks)
 
+    @property
+    def shared_tasks(self) -> int:
+        """The number of outstanding tasks, excluding those with `resources`."""
+        return len(self._tasks) - len(self._limited_runners.runs) - len(self._limited_runners.waiting)
+
+    @property
+    def finished(self) -> int:
+        """The number of tasks that have had an outcome."""
+        return self._finished
+
+    @property
+    def is_in_use(self) -> bool:
+        """Whether the pool has tasks, or runners that cover waits for secrets."""
+        return bool(self._tasks or self._extra_runners)
+
+    @property
+    def has_ready_runner(self) -> bool:
+        """Whether any shared runner has finished starting."""
+        return any(runner.is_ready for runner in self._runners)
+
     def submit(self, frames: Sequence[TaskFrame]) -> None:
         """Accept tasks, each of which gets exactly one outcome. Tasks that the pool already has are ignored.
 
@@ -304,6 +337,8 @@ class WorkerPool:
                 f"the worker has {len(tasks)} tasks already (limit: {settings.backlog_max} waiting)",
                 limit="backlog_max",
             )
+        if not self._supervisor.count and frames:
+            self.on_first_task()
         for frame in frames:
             task = frame.task
             key = (task.execution_id, task.segment, task.path, task.attempt)
@@ -484,7 +519,7 @@ class WorkerPool:
         for backlog in (self._backlog, *self.sandboxes.backlogs()):
             self._requeue(backlog.take_all())
         slots, self._extra_runners = self.slots, count
-        self.resize(slots)
+        self.resize(slots or 1)
 
     def _assign_backlogs(self) -> None:
         """Assign queued tasks to runners with free capacity, using one system call per runner."""

@@ -59,6 +59,8 @@ OperationHandler = Callable[[OperationBatch], Awaitable[list[OperationReply]]]
 class GraphqlResolverService(BackgroundService):
     """Manages the resolver process and its jobs."""
 
+    is_cluster_wide = True
+
     @classmethod
     def of(cls, node: NodeContext) -> Self:
         """Create the service without starting the process."""

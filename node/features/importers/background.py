@@ -32,6 +32,8 @@ answer_bytes_max: Final = 64 * 1024 * 1024
 class ImportService(BackgroundService):
     """Manages the import subprocesses, each of which lives for one request."""
 
+    is_cluster_wide = True
+
     @classmethod
     def of(cls, node: NodeContext) -> Self:
         """Create the service without starting a process."""

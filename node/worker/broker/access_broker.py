@@ -29,6 +29,7 @@ from node.authorization.step_evaluator import (
 from node.errors import NotFound, Overloaded, ThaiyyalError, Unavailable
 from node.worker.hosts.interfaces import DecryptedConnection
 from node.worker.messages import BrokerRequestKind, SegmentKind, TaskFrame, TaskKey
+from node.worker.shared_limit import SharedLimit
 
 uses_max: Final = 256
 """The maximum number of distinct accesses reported per attempt. Further ones are still checked."""
@@ -228,6 +229,7 @@ class AccessBroker:
         self._listeners: list[Callable[[AccessEvent], None]] = []
         self._failure_listeners: list[Callable[[AccessSession, str, str], None]] = []
         self.connections = 0  # open egress proxy connections of all sandboxes
+        self.connection_limit = SharedLimit(lambda: self.connections)
 
     def register_provider(self, what: BrokerRequestKind, provider: ResourceProvider) -> None:
         """Set the provider that serves requests of this kind once the policies have allowed them."""

@@ -335,7 +335,7 @@ class EgressProxy:
     def _too_many(self, session: AccessSession) -> str:
         if session.connections >= connections_max:
             return f"the attempt has {connections_max} connections open (limit: connections_max={connections_max})"
-        if self._access_broker.connections >= self._node_max:
+        if self._access_broker.connections >= self._access_broker.connection_limit.part_of(self._node_max):
             return f"its steps have {self._node_max} connections open (limit: node_connections_max={self._node_max})"
         return ""
 

@@ -34,6 +34,7 @@ from node.worker.sandbox.builder import SandboxBuilder
 from node.worker.sandbox.profiles import SandboxWorkload, sandbox_policy_for, sandbox_profile_for
 from node.worker.sandbox.socket_handoff import ports_max
 from node.worker.settings import WorkerSettings
+from node.worker.shared_limit import SharedLimit
 from thaiyyal.contract.invocation import partition_chars_max
 
 readings_max: Final = 32
@@ -66,6 +67,7 @@ class HostManager:
         self.access_broker = access_broker
         self.on_forgotten: Callable[[str], None] = lambda pin: None
         self.started = 0
+        self.limit = SharedLimit(lambda: len(self.pids()))
         self._vault = vault
         self._all: list[PackageHost] = []  # in order of request
         self._serving: dict[HostKey, PackageHost] = {}
@@ -262,7 +264,9 @@ class HostManager:
         settings, now = self.settings, clocks.awake()
         running = [each for each in self._all if each.process is not None]
         waiting = [each for each in self._all if each.process is None and each.folder and each.leases]
-        free = max(settings.hosts_max - len(running), 0)
+        readers = sum(_readings(each) > 0 for each in running)  # They are never evicted.
+        most = min(max(self.limit.part_of(settings.hosts_max), readers + 1), settings.hosts_max)
+        free = max(most - len(running), 0)
         for host in waiting[:free]:
             self.started += 1
             host.start(self.get_sandbox)

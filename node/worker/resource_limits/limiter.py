@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import logging
 import math
 import os
 import sys
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final, NamedTuple
 
 from node.language.messages import ResourceSize
@@ -137,7 +138,12 @@ class ResourceLimiter:
 
         Each uses a whole CPU while it loads, however small its step is, so more would slow them all down.
         """
+        self.shared_pids: list[Callable[[], Iterable[int]]] = []
+        """For each pool of the node, a function that returns the process IDs of its shared runners."""
         self._free = Counter(amounts_of(size))
+        self._queue: dict[
+            Callable[[], None], ResourceSize
+        ] = {}  # the next task of each waiting pool, oldest first
         self._millicpu_by_processor = dict.fromkeys(sorted(os.sched_getaffinity(0)), 0)
         if size.memory > memory:
             log.warning(
@@ -149,12 +155,33 @@ class ResourceLimiter:
                 },
             )
 
-    def has_capacity(self, size: ResourceSize) -> bool:
-        """Return whether `size` fits into the resources that are free now."""
-        return all(amount <= self._free[name] for name, amount in amounts_of(size).items())
+    def request(self, retry: Callable[[], None], size: ResourceSize) -> bool:
+        """Return whether a pool may reserve `size` now. If not, the pool is queued, and `retry` is called later.
+
+        The pools that have waited longer come first, so that a busy partition cannot starve another.
+        """
+        self._queue[retry] = size
+        free = self._free.copy()
+        for other, needed in self._queue.items():
+            if other == retry:
+                break
+            free.subtract(amounts_of(needed))
+        if any(amount > max(free[name], 0) for name, amount in amounts_of(size).items()):
+            return False
+        self.withdraw(retry)
+        return True
+
+    def withdraw(self, retry: Callable[[], None]) -> None:
+        """Remove a pool from the queue, if it is there."""
+        self._queue.pop(retry, None)
+
+    def deprioritize_shared(self) -> None:
+        """Give reserved CPUs priority over the shared runners of all pools."""
+        if self.groups is not None:
+            self.groups.deprioritize(pid for pids in self.shared_pids for pid in pids())
 
     def reserve(self, size: ResourceSize) -> RunnerLimits:
-        """Reserve resources and create their limits. Check `has_capacity` first. Raises `OSError`."""
+        """Reserve resources and create their limits. Call `request` first. Raises `OSError`."""
         group = None if self.groups is None else self.groups.make(size, self._settings.held_processes_max)
         least_used = sorted(self._millicpu_by_processor, key=self._millicpu_by_processor.__getitem__)
         try:
@@ -169,6 +196,8 @@ class ResourceLimiter:
     def release(self, limits: RunnerLimits) -> None:
         """Free the reserved resources, after all of the runner's processes have exited."""
         self._account(limits, -1)
+        for retry in self._queue:
+            asyncio.get_running_loop().call_soon(retry)
 
     def _account(self, limits: RunnerLimits, times: int) -> None:
         self._free.subtract({name: amount * times for name, amount in amounts_of(limits.size).items()})

@@ -90,9 +90,13 @@ class LimitedRunners:
         self._is_closing = False
         self._timer: asyncio.TimerHandle | None = None
         self._runner_exited = asyncio.Event()
+        limiter.shared_pids.append(self._shared_pids)
 
     async def close(self) -> None:
         """End all runners, and wait until they are gone. Idempotent."""
+        if not self._is_closing:
+            self._limiter.shared_pids.remove(self._shared_pids)
+            self._limiter.withdraw(self._start_what_fits)
         self._is_closing = True
         if self._timer is not None:
             self._timer.cancel()
@@ -169,7 +173,7 @@ class LimitedRunners:
             if (
                 dispatch in self.runs
                 or starting >= self._limiter.starts_max
-                or not self._limiter.has_capacity(size)
+                or not self._limiter.request(self._start_what_fits, size)
             ):
                 break
             del self.waiting[dispatch]
@@ -179,6 +183,8 @@ class LimitedRunners:
                     self._start(dispatch, size, profile)
                 except OSError as error:
                     self._finish(dispatch, self._start_failed(dispatch, str(error)))
+        if not self.waiting:
+            self._limiter.withdraw(self._start_what_fits)
         if self._timer is None and (self.waiting or self.runs) and not self._is_closing:
             self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._tick)
 
@@ -205,7 +211,7 @@ class LimitedRunners:
             dispatch, limits, profile, handle
         )
         self.runners_started += 1
-        self._deprioritize_shared()
+        self._limiter.deprioritize_shared()
 
     def _start_failed(self, dispatch: Dispatch, why: str) -> TaskOutcome:
         reason = f"cannot start a runner for a step with `resources`: {why}"
@@ -213,9 +219,8 @@ class LimitedRunners:
         self._next_start_at = clocks.awake() + self._settings.restart_delay_s_max
         return dispatch.lost("not_taken", reason, started=False)
 
-    def _deprioritize_shared(self) -> None:
-        if self._limiter.groups is not None:
-            self._limiter.groups.deprioritize(each.process.pid for each in self._shared() if each.process)
+    def _shared_pids(self) -> list[int]:
+        return [each.process.pid for each in self._shared() if each.process]
 
     def _tick(self) -> None:
         self._timer = None
@@ -226,7 +231,7 @@ class LimitedRunners:
                 self._heartbeat(TaskHeartbeat(*run.dispatch.key, None))
             if isinstance(run.handle, SandboxedRunner):
                 run.handle.end_if_overdue(clocks.awake())
-        self._deprioritize_shared()
+        self._limiter.deprioritize_shared()
         self._start_what_fits()
 
     # ---- runner events (SupervisorEvents)

@@ -35,6 +35,7 @@ from node.worker.sandbox.socket_handoff import ports_max
 from node.worker.scheduling.assignment import TaskBacklog
 from node.worker.scheduling.dispatch import Dispatch, SegmentProfile
 from node.worker.settings import WorkerSettings
+from node.worker.shared_limit import SharedLimit
 from node.worker.supervision.child_process import LaunchSpec
 from node.worker.supervision.runner_slot import LostRunner, RunnerSlot
 from node.worker.supervision.supervisor import SupervisorEvents, log_loss
@@ -83,6 +84,7 @@ class SandboxPool:
         self.unavailable_reason = NOT_PROBED
         """The reason why this node cannot run sandboxes, or "" if it can."""
         self.runners_started = self.runners_lost = 0
+        self.limit: Final = SharedLimit(lambda: len(self.runners()))
         self._settings = settings
         self._access_broker = access_broker
         self._pool = pool
@@ -107,6 +109,10 @@ class SandboxPool:
         if self._access_broker is not None:
             self._builder = SandboxBuilder(self._settings)
             self.unavailable_reason = await self._builder.probe()
+
+    def use_probe_of(self, other: SandboxPool) -> None:
+        """Take the result of `probe` from another pool of this node, which hides the same paths."""
+        self._builder, self.unavailable_reason = other._builder, other.unavailable_reason
 
     async def close(self) -> None:
         """End all runners, and wait until they are gone. Idempotent."""
@@ -359,7 +365,7 @@ class SandboxPool:
             [_slot_of(lane, each) for lane, each in placed],
             first=[SlotRequest(lane, lane.profile.rights.tenant) for lane in self._unserved],
             further=[SlotRequest(lane, lane.profile.rights.tenant) for lane in self._crowded],
-            slots_max=self._settings.walled_runners_max or max(16, 4 * slots),
+            slots_max=self.limit.part_of(self._settings.walled_runners_max or max(16, 4 * slots)),
             now=clocks.awake(),
         )
         for number in moves.end:

@@ -74,6 +74,8 @@ class RunnerSupervisor:
         try:
             for runner in self.runners:
                 self._spawn(runner)
+            if not self.runners:
+                self._started.set_result(None)
             await self._started
         except OSError as error:
             await self.close()

@@ -31,6 +31,8 @@ The interval starts at `FIRST_POLL_S` and doubles, so that even a short-lived no
 class AuditEventRecorder(BackgroundService):
     """The background service that records a node's settings and, on the leader, token expiries."""
 
+    is_cluster_wide = True
+
     @classmethod
     def of(cls, node: NodeContext) -> Self:
         """Create the service for a node."""

@@ -63,6 +63,8 @@ ValueFetcher = Callable[[ValuesRequest], Awaitable[SourceExecutionValues]]
 class EditorProcessPool(SampleRunBuilder):
     """Owns the subprocesses and queues jobs for them."""
 
+    is_cluster_wide = True
+
     @classmethod
     def of(cls, node: NodeContext) -> Self:
         """Create an empty pool."""
