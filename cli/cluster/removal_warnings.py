@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from cli.regions.output import name_text
-from node.features.regions.autopilot.survival import RegionVote, fatal_regions
+from node.cluster.membership.survival import RegionVote, fatal_regions
 from thaiyyal.api.cluster import Member
 
 

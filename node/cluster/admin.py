@@ -63,6 +63,7 @@ class MemberView(Struct, frozen=True, kw_only=True):
     )
     # 80% interval for the end of a draining node's last task
     expected_empty: tuple[float, float] | None = None
+    votes_in: tuple[str, ...] = ()  # the other partitions that may still need a draining node's vote
 
 
 class ClusterView(Struct, frozen=True, kw_only=True):

@@ -44,6 +44,7 @@ from node.cluster.membership.controller import MembershipController
 from node.cluster.membership.observer import ClusterObserver
 from node.cluster.membership.quorum_clock import QuorumClock
 from node.cluster.membership.voter_policy import VoterPolicy
+from node.cluster.partitions.members import Departure, PartitionMembers
 from node.cluster.rpc.leader_client import LeaderClient
 from node.coordinator.clock import SystemClock
 from node.coordinator.state.cluster.members import ClusterMember, StoredJoinToken
@@ -125,11 +126,12 @@ class ClusterControl:
         clock: Callable[[], float] | None = None,
         rng: random.Random | None = None,
         policy: VoterPolicy | None = None,
+        other_partitions: PartitionMembers | None = None,
     ) -> None:
         """Create the control. `coordinator`, `workers` and `rotation` are None on nodes without a log.
 
         `token_text` formats a join token from its secret. `on_left` is called once after this node has left the
-        cluster, and should stop it.
+        cluster, and should stop it. Only the control of `default` has `other_partitions`.
         """
         self._node_id = node_id
         self._version = version
@@ -141,6 +143,7 @@ class ClusterControl:
         self._rotation = rotation
         self._token_text = token_text
         self._on_left = on_left
+        self._other_partitions = other_partitions
         self._settings = settings or ControlSettings()
         self._clock = clock or asyncio.get_running_loop().time
         self._leaderless_since: float | None = self._clock() if watch.leader_id is None else None
@@ -150,7 +153,7 @@ class ClusterControl:
         clocks = coordinator.clock if coordinator is not None else SystemClock()
         self._facts_registry = facts.NodeFactsRegistry(clocks.monotonic)
         self._voters_clocks = QuorumClock(node_id, clocks, self._facts_registry, self._voters)
-        self._policy = policy or VoterPolicy(self._settings.autopilot)
+        self.policy = policy or VoterPolicy(self._settings.autopilot)
         self._observer = ClusterObserver(
             node_id=node_id,
             cluster_id=cluster_id,
@@ -162,14 +165,14 @@ class ClusterControl:
             book=self._facts_registry,
             clocks=self._voters_clocks,
             settings=self._settings.autopilot,
-            policy=self._policy,
+            policy=self.policy,
         )
         self.membership = MembershipController(
             coordinator=coordinator,
             observer=self._observer,
             settings=self._settings,
             clock=self._clock,
-            policy=self._policy,
+            policy=self.policy,
         )
         self._leaving = asyncio.Event()
         if coordinator is not None:
@@ -401,7 +404,9 @@ class ClusterControl:
                     )
                     return False
                 idle = me.drained or (
-                    self._clock() >= tasks_until and me.vote in ("none", "standby", "learner")
+                    self._clock() >= tasks_until
+                    and me.vote in ("none", "standby", "learner")
+                    and not me.votes_in
                 )
                 if idle:
                     request = _NodeRequest(self._node_id, force=True)
@@ -431,6 +436,7 @@ class ClusterControl:
         self._register("leave", _NodeRequest, self._on_leave)
         self._register("transfer", _TransferRequest, self._on_transfer)
         self._register("remove", _NodeRequest, self._on_remove)
+        self._register("check_departure", Departure, self._on_check_departure)
         self._register("replace_trust", _RotateRequest, self._on_replace_trust)
 
     def _register(self, method: str, request_type: type[T], handle: Callable[[T], Awaitable[Any]]) -> None:
@@ -488,20 +494,43 @@ class ClusterControl:
         )
 
     async def _on_members(self, _: _EmptyRequest) -> list[MemberView]:
-        return self._observer.members(self.membership.observe_now(), self._clock())
+        return await self._in_all_partitions(
+            self._observer.members(self.membership.observe_now(), self._clock())
+        )
 
     async def _on_find(self, request: _NodeRequest) -> MemberView:
-        return self._member_view(self._find(request.node).id)
+        return await self._member_view(self._find(request.node).id)
 
     def _find(self, node: str) -> ClusterMember:
         coordinator, _ = self._coordinator_and_log()
         return resolve_member(coordinator.cluster.members(), node)
 
-    def _member_view(self, node_id: str) -> MemberView:
+    async def _member_view(self, node_id: str) -> MemberView:
         for view in self._observer.members(self.membership.observe_now(), self._clock()):
             if view.id == node_id:
-                return view
+                return (await self._in_all_partitions([view]))[0]
         raise NotFound(f"{node_id} is no longer a member")
+
+    async def _in_all_partitions(self, views: list[MemberView]) -> list[MemberView]:
+        others = self._other_partitions
+        return views if others is None else await others.with_drain_progress(views)
+
+    async def _check_other_partitions(
+        self, member: ClusterMember, verb: Literal["drain", "leave", "remove"], *, force: bool = False
+    ) -> None:
+        if self._other_partitions is not None:
+            await self._other_partitions.check_departure(
+                Departure(member.id, verb), member.labels, force=force
+            )
+
+    async def _on_check_departure(self, request: Departure) -> None:
+        """Raise `Conflict` if this partition would stop without the node."""
+        coordinator, replicated = self._coordinator_and_log()
+        member = coordinator.state.membership.members.get(request.node)
+        if member is not None and request.verb != "remove":
+            self._refuse_last(member, request.verb)
+        elif member is not None and member.id in replicated.status().voters:
+            self._refuse_unsafe_removal(member.id)
 
     async def _on_create_token(self, request: _TokenRequest) -> TokenView:
         coordinator, _ = self._coordinator_and_log()
@@ -526,16 +555,17 @@ class ClusterControl:
         coordinator, _ = self._coordinator_and_log()
         member = self._find(request.node)
         if request.on and not member.draining:
+            await self._check_other_partitions(member, "drain")
             self._refuse_last(member, "drain")
         await coordinator.cluster.drain_member(member.id, request.on, within_s=request.within_s)
         self.membership.poke()
-        return self._member_view(member.id)
+        return await self._member_view(member.id)
 
     async def _on_pause(self, request: _PauseRequest) -> MemberView:
         coordinator, _ = self._coordinator_and_log()
         member = self._find(request.node)
         await coordinator.cluster.pause_member(member.id, request.on, by=request.by, reason=request.reason)
-        return self._member_view(member.id)
+        return await self._member_view(member.id)
 
     async def _on_leave(self, request: _NodeRequest) -> None:
         coordinator, _ = self._coordinator_and_log()
@@ -545,6 +575,7 @@ class ClusterControl:
                 f"{member.id} is the only node of the cluster, so it cannot leave. Stop it with Ctrl-C or "
                 "SIGTERM (its data is retained), or add another node first"
             )
+        await self._check_other_partitions(member, "leave")
         self._refuse_last(member, "leave")
         await coordinator.cluster.drain_member(member.id, True)
         self.membership.poke()
@@ -584,7 +615,7 @@ class ClusterControl:
     async def _on_transfer(self, request: _TransferRequest) -> str:
         _, replicated = self._coordinator_and_log()
         memory = self.membership.observe_now()
-        successors = self._policy.transfer_targets(self._observer.cluster_now(), memory)
+        successors = self.policy.transfer_targets(self._observer.cluster_now(), memory)
         if request.to is None:
             if not successors:
                 raise Conflict(
@@ -595,7 +626,7 @@ class ClusterControl:
         target = self._find(request.to)
         if target.id == self._node_id:
             return target.id
-        self._policy.check_may_lead(target)
+        self.policy.check_may_lead(target)
         voters = replicated.status().voters
         if target.id not in voters:
             raise Conflict(
@@ -615,7 +646,7 @@ class ClusterControl:
     async def _on_remove(self, request: _NodeRequest) -> None:
         coordinator, replicated = self._coordinator_and_log()
         member = self._find(request.node)
-        view = self._member_view(member.id)
+        view = await self._member_view(member.id)
         lives = view.status in ("up", "deaf") or view.gossip in ("alive", "suspect")
         if lives and not view.drained and not request.force:
             raise Conflict(
@@ -623,6 +654,7 @@ class ClusterControl:
                 "first, or remove it with --force (its running tasks are then lost)"
                 + self._cost_of_removal(member.id)
             )
+        await self._check_other_partitions(member, "remove", force=request.force)
         status = replicated.status()
         if member.id in status.voters:
             self._refuse_unsafe_removal(member.id)
@@ -660,7 +692,7 @@ class ClusterControl:
             ) from None
 
     def _cost_of_removal(self, node_id: str) -> str:
-        cost = self._policy.describe_removal(
+        cost = self.policy.describe_removal(
             self._observer.cluster_now(), self.membership.observe_now(), node_id
         )
         return f"; {cost}" if cost else ""

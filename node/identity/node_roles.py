@@ -76,6 +76,7 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.partitions.directory": _ANY,
     "call.partitions.relay": _ANY,
     "call.partitions.shared": _VOTER,
+    "call.partitions.balance": _VOTER,
     # latencies between regions
     "call.node.distances": _VOTER,
     # Client requests that any node's API forwards after authorizing them. Each query declares whether it is restricted

@@ -24,6 +24,7 @@ from node.cluster.package_cache import PackageCache
 from node.cluster.partitions.calls import PartitionCalls
 from node.cluster.partitions.directory import DEFAULT, Partition
 from node.cluster.partitions.local import LocalPartitions
+from node.cluster.partitions.members import PartitionMembers
 from node.cluster.payloads.engine import PayloadEngine
 from node.cluster.payloads.service import PayloadService
 from node.cluster.payloads.value_crypto import ValueCrypto
@@ -152,7 +153,9 @@ class NodeAssembly:
         self.own_services: dict[str, BackgroundService] = {}
         """The services that this assembly runs, which excludes those that it borrows from `default`."""
         autopilot = AutopilotSettings(
-            voters=cluster.voters, replace_after_s=cluster.replace_after_s, home_after_s=cluster.home_after_s
+            voters=min(cluster.voters, 3) if partition.voting_region else cluster.voters,
+            replace_after_s=cluster.replace_after_s,
+            home_after_s=cluster.home_after_s,
         )
         self.context: NodeContext = NodeContext(
             node_id=links.node_id,
@@ -260,6 +263,9 @@ class NodeAssembly:
             on_left=lifecycle.left.set,
             settings=ControlSettings(autopilot=autopilot, is_witness=cluster.site.is_witness),
             policy=next(filter(None, (service.voter_policy for service in self.background.values())), None),
+            other_partitions=None
+            if partition.number
+            else PartitionMembers(self.partitions, self.context.partition_calls),
         )
         if coordinator is not None:
             coordinator.signer = lambda: signer_of(links.identity_manager.identity)

@@ -14,7 +14,7 @@ from typing import Final
 
 from lab.faults.field import HEALTHY_S, Field
 from lab.nodes import Node, wait_until
-from node.features.regions.autopilot.survival import RegionVote, fatal_regions
+from node.cluster.membership.survival import RegionVote, fatal_regions
 
 LEADERS_SHARE: Final = 0.5  # the chance of targeting the leader's region instead of a random one
 SHORT_S: Final = (1.0, 6.0)  # ends during the election, or before leases expire

@@ -128,6 +128,7 @@ class VoterCandidate:
     is_full: bool = False  # its disk is full
     value_awaited_s: float = 0.0  # how long it has lacked a payload while counting as complete
     is_excused: bool = False  # isolated by a drill, which does not count as downtime
+    load: int = 0  # among equal candidates, the one with the lowest load gets the vote
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -540,7 +541,7 @@ def _learner_changes(
     wanted = _learners_wanted(now, memory, at, settings)
     slow = [seat for seat in useful if is_slow(seat, memory, at, settings)]
     standby = [seat for seat in now.seats if seat.vote == "none" and is_eligible_voter(seat) and seat.alive]
-    standby.sort(key=lambda seat: (health[seat.id].tried_at, health[seat.id].setbacks, seat.id))
+    standby.sort(key=lambda seat: (health[seat.id].tried_at, health[seat.id].setbacks, seat.load, seat.id))
     if len(useful) - len(slow) < wanted and standby:
         if len(learners) < settings.learners_max:
             yield Learn(standby[0].id, standby[0].address)

@@ -187,7 +187,9 @@ class MembershipController:
         at = self._clock()
         now = self._observer.cluster_now()
         self._memory = observe(now, self._memory, at, self._settings.autopilot)
-        decision = self._policy.decide(now, self._memory, at, self._log.status().term)
+        term = self._log.status().term
+        decision = self._policy.decide(now, self._memory, at, term)
+        decision = self._policy.balancer.adjust(decision, now, self._memory, at, term)
         if decision.action is not None or decision.next != self.last_decision.next:
             log.debug("autopilot", extra={"event": "cluster.autopilot", "next": decision.next})
         self.last_decision = decision

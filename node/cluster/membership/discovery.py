@@ -106,6 +106,10 @@ class PeerDiscovery:
         """Register a callback for changes of a peer. It must not block."""
         self._listeners.append(listener)
 
+    def remove_listener(self, listener: Callable[[DiscoveredPeer], None]) -> None:
+        """Remove a callback that `add_listener` registered."""
+        self._listeners.remove(listener)
+
     async def run(self) -> None:
         """Run gossip until cancelled. Raises `OSError` for port errors, or `IdConflict`."""
         try:

@@ -122,7 +122,7 @@ class ClusterObserver:
             id=node_id,
             vote="voter" if node_id in status.voters else "learner" if node_id in status.learners else "none",
             member=member is not None,
-            may_vote=member is not None and member.role == "voter",
+            may_vote=member is not None and self._policy.may_vote(member),
             alive=alive or node_id == self._node_id,
             draining=member is not None and member.draining,
             history_complete=facts is not None and facts.history_complete and not facts.storage_full,
@@ -135,6 +135,7 @@ class ClusterObserver:
             is_full=facts is not None and facts.storage_full,
             value_awaited_s=(facts.value_awaited_s or 0.0) if facts is not None else 0.0,
             is_excused=member is not None and self._policy.is_excused(member),
+            load=self._policy.balancer.load_of(node_id),
         )
 
     def successors(self, memory: AutopilotMemory) -> list[str]:

@@ -12,11 +12,35 @@ from node.cluster.membership.autopilot import (
 from node.coordinator.state.cluster.members import ClusterMember
 
 
+class VoterBalancer:
+    """Chooses among the nodes that a `VoterPolicy` treats alike. This default has no preference."""
+
+    def load_of(self, node_id: str) -> int:
+        """Return a node's `VoterCandidate.load`."""
+        return 0
+
+    def adjust(
+        self,
+        decision: AutopilotDecision,
+        now: ClusterObservation,
+        memory: AutopilotMemory,
+        at: float,
+        term: int,
+    ) -> AutopilotDecision:
+        """Return the policy's decision, or else a step that moves a vote or the leadership to a less loaded node."""
+        return decision
+
+
 class VoterPolicy:
     """Decides which nodes vote and which may lead. This default treats all eligible nodes alike."""
 
     def __init__(self, settings: AutopilotSettings) -> None:
         self.settings = settings
+        self.balancer = VoterBalancer()
+
+    def may_vote(self, member: ClusterMember) -> bool:
+        """Return whether a member may become a voter."""
+        return member.role == "voter"
 
     def decide(
         self, now: ClusterObservation, memory: AutopilotMemory, at: float, term: int

@@ -26,10 +26,16 @@ class Partition(Struct, frozen=True, array_like=True):
     created_at: float = 0.0
     founder: str = ""  # the node that starts its log; "" once the log exists
     is_deleted: bool = False  # nodes delete their files only for such a row, never for a missing one
+    first_voters: tuple[str, ...] = ()  # the least loaded nodes at its creation, best first
 
     def allows(self, region: str) -> bool:
         """Return whether nodes in this region may store and process the partition's data."""
         return not self.within or region in self.within
+
+    @property
+    def voting_region(self) -> str:
+        """The only region whose nodes may vote, or "" if the voters can be in several."""
+        return self.home if self.survive == "node" else ""
 
 
 DEFAULT: Final = Partition(0, DEFAULT_PARTITION)

@@ -23,6 +23,7 @@ from node.features.regions.local_reads.replica import LocalReadServer
 from node.features.regions.local_reads.router import LocalReadRouter
 from node.features.regions.local_reads.topology import RegionTopology
 from node.features.regions.overview.collector import RegionCollector
+from node.features.regions.partition_peers import PartitionPeers
 from node.features.regions.payloads.relay import ChunkRelay
 from node.features.regions.scheduling.placer import region_placer
 from raft.machine import RaftStatus
@@ -40,10 +41,11 @@ class RegionService(BackgroundService):
         self._node = node
         coordinator, region = node.coordinator, node.site.region
         self._clock = asyncio.get_running_loop().time
+        self._peers = peers = PartitionPeers(node)
         self._latencies = latencies = LatencyTracker(
             node_id=node.node_id,
             region=region,
-            gossip=node.discovery,
+            gossip=peers,
             links=node.mesh.links,
             calls=node.calls,
             clock=self._clock,
@@ -55,7 +57,7 @@ class RegionService(BackgroundService):
         topology.scheme = "https" if node.api_uses_tls else "http"
         topology.voters = node.voters
         node.mesh.is_far = latencies.is_far
-        node.discovery.add_listener(self._on_peer_changed)
+        peers.add_listener(self._on_peer_changed)
         self._reads = LocalReadRouter(
             topology=topology,
             calls=node.calls,
@@ -71,6 +73,7 @@ class RegionService(BackgroundService):
         self._drills: DrillController | None = None
         if coordinator is not None:
             self._attach_replica(coordinator)
+        peers.announce_known()
 
     def _attach_replica(self, coordinator: Coordinator) -> None:
         """Create the components that only a node with a Raft log has."""
@@ -98,22 +101,26 @@ class RegionService(BackgroundService):
             arrivals=node.start_counter,
             settings=node.autopilot,
             clock=self._clock,
+            partition_home=node.partition.home,
         )
-        self.voter_policy = policy = RegionVoterPolicy(node.autopilot, coordinator, planner)
+        self.voter_policy = policy = RegionVoterPolicy(
+            node.autopilot, coordinator, planner, node.partition.voting_region
+        )
         serve_report(node.calls, policy, node.control)
-        self._drills = DrillController(node, coordinator, self._partition)
+        if not node.partition.number:  # The other partitions follow the drills of `default`.
+            self._drills = DrillController(node, coordinator, self._partition)
 
     async def run(self) -> None:
         """Handle drill messages until cancelled. A node with a log also runs drills and applies the latencies."""
         self._partition.agent = self._node.agent()
         self._partition.serve(self._participant.handle_message)
-        if self._drills is not None:
+        if self._node.coordinator is not None:
             try:
                 async with asyncio.TaskGroup() as group:
                     group.create_task(
                         self._latencies.report_periodically(self._apply_latencies), name="distances"
                     )
-                    await self._drills.run()
+                    await (super().run() if self._drills is None else self._drills.run())
             except ExceptionGroup as errors:  # The node's exit message and status depend on the error itself.
                 raise errors.exceptions[0] from errors.exceptions[0].__cause__
         elif self._node.site.region:
@@ -122,6 +129,7 @@ class RegionService(BackgroundService):
 
     async def close(self) -> None:
         """Cancel the drill timer, relayed fetches and the polling of the leader."""
+        self._peers.close()
         self._participant.close()
         await self._relay.close()
         if self._lag_monitor is not None:

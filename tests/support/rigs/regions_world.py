@@ -24,8 +24,8 @@ from node.cluster.membership.autopilot import (
     Remove,
     VoterCandidate,
 )
+from node.cluster.membership.survival import RegionVote, fatal_regions
 from node.features.regions.autopilot import leader_placement, region_autopilot
-from node.features.regions.autopilot.survival import RegionVote, fatal_regions
 from raft.errors import MembershipRefused
 from raft.storage_api import Config
 from tests.sim.raft.lab import Lab

@@ -16,7 +16,7 @@ import yaml
 
 from cli.server.reload import RELOADABLE_SETTINGS
 from cli.server.start_options import node_settings, start_settings
-from node.features.regions.autopilot.survival import RegionVote, fatal_regions
+from node.cluster.membership.survival import RegionVote, fatal_regions
 from node.identity.join_tokens import JoinToken
 from node.process.settings import ClusterSettings
 from tests.unit.deploy.queries import DEPLOY

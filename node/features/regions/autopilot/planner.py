@@ -45,7 +45,10 @@ class RegionPlanner:
         arrivals: StartCounter | None,
         settings: AutopilotSettings,
         clock: Callable[[], float],
+        partition_home: str = "",
     ) -> None:
+        """Create the planner. `partition_home` replaces the `--home` of the nodes."""
+        self._partition_home = partition_home
         self._coordinator = coordinator
         self._distances = distances
         self._arrivals = arrivals
@@ -107,6 +110,8 @@ class RegionPlanner:
         return chosen if chosen in _eligible_regions(now) else ""
 
     def _configured_home(self, now: ClusterObservation) -> home.ConfiguredHome:
+        if self._partition_home:
+            return home.ConfiguredHome(self._partition_home, [])
         sites = (site_of(member.labels) for member in self._coordinator.cluster.members())
         return home.configured_home(sites, eligible=_eligible_regions(now), chosen=self._recorded_home(now))
 

@@ -28,8 +28,16 @@ from node.sites import MAY_BE_CUT_OFF, site_of
 class RegionVoterPolicy(VoterPolicy):
     """Spreads the voters over the regions. With one region and no witness, it acts like the default policy."""
 
-    def __init__(self, settings: AutopilotSettings, coordinator: Coordinator, planner: RegionPlanner) -> None:
+    def __init__(
+        self,
+        settings: AutopilotSettings,
+        coordinator: Coordinator,
+        planner: RegionPlanner,
+        voting_region: str = "",
+    ) -> None:
+        """Create the policy. With `voting_region`, only the nodes there vote, so that commits stay local."""
         super().__init__(settings)
+        self._voting_region = voting_region
         self._coordinator = coordinator
         self._planner = planner
         self._waits = region_autopilot.PlacementTimers()
@@ -39,7 +47,16 @@ class RegionVoterPolicy(VoterPolicy):
 
     def _regions_now(self, now: ClusterObservation) -> leader_placement.RegionObservation | None:
         """Return the region observation, or None if placement does not matter in this cluster."""
-        return self._planner.regions_now(now) if leader_placement.has_regions(now) else None
+        return self._planner.regions_now(now) if self._spreads(now) else None
+
+    def _spreads(self, now: ClusterObservation) -> bool:
+        return not self._voting_region and leader_placement.has_regions(now)
+
+    def may_vote(self, member: ClusterMember) -> bool:
+        if not self._voting_region:
+            return super().may_vote(member)
+        site = site_of(member.labels)
+        return super().may_vote(member) and site.region == self._voting_region and not site.is_witness
 
     def decide(
         self, now: ClusterObservation, memory: AutopilotMemory, at: float, term: int
@@ -114,7 +131,7 @@ class RegionVoterPolicy(VoterPolicy):
             )
 
     def voters_wanted(self, now: ClusterObservation, memory: AutopilotMemory, at: float) -> int:
-        if not leader_placement.has_regions(now):
+        if not self._spreads(now):
             return super().voters_wanted(now, memory, at)
         return region_autopilot.voters_wanted(now, memory, at, self.settings)
 

@@ -173,6 +173,7 @@ def _grouped(
             health.tried_at if seat.vote == "none" else 0.0,
             health.setbacks,
             inf if health.ready_since is None else health.ready_since,
+            seat.load,
             seat.id,
         )
 

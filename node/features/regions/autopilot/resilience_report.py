@@ -14,7 +14,7 @@ from node.cluster.membership.autopilot import (
     is_eligible_voter,
     majority,
 )
-from node.features.regions.autopilot.survival import RegionVote, fatal_regions
+from node.cluster.membership.survival import RegionVote, fatal_regions
 from node.features.regions.autopilot.voter_placement import NEW_REGION, SuggestedNode
 
 

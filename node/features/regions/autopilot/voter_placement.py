@@ -5,8 +5,8 @@ the shortest path to the best one. The ranking does not depend on the starting p
 the last one stopped, and plans never cycle.
 
 A step is safe if it leaves a working majority that includes a voter that can lead, and makes no additional region fatal
-(`survival.py`). Two unsafe steps are allowed, because a cluster cannot grow without them: from one voter to two, and
-from 1-1-1 to four on the way to five.
+(node/cluster/membership/survival.py). Two unsafe steps are allowed, because a cluster cannot grow without them: from
+one voter to two, and from 1-1-1 to four on the way to five.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from functools import lru_cache
 from typing import Final, Literal, NamedTuple
 
-from node.features.regions.autopilot.survival import RegionVote, fatal_regions
+from node.cluster.membership.survival import RegionVote, fatal_regions
 
 STEPS_MAX: Final = 4
 """The search depth, enough to replace a voter using a temporary one. Longer paths are taken in improving stages."""

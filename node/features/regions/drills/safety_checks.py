@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING
 
+from node.cluster.membership.survival import RegionVote, fatal_regions
 from node.coordinator.interface.members import ClusterMember
 from node.coordinator.interface.state import AttemptKey, State, scope_at
-from node.features.regions.autopilot.survival import RegionVote, fatal_regions
 from node.features.regions.drills.phases import format_node_ids
 from node.features.regions.rows import Drill
 from node.sites import site_of

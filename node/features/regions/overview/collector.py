@@ -12,11 +12,11 @@ from msgspec.structs import replace
 
 from node.cluster.admin import ClusterAdmin
 from node.cluster.background import NodeContext
+from node.cluster.membership.survival import RegionVote, fatal_regions
 from node.cluster.rpc.leader_client import LeaderClient
 from node.errors import NotLeader, OutcomeUnknown, Unavailable
 from node.feature_levels import REGIONS_LEVEL
 from node.features.regions.autopilot.report_calls import fetch_report
-from node.features.regions.autopilot.survival import RegionVote, fatal_regions
 from node.features.regions.drills.simulated_partition import SimulatedPartition
 from node.features.regions.latency import LatencyTable, LatencyTracker, build_latency_table
 from node.features.regions.overview.summary import (

@@ -8,8 +8,8 @@ from typing import Literal, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.cluster.membership.survival import RegionVote, fatal_regions
 from node.features.regions.autopilot.resilience_report import ResilienceReport
-from node.features.regions.autopilot.survival import RegionVote, fatal_regions
 from node.features.regions.drain_status import RegionDrainView
 from node.features.regions.drills.views import DrillView
 from node.sites import Site
