@@ -75,6 +75,9 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     # the partition directory, and the data that all partitions share
     "call.partitions.directory": _ANY,
     "call.partitions.relay": _ANY,
+    "call.partitions.move_commit": _VOTER,
+    "call.partitions.move_inspect": _ANY,
+    "call.partitions.move_recover": _ANY,
     "call.partitions.shared": _VOTER,
     "call.partitions.balance": _VOTER,
     # latencies between regions

@@ -46,6 +46,11 @@ class TenantPlacement(Struct, frozen=True, array_like=True):
 
     partition: str = DEFAULT_PARTITION
     epoch: int = 0  # increases each time that the tenant changes its partition
+    source: str = ""  # of a running move, including its clean-up
+    target: str = ""
+    move_epoch: int = 0  # of the newest attempt to move the tenant
+    is_abandoning: bool = False
+    recovered: tuple[int, ...] = ()  # the epochs of attempts whose target an operator has declared lost
 
 
 UNPLACED: Final = TenantPlacement()

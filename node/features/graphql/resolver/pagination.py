@@ -66,6 +66,7 @@ PAGED: Final = {
     "listExecutions": PaginationSpec("executions", _by("cursor")),
     "getHistory": PaginationSpec("events", _by("seq"), next="next_after", after="after"),
     "listDeadLetters": PaginationSpec("dead_letters", _by("id")),
+    "listTenants": PaginationSpec("tenants", _by("tenant")),
     "listWorkflows": PaginationSpec("workflows", _by("id")),
     "listWorkflowVersions": PaginationSpec("versions", _by("version"), next="next_before", after="before"),
     "listValues": PaginationSpec("items", _by("key")),

@@ -1,4 +1,4 @@
-"""The routes that list, create and delete partitions, and that assign tenants to them."""
+"""The routes that list, create and delete partitions."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from node.api.auth.authentication import TENANT_NAME
 from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.responses.problems import invalid_value
 from node.api.router import Route
@@ -18,7 +17,6 @@ from node.feature_levels import LEVEL_0_23
 from node.features.partitions.directory.queries import (
     CreatePartitionMutation,
     DeletePartitionMutation,
-    PlaceNewTenantMutation,
 )
 from node.json_fields import Envelope, schema_name
 
@@ -37,12 +35,6 @@ class PartitionBody(Struct, frozen=True, forbid_unknown_fields=True):
     survive: Survival = "node"
 
 
-class MoveBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The body of `POST /v1/tenants/{name}/move`."""
-
-    to: str
-
-
 @schema_name("Partition")
 class PartitionView(Struct, frozen=True):
     """A partition: one Raft group, and the tenants that it serves."""
@@ -51,14 +43,6 @@ class PartitionView(Struct, frozen=True):
     home: str
     within: tuple[str, ...]
     survive: Survival
-
-
-@schema_name("TenantPlacement")
-class PlacementView(Struct, frozen=True):
-    """The partition in which a tenant lives."""
-
-    tenant: str
-    partition: str
 
 
 Partitions = Annotated[list[PartitionView], Envelope("Partitions", "partitions")]
@@ -100,18 +84,6 @@ async def delete_partition(call: Call) -> None:
     """Delete a partition that has no tenants."""
     call.check_level(LEVEL_0_23, "partitions")
     await call.call_leader(DeletePartitionMutation(call.parameters["name"]))
-
-
-@Route("POST /v1/tenants/{name}/move", "moveTenant", Permission.CLUSTER_ADMIN, problems=UPDATE_PROBLEMS)
-async def move_tenant(call: Call, body: MoveBody) -> PlacementView:
-    """Move a tenant to another partition."""
-    call.check_level(LEVEL_0_23, "partitions")
-    tenant = call.parameters["name"]
-    if not TENANT_NAME.fullmatch(tenant):
-        raise invalid_value("name", "use at most 63 letters, digits, '.', '_' and '-'")
-    placed = await call.call_leader(PlaceNewTenantMutation(tenant, body.to))
-    await call.node.partitions.refresh()
-    return PlacementView(tenant, placed.partition)
 
 
 def _view(partition: Partition) -> PartitionView:

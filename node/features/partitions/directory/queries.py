@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.cluster.partitions.directory import Partition, TenantPlacement
+from node.cluster.partitions.directory import Partition
 from node.cluster.rpc.queries import Mutation
 from node.errors import NotFound
 from node.features.partitions.directory import state
@@ -40,17 +40,3 @@ class DeletePartitionMutation(Mutation[None], frozen=True, tag=513):
         except NotFound:
             if not in_doubt:
                 raise
-
-
-class PlaceNewTenantMutation(Mutation[TenantPlacement], frozen=True, tag=514):
-    """Assigns a tenant without data to a partition. Raises `NotFound` or `Conflict`."""
-
-    allowed_callers = "any node"
-    name: str
-    partition: str
-
-    async def execute(self, leader: Coordinator, in_doubt: bool) -> TenantPlacement:
-        placed: TenantPlacement = await leader.commands.propose(
-            state.PlaceNewTenant(self.name, self.partition)
-        )
-        return placed

@@ -6,15 +6,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.caller import DEFAULT_TENANT
 from node.cluster.partitions.directory import (
     DEFAULT_PARTITION,
-    UNPLACED,
     Directory,
     Partition,
     TenantPlacement,
 )
-from node.coordinator.interface.members import TenantHome
 from node.coordinator.interface.state import ApplyContext, State
 from node.coordinator.interface.tables import (
     AuditDescription,
@@ -25,7 +22,6 @@ from node.coordinator.interface.tables import (
     Table,
 )
 from node.feature_levels import LEVEL_0_23
-from node.tenants import name_of
 
 partitions_max: Final = 64
 """Maximum partitions besides `default`. Every node keeps some files, threads and connections open for each."""
@@ -118,6 +114,10 @@ class DeletePartition(Command, frozen=True, tag=513):
                 "conflict", "the partition `default` cannot be deleted: it has the cluster's shared data"
             )
         row, rows = require_partition(at.state, self.name), PARTITIONS.of(at.state)
+        for name, each in PLACEMENTS.of(at.state).items():
+            if self.name in (each.source, each.target):
+                text = f"the tenant {name} is moving from {each.source} to {each.target}; wait for that move"
+                raise Refusal("conflict", text)
         tenants = sorted(
             name for name, each in PLACEMENTS.of(at.state).items() if each.partition == self.name
         )
@@ -135,45 +135,3 @@ class DeletePartition(Command, frozen=True, tag=513):
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("deletePartition", self.name, "", True)
-
-
-class PlaceNewTenant(Command, frozen=True, tag=514):
-    """Assign a tenant that has no data yet to a partition."""
-
-    feature_level = LEVEL_0_23
-    name: str
-    partition: str
-
-    def apply(self, at: ApplyContext) -> TenantPlacement:
-        placements = PLACEMENTS.of(at.state)
-        current = placements.get(self.name, UNPLACED)
-        if current.partition == self.partition:
-            return current
-        if self.partition != DEFAULT_PARTITION:
-            require_partition(at.state, self.partition)
-        if self.name == DEFAULT_TENANT:
-            raise Refusal("conflict", "the tenant `default` always lives in the partition `default`")
-        if current != UNPLACED or has_data(at.state, self.name):
-            raise Refusal("conflict", f"the tenant {self.name} already has data in {current.partition}")
-        if len(placements) >= placed_tenants_max:
-            text = f"{len(placements)} tenants have been moved to other partitions"
-            raise Refusal("overloaded", text, limit="placed_tenants_max")
-        placed = placements[self.name] = TenantPlacement(self.partition, 1)
-        at.state.tenant_homes[self.name] = TenantHome(placed.epoch, "released", self.partition, True)
-        announce_change(at.state)
-        return placed
-
-    def audit_description(self) -> AuditDescription:
-        return AuditDescription("moveTenant", self.name, self.partition, True)
-
-
-def has_data(state: State, tenant: str) -> bool:
-    """Return whether the tenant has executions, workflows, or rows in a table that has a `tenant` column."""
-    if tenant in state.tenants or any(name_of(key)[0] == tenant for key in state.workflows):
-        return True
-    for table in state.tables:
-        if isinstance(table, Table) and "tenant" in table.key_columns:
-            at = table.key_columns.index("tenant")
-            if any((key[at] if table.keys > 1 else key) == tenant for key in table.of(state)):
-                return True
-    return False

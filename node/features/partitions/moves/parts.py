@@ -136,6 +136,16 @@ class MovePart:
         """Stop tracking changes, and release resources. This is always called, also after an error."""
 
     @classmethod
+    async def complete(
+        cls, node: NodeContext, leader: Coordinator, tenant: str, epoch: int, target: str
+    ) -> None:
+        """Send data that the tenant does not need in order to work, while the target already serves it.
+
+        It runs on the source's leader after the last running attempt has ended, and before any purge. It starts again
+        after an error or a change of leader.
+        """
+
+    @classmethod
     async def purge(cls, node: NodeContext, leader: Coordinator, tenant: str, epoch: int) -> None:
         """Delete the tenant's data from this leader's partition, in bounded steps.
 
