@@ -99,6 +99,7 @@ from node.features.integrations.packages.queries import PackageDependents, Packa
 from node.features.kv import queries as values
 from node.features.kv import state as kv
 from node.features.optimizer.estimates import analytics_queries as expecting
+from node.features.partitions.moves import wire as move_wire
 from node.features.privacy.classification import candidates, payload_cleanup, recipes
 from node.features.privacy.protection import data_classes
 from node.features.privacy.protection.state import ClassifiedDataRead
@@ -406,6 +407,7 @@ FAMILIES: Final[dict[str, Family]] = {
             protocol.DrillResponse,
         ),
     ),
+    "moves": Family((), (move_wire.MoveRequest, move_wire.Inspection)),
     "rules": Family((), (rbac.PolicyText, impact_analysis.PastCallHistory)),
     "raft": Family((raft.Message,), (storage_api.Config, transport._Hello)),
     "gossip": Family((gossip.DatagramMessage, gossip.StreamMessage), (NodeMeta,)),
@@ -431,6 +433,9 @@ ELSEWHERE: Final = {
     "node.coordinator.state.executions.execution._ScopeBase",  # Base class of `Execution` and `Body`.
     "node.coordinator.state.commands.Command",  # Base classes of commands.
     "node.coordinator.state.commands.InternalCommand",
+    "node.features.partitions.moves.parts.ImportCommand",
+    "node.features.partitions.moves.state.MoveCommand",
+    "node.features.partitions.moves.state.SourceCommand",
     "node.coordinator.run.commands.executions._AttemptCommand",
     "node.coordinator.run.commands.operations._OperatorCommand",
     "node.coordinator.state.timers.TimerKey",
