@@ -88,6 +88,10 @@ class PartitionRouter:
         try:
             async with asyncio.timeout(PARTITION_WAIT_S):
                 while name not in self.servers:
+                    if name in self.partitions.failures:
+                        raise Unavailable(self.partitions.failures[name])
+                    if name not in self.partitions.directory.partitions:
+                        raise Unavailable(f"partition {name} has just been deleted; send the request again")
                     await self.partitions.changed.wait()
         except TimeoutError:
             raise Unavailable(f"partition {name} has not started on this node yet") from None

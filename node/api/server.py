@@ -69,6 +69,7 @@ from node.errors import (
 )
 from node.tcp_listener import TcpListener, listen
 from node.telemetry.http_spans import server_attributes
+from node.telemetry.logs import logged_partition
 from node.telemetry.trace_ids import current_trace
 from node.telemetry.tracing import RequestTrace
 
@@ -406,6 +407,9 @@ class ApiServer:
                             route, parameters, request.headers, identified
                         )
                         set_caller(caller)
+                        logged_partition.set(
+                            "" if handler is routing.default else handler.node.partition.name
+                        )
                     caller = await authorizer.guard.authorize(caller, route, parameters)
                     trace = trace or self._begin_trace(request, route)
                     if visit is not None:

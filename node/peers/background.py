@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import logging
 from collections.abc import Coroutine
 from typing import Any
@@ -16,9 +17,12 @@ class MeshTasks:
     def __init__(self) -> None:
         self._background: set[asyncio.Task[None]] = set()
         self._failure: asyncio.Future[None] | None = None
+        self._context = (
+            contextvars.copy_context()
+        )  # A connection does not belong to the channel that wanted it first.
 
     def spawn(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
-        background = asyncio.get_running_loop().create_task(work, name=name)
+        background = asyncio.get_running_loop().create_task(work, name=name, context=self._context.copy())
         self._background.add(background)
         background.add_done_callback(self._ended)
         return background

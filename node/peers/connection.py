@@ -173,9 +173,9 @@ class PeerConnection:
         certificate: bytes | None = None if found is None else found.getpeercert(True)
         return certificate
 
-    def send(self, frame: bytes) -> bool:
+    def send(self, frame: bytes, prefix: bytes = b"") -> bool:
         """Queue a frame. Returns False if the connection is down, the frame is too large or the queue is full."""
-        if self.down_reason is not None or not self.send_queue.put(frame):
+        if self.down_reason is not None or not self.send_queue.put(prefix + frame, prefix):
             return False
         wake = self._wake
         if wake is not None:
@@ -184,9 +184,9 @@ class PeerConnection:
                 wake.set_result(None)
         return True
 
-    async def wait_for_space(self, frame_bytes: int) -> None:
+    async def wait_for_space(self, frame_bytes: int, prefix: bytes = b"") -> None:
         """Wait until the queue has space for a frame of this size, or the connection is down."""
-        while self.up and not self.send_queue.has_space(frame_bytes):
+        while self.up and not self.send_queue.has_space(len(prefix) + frame_bytes, prefix):
             waiter: asyncio.Future[None] = self._loop.create_future()
             self._space_waiters.append(waiter)
             await waiter

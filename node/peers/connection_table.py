@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import logging
 import random
 import time
@@ -15,7 +16,7 @@ from node.peers.access import PeerAccess
 from node.peers.connection import PeerConnection, PeerSocket
 from node.peers.settings import PeerSettings, TrafficClass
 from node.peers.status import PeerConnectionStatus
-from node.peers.wire import CHANNEL_MARK, split_by_channel
+from node.peers.wire import CHANNEL_CLOSED, CHANNEL_MARK, split_by_channel
 
 log = logging.getLogger(__name__)
 
@@ -27,7 +28,8 @@ OnDown = Callable[[str, str], None]
 class _Handlers:
     """The callbacks for one traffic class."""
 
-    def __init__(self) -> None:
+    def __init__(self, context: contextvars.Context | None) -> None:
+        self.context = context  # in which they run; None for the main channel
         self.on_frames: OnFrames | None = None
         self.on_up: list[OnUp] = []
         self.on_down: list[OnDown] = []
@@ -80,8 +82,9 @@ class ConnectionTable:
         self.handler_errors = 0
 
     def open_channel(self, prefix: bytes) -> dict[TrafficClass, _Handlers]:
-        """Return the empty handlers of a new channel."""
-        handlers = self.channels[prefix] = {cls: _Handlers() for cls in TrafficClass}
+        """Return the empty handlers of a new channel. They will run in the caller's context."""
+        context = contextvars.copy_context() if prefix else None
+        handlers = self.channels[prefix] = {cls: _Handlers(context) for cls in TrafficClass}
         return handlers
 
     def close(self) -> None:
@@ -120,8 +123,7 @@ class ConnectionTable:
         )
         self.release_waiters(pair)
         for handlers in list(self.channels.values()):
-            for on_up in handlers[link.cls].on_up:
-                self._call(on_up, link.peer)
+            self._notify_up(handlers[link.cls], link.peer)
 
     def down(self, link: PeerConnection, reason: str) -> None:
         """Take a connection down and notify the handlers. Repeated calls have no effect."""
@@ -138,10 +140,17 @@ class ConnectionTable:
             extra={"event": "links.down", "peer": link.peer, "cls": str(link.cls), "reason": reason},
         )
         for handlers in list(self.channels.values()):
-            for on_down in handlers[link.cls].on_down:
-                self._call(on_down, link.peer, reason)
+            self._notify_down(handlers[link.cls], link.peer, reason)
         self._redial(pair)
         self.drop_if_unused(pair)
+
+    def _notify_up(self, handlers: _Handlers, peer: str) -> None:
+        for on_up in handlers.on_up:
+            self._call(handlers, on_up, peer)
+
+    def _notify_down(self, handlers: _Handlers, peer: str, reason: str) -> None:
+        for on_down in handlers.on_down:
+            self._call(handlers, on_down, peer, reason)
 
     def _frames(self, link: PeerConnection, frames: list[bytes]) -> None:
         for frame in frames:
@@ -154,20 +163,32 @@ class ConnectionTable:
         # An empty list announces that a large frame is arriving, and its channel is not known yet.
         by_channel = split_by_channel(frames) if frames else dict.fromkeys(self.channels, frames)
         for prefix, some in by_channel.items():
-            if (handlers := self.channels.get(prefix)) is not None:
+            if (handlers := self.channels.get(prefix)) is None:
+                continue
+            if not prefix or CHANNEL_CLOSED not in some:
                 self._deliver(link, handlers, some)
+                continue
+            for frame in some:
+                if frame != CHANNEL_CLOSED:
+                    self._deliver(link, handlers, [frame])
+                elif link.up:
+                    self._notify_down(handlers[link.cls], link.peer, "the partition has stopped on that node")
+                    self._notify_up(handlers[link.cls], link.peer)
 
     def _deliver(
         self, link: PeerConnection, handlers: dict[TrafficClass, _Handlers], frames: list[bytes]
     ) -> None:
         on_frames = handlers[link.cls].on_frames
         if on_frames is not None and link.up:
-            self._call(on_frames, link.peer, frames)
+            self._call(handlers[link.cls], on_frames, link.peer, frames)
 
-    def _call(self, handler: Callable[..., None], *arguments: Any) -> None:
+    def _call(self, handlers: _Handlers, handler: Callable[..., None], *arguments: Any) -> None:
         """Call a handler and log any exception, so that it does not end the connection."""
         try:
-            handler(*arguments)
+            if handlers.context is None:
+                handler(*arguments)
+            else:
+                handlers.context.copy().run(handler, *arguments)
         except Exception:
             self.handler_errors += 1
             log.exception("a peer connection handler failed", extra={"event": "links.handler_failed"})

@@ -76,6 +76,7 @@ class Mesh:
         )
         self._pairs = self._table.pairs  # `send` reads it for every frame
         self._prefix = b""
+        self._handlers = self._table.handlers
         self._dialler = Dialler(
             local=local,
             settings=self.settings,
@@ -149,14 +150,19 @@ class Mesh:
         """
         channel = copy.copy(self)
         channel._prefix = wire.channel_prefix(number)
-        self._table.open_channel(channel._prefix)
+        channel._handlers = self._table.open_channel(channel._prefix)
         return channel
 
     def close_channel(self) -> None:
-        """Remove the handlers of a view from `open_channel`, and release the connections that only it wanted."""
+        """Remove the handlers of a view from `open_channel`, and release the connections that only it wanted.
+
+        To the peers' handlers of this channel, it looks as if each connection had been replaced by a new one.
+        """
         del self._table.channels[self._prefix]
         for pair in self._pairs.values():
             pair.wanted.discard(self._prefix)
+            if pair.link is not None:
+                pair.link.send(wire.CHANNEL_CLOSED, self._prefix)
 
     def handle(
         self,
@@ -171,7 +177,7 @@ class Mesh:
         A class's connections are not dialled or accepted until it has `on_frames`, so no frame is lost for lack of a
         handler.
         """
-        handlers = self._table.channels[self._prefix][cls]
+        handlers = self._handlers[cls]
         if on_frames is not None:
             if handlers.on_frames is not None:
                 raise RuntimeError(f"{cls} connections already have a frame handler")
@@ -265,18 +271,18 @@ class Mesh:
         if pair is None:
             return False
         link = pair.link
-        if link is None or not link.send(self._prefix + frame):
+        if link is None or not link.send(frame, self._prefix):
             pair.dropped_frames += 1
             return False
         return True
 
     async def send_with_backpressure(self, peer: str, cls: TrafficClass, frame: bytes) -> bool:
         """Queue a frame on the current connection, waiting for space. Returns False if there is none or it breaks."""
-        link, frame = self._link(peer, cls), self._prefix + frame
-        if link is None or len(frame) > self.settings.limits(cls).frame_bytes_max:
+        link, prefix = self._link(peer, cls), self._prefix
+        if link is None or len(prefix) + len(frame) > self.settings.limits(cls).frame_bytes_max:
             return False
-        while not link.send(frame):
-            await link.wait_for_space(len(frame))
+        while not link.send(frame, prefix):
+            await link.wait_for_space(len(frame), prefix)
             if not link.up:
                 return False
         return True

@@ -33,6 +33,8 @@ BATCH_FRAMES_MAX: Final = 4096
 """The maximum number of frames per message. The byte limit alone would not bound empty frames."""
 CHANNEL_MARK: Final = b"\xc1"
 """The only byte that msgpack never uses, so no frame of the main channel starts with it."""
+CHANNEL_CLOSED: Final = b""
+"""The last frame of a channel other than the main one. The sender has forgotten all of the channel's requests."""
 _CHANNEL_NUMBER_BYTES: Final = 4
 PING_BYTES: Final = 8
 BYE_BYTES_MAX: Final = 1024

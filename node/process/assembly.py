@@ -82,7 +82,6 @@ class NodeAssembly:
         self.settings = settings
         self.local_node = local_node
         self.partition = partition
-        self.has_started = False
         self._root: Path = settings.data_dir if default is None else default._root
         self.partitions: LocalPartitions = (
             LocalPartitions(settings.data_dir) if default is None else default.partitions
@@ -338,7 +337,6 @@ class NodeAssembly:
                 lifecycle.run(name.replace("_", " "), service.run())
         on_stage("starting the runners")
         await self.runners.start()
-        self.has_started = True
         self.partitions.contexts[self.partition.name] = self.context
 
     def cluster_level(self) -> int:

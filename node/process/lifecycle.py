@@ -19,10 +19,11 @@ log = logging.getLogger(__name__)
 
 
 class NodeLifecycle(AsyncExitStack):
-    """Owns the resources and background tasks of one node. Must be created in a running event loop."""
+    """Owns the resources and background tasks of a node or a partition. Must be created in a running event loop."""
 
-    def __init__(self) -> None:
+    def __init__(self, owner: str = "node") -> None:
         super().__init__()
+        self._owner = owner
         self._running: dict[asyncio.Future[Any], str] = {}
         self._faulted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.left = asyncio.Event()
@@ -44,9 +45,9 @@ class NodeLifecycle(AsyncExitStack):
         """Whether any background task has ended, in which case `wait_failed` does not block."""
         return any(task.done() for task in self._running)
 
-    async def wait_failed(self) -> None:
-        """Wait until the node has left the cluster. Raises `PeerFailed` if a background task ends first."""
-        left = asyncio.create_task(self.left.wait(), name="left")
+    async def wait_failed(self, until: asyncio.Event | None = None) -> None:
+        """Wait for `until`, by default for `left`. Raises `PeerFailed` if a background task ends first."""
+        left = asyncio.create_task((until or self.left).wait(), name="left")
         names: dict[asyncio.Future[Any], str] = {**self._running, self._faulted: "event loop"}
         try:
             done, _ = await asyncio.wait([*names, left], return_when=asyncio.FIRST_COMPLETED)
@@ -66,9 +67,8 @@ class NodeLifecycle(AsyncExitStack):
             if isinstance(error, LevelUnknown | SiteRefused):
                 raise PeerFailed(error.message, remedy_for(error)) from error
             reason = f"{type(error).__name__}: {error}" if error is not None else "it returned"
-            raise PeerFailed(
-                f"the node is stopping, because its {names[task]} failed ({reason})", remedy_for(error)
-            ) from error
+            text = f"the {self._owner} is stopping, because its {names[task]} failed ({reason})"
+            raise PeerFailed(text, remedy_for(error)) from error
 
     def on_loop_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         """Handle an exception that reached the event loop.

@@ -2,17 +2,21 @@
 
 A node runs every partition that its region may serve. Each has its own `NodeAssembly`, which shares the node's peer
 connections, identity and API socket. As in `default`, only the nodes that the autopilot chooses receive the log.
+
+Each partition has its own task, so a slow start delays no other. If a partition fails, for example because its files
+are damaged, the node closes it, continues with the others, and tries to start it again later.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import shutil
 from collections.abc import Callable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final
 
 from node.api.dependencies import ApiDependencies
 from node.api.server import ApiServer
@@ -21,15 +25,29 @@ from node.cluster.partitions.local import FOLDER, partition_dir
 from node.language.steps.base import StepType
 from node.process.assembly import NodeAssembly
 from node.process.bootstrap import check_log, log_marker
-from node.process.failures import PeerFailed
+from node.process.failures import FailureRemedy, explain_start_failure
 from node.process.lifecycle import NodeLifecycle
+from node.process.settings import NodeSettings
+from node.telemetry.logs import logged_partition
+from thaiyyal._backoff import Backoff
 
 log = logging.getLogger(__name__)
 
+RESTART_S: Final = 2.0
+"""The delay before a failed partition is started again. It doubles up to `RESTART_S_MAX`."""
+RESTART_S_MAX: Final = 60.0
 
-class _HostedPartition(NamedTuple):
-    node: NodeAssembly
-    lifecycle: NodeLifecycle
+
+@dataclass(slots=True)
+class _HostedPartition:
+    partition: Partition
+    node: NodeAssembly | None = None  # set while it serves requests
+    has_tried: asyncio.Event = field(
+        default_factory=asyncio.Event
+    )  # Its first start has succeeded or failed.
+    # A start is never cancelled, because its threads would continue to write files.
+    must_stop: asyncio.Event = field(default_factory=asyncio.Event)
+    task: asyncio.Task[None] = field(init=False)
 
 
 class PartitionHost:
@@ -39,99 +57,167 @@ class PartitionHost:
         self,
         default: NodeAssembly,
         api: ApiServer,
-        lifecycle: NodeLifecycle,
         user_types: Mapping[str, StepType],
         api_parts: Callable[[NodeAssembly], ApiDependencies],
     ) -> None:
         self._default = default
         self._partitions = default.partitions
         self._api = api
-        self._lifecycle = lifecycle
         self._user_types = user_types
         self._api_parts = api_parts
         self._hosted: dict[int, _HostedPartition] = {}
+        self._purged: set[int] = set()  # the deleted partitions whose files are gone
+        self._creating = asyncio.Lock()
+        self._may_start = asyncio.Event()
         self._is_frozen = False
 
     @property
     def nodes(self) -> list[NodeAssembly]:
         """The assemblies of the partitions that have started."""
-        return [each.node for each in self._hosted.values() if each.node.has_started]
+        return [each.node for each in self._hosted.values() if each.node is not None]
 
-    def create_known(self) -> None:
+    async def create_known(self) -> None:
         """Create the partitions of the stored directory, so that they miss no frame when the peers connect."""
-        for partition in self._wanted().values():
-            self._create(partition)
+        self._add_wanted()
+        await asyncio.sleep(0)  # Their tasks queue for the lock.
+        async with self._creating:
+            pass
 
     async def start(self) -> None:
-        """Start the partitions that have been created, and serve their API."""
-        for node, lifecycle in list(self._hosted.values()):
-            if not node.has_started:
-                await node.start(lifecycle, lambda stage: None)
-                self._api.add_partition(self._api_parts(node), node.holding)
-                lifecycle.run("supervisor", self._supervise(lifecycle))
-                self._partitions.notify()
-                log.info(
-                    "a partition has started on this node",
-                    extra={"event": "partitions.started", "partition": node.partition.name},
-                )
+        """Open the logs of the created partitions, and serve their API. This waits for no other node."""
+        self._may_start.set()
+        for hosted in self._hosted.values():
+            await hosted.has_tried.wait()
 
     async def run(self) -> None:
         """Follow the directory until cancelled."""
         while True:
             changed = self._partitions.changed
             if not self._is_frozen:
-                wanted = self._wanted()
-                for number in self._hosted.keys() - wanted.keys():
-                    await self._stop(number)
-                await asyncio.to_thread(
-                    _delete_files, self._default.settings.data_dir, self._partitions.directory.deleted
-                )
-                for number in wanted.keys() - self._hosted.keys():
-                    self._create(wanted[number])
-                await self.start()
+                await self._stop(self._hosted.keys() - self._wanted().keys())
+                self._add_wanted()
+                if deleted := set(self._partitions.directory.deleted) - self._purged - self._hosted.keys():
+                    await self._purge(deleted)
             await changed.wait()
 
     def freeze(self) -> None:
-        """Ignore further changes of the directory, because the node is stopping."""
+        """Start no more partitions, and ignore changes of the directory, because the node is stopping."""
         self._is_frozen = True
 
     async def close(self) -> None:
         """Close all partitions."""
-        for number in list(self._hosted):
-            await self._stop(number)
+        self.freeze()
+        self._may_start.set()
+        await self._stop(set(self._hosted))
 
     def _wanted(self) -> dict[int, Partition]:
         region = self._default.settings.cluster.site.region
         listed = self._partitions.directory.partitions.values()
         return {partition.number: partition for partition in listed if partition.allows(region)}
 
-    def _create(self, partition: Partition) -> None:
-        default, settings = self._default, self._default.settings
-        directory = partition_dir(settings.data_dir, partition)
-        check_log(directory, default.links.node_id, log_marker(settings.data_dir, partition.number))
-        directory.mkdir(parents=True, exist_ok=True)
-        hidden = (*settings.worker.hidden, str(settings.data_dir.absolute()))
-        settings = replace(settings, data_dir=directory, worker=replace(settings.worker, hidden=hidden))
-        lifecycle = NodeLifecycle()
-        node = NodeAssembly(settings, default.local_node, self._user_types, lifecycle, partition, default)
-        self._hosted[partition.number] = _HostedPartition(node, lifecycle)
+    def _add_wanted(self) -> None:
+        # A name stays taken until its previous partition has closed.
+        names = {each.partition.name for each in self._hosted.values()}
+        for number, partition in self._wanted().items():
+            if partition.name not in names and not self._is_frozen:
+                hosted = self._hosted[number] = _HostedPartition(partition)
+                hosted.task = asyncio.create_task(self._supervise(hosted), name=f"partition {partition.name}")
 
-    async def _stop(self, number: int) -> None:
-        node, lifecycle = self._hosted.pop(number)
-        self._api.remove_partition(node.partition.name)
-        self._partitions.contexts.pop(node.partition.name, None)
-        await lifecycle.aclose()
+    async def _stop(self, numbers: set[int]) -> None:
+        for number in numbers:
+            self._hosted[number].must_stop.set()
+        for number in numbers:
+            await asyncio.wait([self._hosted[number].task])
+            self._partitions.failures.pop(self._hosted.pop(number).partition.name, None)
 
-    async def _supervise(self, lifecycle: NodeLifecycle) -> None:
-        """Stop the node if a component of a partition fails, as for `default`."""
+    async def _purge(self, numbers: set[int]) -> None:
         try:
-            await lifecycle.wait_failed()
-        except PeerFailed as error:
-            self._lifecycle.fail(error)
+            await asyncio.to_thread(_delete_files, self._default.settings.data_dir, numbers)
+            self._purged |= numbers
+        except OSError as error:
+            log.warning(
+                "cannot remove the files of a deleted partition; the node tries again when it restarts",
+                extra={"event": "partitions.files_remain", "reason": str(error)},
+            )
+
+    # ---- one partition -------------------------------------------------------------------------------------
+
+    async def _supervise(self, hosted: _HostedPartition) -> None:
+        """Run a partition until it must stop, and start it again after each failure."""
+        logged_partition.set(hosted.partition.name)
+        settings, backoff = self._settings_of(hosted.partition), Backoff(RESTART_S, RESTART_S_MAX)
+        while not hosted.must_stop.is_set() and not self._is_frozen:
+            try:
+                async with NodeLifecycle("partition") as lifecycle:
+                    await self._serve(hosted, settings, lifecycle)
+            except Exception as error:
+                self._report_failure(hosted.partition, settings, error)
+            hosted.has_tried.set()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(backoff.advance()):
+                    await hosted.must_stop.wait()
+
+    def _settings_of(self, partition: Partition) -> NodeSettings:
+        settings = self._default.settings
+        worker = replace(settings.worker, hidden=(*settings.worker.hidden, str(settings.data_dir.absolute())))
+        return replace(settings, data_dir=partition_dir(settings.data_dir, partition), worker=worker)
+
+    async def _serve(
+        self, hosted: _HostedPartition, settings: NodeSettings, lifecycle: NodeLifecycle
+    ) -> None:
+        """Start a partition, and return when it must stop. Raises the error of a component that fails."""
+        default, name = self._default, hosted.partition.name
+        async with (
+            self._creating
+        ):  # Creating blocks the event loop, so only one partition does it in each iteration.
+            await asyncio.sleep(0)
+            partition = self._wanted().get(hosted.partition.number)
+            if partition is None or self._is_frozen:
+                return
+            marker = log_marker(default.settings.data_dir, partition.number)
+            check_log(settings.data_dir, default.links.node_id, marker)
+            settings.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+            node = NodeAssembly(settings, default.local_node, self._user_types, lifecycle, partition, default)
+        await self._may_start.wait()
+        if self._is_frozen:
+            return
+        try:
+            await node.start(lifecycle, lambda stage: None)
+            self._api.add_partition(self._api_parts(node), node.holding)
+            hosted.node = node
+            self._partitions.failures.pop(name, None)
+            self._partitions.notify()
+            hosted.has_tried.set()
+            log.info("a partition has started on this node", extra={"event": "partitions.started"})
+            await lifecycle.wait_failed(hosted.must_stop)
+        finally:
+            hosted.node = None
+            self._api.remove_partition(name)
+            self._partitions.contexts.pop(name, None)
+
+    def _report_failure(self, partition: Partition, settings: NodeSettings, error: Exception) -> None:
+        failure = explain_start_failure(error, settings)
+        what_to_do = "The node tries to start it again, and its other partitions keep running."
+        if failure is not None and failure.remedy is FailureRemedy.DATA:
+            what_to_do += (
+                f" If the files in {settings.data_dir} cannot be repaired, run `thaiyyal-node cluster remove "
+                f"{self._default.links.node_id}` on another node, and join again with an empty data directory."
+            )
+        log.error(
+            "a partition has failed on this node: %s",
+            failure or repr(error),
+            exc_info=error if failure is None else None,
+            extra={"event": "partitions.failed", "what_to_do": what_to_do},
+        )
+        self._partitions.failures[partition.name] = (
+            f"partition {partition.name} has failed on node {self._default.links.node_id}; use another node, and see "
+            "this node's log for the reason"
+        )
+        self._partitions.notify()
 
 
-def _delete_files(data_dir: Path, numbers: tuple[int, ...]) -> None:
-    for path in (data_dir / FOLDER).glob("*.*") if numbers else ():
-        if path.suffix[1:].isdigit() and int(path.suffix[1:]) in numbers:
-            log_marker(data_dir, int(path.suffix[1:])).unlink(missing_ok=True)
+def _delete_files(data_dir: Path, numbers: set[int]) -> None:
+    for number in numbers:
+        for path in (data_dir / FOLDER).glob(f"*.{number}"):
             shutil.rmtree(path)
+        log_marker(data_dir, number).unlink(missing_ok=True)

@@ -15,7 +15,8 @@ A worker has no stores (4) and no log (7), and a witness has no runners (8). `ki
 was acknowledged. The order only speeds up the next start and avoids errors for clients. If a background task ends
 unexpectedly, the node stops with a `PeerFailed` that names it.
 
-Steps 4, 7 and 8 are repeated for each further partition (partition_host.py).
+Steps 4 and 7 are repeated for each further partition (partition_host.py), whose runners start with its first task. The
+node is ready when every partition has a leader, or after `READY_WAIT_S` if at least one has.
 
 `_start` implements the left column, and `_drain` the right column up to 7. `NodeLifecycle` closes the rest in reverse
 order, which is also all the cleanup that a failed start needs.
@@ -28,7 +29,7 @@ import contextlib
 import gc
 import logging
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import cache, partial
 from typing import Final, NamedTuple
 
@@ -58,9 +59,10 @@ from node.process.lifecycle import NodeLifecycle
 from node.process.memory import trim_heap_when_idle
 from node.process.network import LocalNodeInfo
 from node.process.partition_host import PartitionHost
-from node.process.readiness import monitor_readiness, why_not_ready
+from node.process.readiness import monitor_readiness, why_not_ready, why_offline
 from node.process.settings import NodeSettings
 from node.process.status import NodeStatusReporter, step_types
+from node.telemetry.logs import logged_partition
 from node.telemetry.measurements import LoopLag
 from node.worker.python_steps.module_inventory import StepModule, step_modules
 from node.worker.python_steps.user_steps import load_step_types
@@ -98,6 +100,7 @@ class Peer:
         self._lifecycle = NodeLifecycle()
         self._reason = "starting: starting"
         self._running: _RunningNode | None = None
+        self._awaits_leaders = True  # until every partition has a leader, or for `READY_WAIT_S`
         self.address: tuple[str, int] = ("", 0)
         self.cluster_address = ""
 
@@ -133,9 +136,9 @@ class Peer:
         api = Api(api_parts(node), node.holding)
         if node.holding is not None:
             node.holding.open(api)
-        partitions = PartitionHost(node, api, lifecycle, user_types, api_parts)
+        partitions = PartitionHost(node, api, user_types, api_parts)
         lifecycle.push_async_callback(partitions.close)
-        partitions.create_known()
+        await partitions.create_known()
         lifecycle.push_async_callback(api.close, ABORT_S)
         self.address = await api.start(
             endpoint.on_bound, tls=endpoint.tls.context if endpoint.tls is not None else None
@@ -152,6 +155,7 @@ class Peer:
         if node.tracer is not None:
             lifecycle.run("traces", node.tracer.run())
         await node.start(lifecycle, self._set_stage)
+        self._set_stage("starting the partitions")
         await partitions.start()
         lifecycle.run("partitions", partitions.run())
         self._running = _RunningNode(node, api, partitions)
@@ -163,6 +167,7 @@ class Peer:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(READY_WAIT_S):
                 await self._wait_ready()
+        self._awaits_leaders = False
         _tune_gc()
         lifecycle.run("readiness", self._announce_ready(node))
         await asyncio.sleep(0)
@@ -219,7 +224,7 @@ class Peer:
             step_modules=modules,
             facts=reporter.status,
             figures=reporter.figures,
-            ready=self.not_ready_reason,
+            ready=partial(self._why_not_ready, node),
             report_call=node.report_call,
             admin=node.control,
             payloads=node.payloads,
@@ -236,8 +241,21 @@ class Peer:
     # ---- while it runs ----------------------------------------------------------------------------------------
 
     def not_ready_reason(self) -> str:
-        """Return why the node cannot start executions now, or "" if it can."""
-        return self._reason if self._running is None else why_not_ready(self._running.node)
+        """Return why the node cannot start executions in any partition now, or "" if it can."""
+        if self._running is None:
+            return self._reason
+        reason = self._why_not_ready(self._running.node)
+        return reason if reason and all(map(self._why_not_ready, self._running.partitions.nodes)) else ""
+
+    def _why_not_ready(self, node: NodeAssembly) -> str:
+        """Return why the node cannot start executions in one partition, or "" if it can."""
+        running = self._running
+        if running is None:
+            return self._reason
+        others = running.partitions.nodes if self._awaits_leaders else []
+        if others and any(map(why_not_ready, (running.node, *others))):
+            return "starting: looking for the leaders of the partitions"
+        return why_offline(running.node) or why_not_ready(node)
 
     async def _wait_ready(self) -> None:
         pause_s = 0.005 if self._settings.cluster.role == "voter" else 0.02
@@ -313,9 +331,9 @@ class Peer:
         running.partitions.freeze()
         nodes = [running.node, *running.partitions.nodes]
         await running.api.stop_listening()
-        await asyncio.gather(*map(self._hand_over, nodes))
+        await _in_all(nodes, self._hand_over)
         await running.api.close()
-        await asyncio.gather(*map(self._finish_tasks, nodes))
+        await _in_all(nodes, self._finish_tasks)
         await running.node.links.neighbours.leave(GOSSIP_LEAVE_S)
 
     async def _hand_over(self, node: NodeAssembly) -> None:
@@ -336,6 +354,19 @@ class Peer:
                 await runners.agent.wait_all_acknowledged()
         if node.voter is not None and node.voter.log.status().failure is None:
             await node.voter.coordinator.replica.flush()
+
+
+async def _in_all(nodes: Sequence[NodeAssembly], step: Callable[[NodeAssembly], Awaitable[None]]) -> None:
+    """Run a step of the shutdown in all partitions at once. Only an error in `default` ends the shutdown."""
+
+    async def in_partition(node: NodeAssembly) -> None:
+        logged_partition.set(node.partition.name)
+        try:
+            await step(node)
+        except Exception:
+            log.exception("a partition did not stop cleanly", extra={"event": "partitions.stop_failed"})
+
+    await asyncio.gather(step(nodes[0]), *map(in_partition, nodes[1:]))
 
 
 def _log_data_dir(settings: NodeSettings) -> None:

@@ -18,6 +18,11 @@ log = logging.getLogger(__name__)
 
 CHECK_INTERVAL_S: Final = 0.5
 """The interval between checks while the node is not ready."""
+LEADERLESS_S_MAX: Final = 3.0
+"""The time without an acknowledged heartbeat after which a partition is not ready.
+
+It does not apply to `default`, whose leader `/readyz` calls directly.
+"""
 
 
 async def monitor_readiness(node: NodeAssembly, not_ready: Callable[[], str]) -> None:
@@ -28,7 +33,7 @@ async def monitor_readiness(node: NodeAssembly, not_ready: Callable[[], str]) ->
         reason = not_ready()
         if leader != watch.leader_id:  # A new leader restarts the wait.
             since, leader = loop.time(), watch.leader_id
-        if not reason or _why_offline(node):  # A deliberate outage needs no fixing.
+        if not reason or why_offline(node):  # A deliberate outage needs no fixing.
             since, last_topic = loop.time(), ""
         elif loop.time() - since >= ADVICE_S:
             advice = advise(_not_ready_state(node, reason))
@@ -51,7 +56,7 @@ async def monitor_readiness(node: NodeAssembly, not_ready: Callable[[], str]) ->
 def why_not_ready(node: NodeAssembly) -> str:
     """Return why a running node cannot start executions, or "" if it can."""
     network = node.links
-    if reason := _why_offline(node):
+    if reason := why_offline(node):
         return reason
     if network.watch.vicinity is not None and (cut_off := network.watch.vicinity.cut_off()):
         return cut_off
@@ -59,13 +64,16 @@ def why_not_ready(node: NodeAssembly) -> str:
     if leader is None:
         found = network.neighbours.join_error
         return "this node knows no leader" + (f" ({found})" if found else "")
+    if node.partition.number and network.watch.leaderless_s() > LEADERLESS_S_MAX:
+        return f"the leader ({leader}) is not responding"
     if leader == network.node_id:
         leads = node.voter is not None and node.voter.coordinator.is_leading
         return "" if leads else "this node is taking over as leader"
     return "" if network.mesh.is_up(leader, TrafficClass.API) else f"no connection to the leader {leader} yet"
 
 
-def _why_offline(node: NodeAssembly) -> str:
+def why_offline(node: NodeAssembly) -> str:
+    """Return why a service has deliberately taken the node out of the cluster, or ""."""
     return next(filter(None, (service.why_offline() for service in node.background.values())), "")
 
 

@@ -15,10 +15,14 @@ import logging
 import re
 import sys
 import time
+from contextvars import ContextVar
 from typing import Any, Final, Literal, TextIO
 
 LogFormat = Literal["plain", "json"]
 LogLevel = Literal["debug", "info", "warning", "error"]
+
+logged_partition: Final[ContextVar[str]] = ContextVar("logged_partition", default="")
+"""The `partition` field of the lines that are logged in this context. It is empty for `default` and for the node."""
 
 # Longer field values are truncated to keep lines short.
 _value_chars_max: Final = 2000
@@ -38,8 +42,9 @@ def configure_logs(*, form: LogFormat, level: LogLevel, stream: TextIO | None = 
 
 
 def extra_fields_of(record: logging.LogRecord) -> dict[str, Any]:
-    """Return the fields that were passed as `extra`, except for `event`."""
-    return {
+    """Return the fields that were passed as `extra`, except for `event`, and the current partition."""
+    partition = logged_partition.get()
+    return ({"partition": partition} if partition else {}) | {
         name: _truncate(value)
         for name, value in vars(record).items()
         if name not in _STANDARD_ATTRIBUTES and name != "event"

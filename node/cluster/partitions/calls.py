@@ -20,6 +20,7 @@ from node.cluster.rpc.queries import A, Query, response_decoder, to_wire_form
 from node.errors import NotFound, OutcomeUnknown, Unavailable
 from node.identity.node_roles import may_send, role_forbidden_error
 from node.sites import site_of
+from node.telemetry.logs import logged_partition
 
 if TYPE_CHECKING:
     from node.cluster.background import NodeContext
@@ -96,6 +97,10 @@ class PartitionCalls:
             client = LeaderClient(context.calls, context.watch)
             self._clients[request.partition] = context, client
         limit_s = min(request.timeout_s, _TIMEOUT_S_MAX)
-        return await client.call(
-            request.method, request.payload, patience_s=limit_s, try_s=limit_s, repeatable=True
-        )
+        token = logged_partition.set(request.partition if context.partition.number else "")
+        try:
+            return await client.call(
+                request.method, request.payload, patience_s=limit_s, try_s=limit_s, repeatable=True
+            )
+        finally:
+            logged_partition.reset(token)

@@ -34,6 +34,8 @@ class LocalPartitions:
         self.directory = Directory() if data_dir is None else read_directory(data_dir)
         self.contexts: dict[str, NodeContext] = {}
         """The components of each partition that runs on this node, including `default`."""
+        self.failures: dict[str, str] = {}
+        """An error message for each partition that has failed on this node, until it has started again."""
         self.refresh: Callable[[], Awaitable[None]] = _no_refresh
         """Fetches the current directory from the leader of `default`. Raises `Unavailable`."""
         self.changed = asyncio.Event()

@@ -117,7 +117,8 @@ def deal_slots(slots: int, claims: Sequence[int], sizes: Sequence[int]) -> list[
     Claims are served first. The remaining slots stay where they are, and the first pool gets any that are still left.
     """
     shares = [0] * len(claims)
-    for wanted in (claims, sizes, [slots][: len(claims)]):
+    held = [size if size > 1 else 0 for size in sizes]  # A single runner without a claim needs no slot.
+    for wanted in (claims, held, [slots][: len(claims)]):
         while slots and (short := [index for index, each in enumerate(wanted) if shares[index] < each]):
             shares[min(short, key=shares.__getitem__)] += 1
             slots -= 1

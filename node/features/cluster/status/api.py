@@ -71,8 +71,21 @@ async def healthz(call: Call) -> Health:
 async def readyz(call: Call) -> Health | Response[Health]:
     """Check readiness. The response is 200 if the node accepts new executions.
 
-    That requires a known leader that responds, which can be this node or another.
+    That requires a known leader that responds, which can be this node or another. In a cluster with several
+    partitions, the leader of one partition is enough.
     """
+    health = await _default_readiness(call)
+    if isinstance(health, Health) and health.status == "ready":
+        return health
+    if any(
+        server.node.partition.number and not server.node.ready()
+        for server in call.server.routing.servers.values()
+    ):
+        return Health("ready", "the partition default is not available, but another partition is")
+    return health
+
+
+async def _default_readiness(call: Call) -> Health | Response[Health]:
     vicinity = call.node.watch.vicinity
     if vicinity is not None and (reason := vicinity.cut_off()):
         if not await vicinity.reads.can_answer():
