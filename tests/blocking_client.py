@@ -36,6 +36,8 @@ CLASS_NAMES = {
     "LoginCalls": "SyncLogins",
     "MigrationCalls": "SyncMigrations",
     "PackageCalls": "SyncPackages",
+    "PartitionCalls": "SyncPartitions",
+    "TenantCalls": "SyncTenants",
     "RegionCalls": "SyncRegions",
     "ReleaseCalls": "SyncReleases",
     "ScheduleCalls": "SyncSchedules",

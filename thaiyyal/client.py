@@ -100,6 +100,7 @@ if TYPE_CHECKING:
     from thaiyyal._blocking.integrations_packages import SyncPackages
     from thaiyyal._blocking.kv import SyncKeyValue
     from thaiyyal._blocking.optimizer import SyncOptimizer
+    from thaiyyal._blocking.partitions import SyncPartitions, SyncTenants
     from thaiyyal._blocking.privacy_classification import SyncClassification
     from thaiyyal._blocking.privacy_erasure import SyncErasure
     from thaiyyal._blocking.privacy_subject_requests import SyncSubjectRequests
@@ -134,6 +135,7 @@ if TYPE_CHECKING:
     from thaiyyal.api.integrations.packages import PackageCalls
     from thaiyyal.api.kv import KeyValueCalls
     from thaiyyal.api.optimizer import OptimizerCalls
+    from thaiyyal.api.partitions import PartitionCalls, TenantCalls
     from thaiyyal.api.privacy.classification import ClassificationCalls
     from thaiyyal.api.privacy.erasure import ErasureCalls
     from thaiyyal.api.privacy.subject_requests import SubjectRequestCalls

@@ -20,6 +20,7 @@ from cli.doctor import (
     audit_checks,
     audit_stream_checks,
     blocker_checks,
+    partition_checks,
     region_checks,
     step_checks,
     trigger_checks,
@@ -33,6 +34,7 @@ from cli.ui.wait_notices import explained_waits
 from thaiyyal.api.approvals.decisions import ChangeRequest
 from thaiyyal.api.cluster import Cluster, Member
 from thaiyyal.api.integrations.packages import Package
+from thaiyyal.api.partitions import Partition
 from thaiyyal.api.regions import RegionsOverview
 from thaiyyal.api.triggers.message_triggers import MessageTriggerStatus
 from thaiyyal.api.triggers.schedules import Calendar
@@ -60,6 +62,7 @@ class HealthFacts:
     cluster_error: str = ""
     members: Sequence[Member] = ()
     regions: RegionsOverview | None = None  # Set if any node has a region.
+    partitions: Sequence[Partition] = ()  # Without `default`.
     clocks: Mapping[str, float] = field(default_factory=dict)
     clock_errors: Mapping[str, str] = field(default_factory=dict)
     # Reachable nodes only.
@@ -97,6 +100,7 @@ async def gather(addresses: Sequence[str]) -> HealthFacts:
             cluster = await client.cluster.view()
             members = await client.cluster.members()
             regions = await region_checks.gather(client, members)
+            partitions = await partition_checks.gather(client, cluster)
             calendars, requests = await _calendars(client), await _change_requests(client)
             egress_log = await _egress_log(client) if cluster.leader_id is not None else None
             packages = await _packages(client) if cluster.leader_id is not None else ()
@@ -121,6 +125,7 @@ async def gather(addresses: Sequence[str]) -> HealthFacts:
         cluster=cluster,
         members=members,
         regions=regions,
+        partitions=partitions,
         clocks=clocks,
         clock_errors=errors,
         calendars=calendars,
@@ -248,6 +253,7 @@ def examine(facts: HealthFacts) -> list[HealthFinding]:
         found += [_check_leader(facts.cluster, caution), _check_voters(facts.cluster, is_drilled=is_drilled)]
         found += [
             *region_checks.findings(facts.regions, facts.members, facts.now),
+            *partition_checks.findings(facts.partitions),
             _check_stuck_executions(facts.cluster),
         ]
         found += [_check_key_rotation(facts.cluster)] if facts.cluster.trust else []

@@ -58,6 +58,7 @@ if TYPE_CHECKING:
     from thaiyyal._blocking.integrations_packages import SyncPackages
     from thaiyyal._blocking.kv import SyncKeyValue
     from thaiyyal._blocking.optimizer import SyncOptimizer
+    from thaiyyal._blocking.partitions import SyncPartitions, SyncTenants
     from thaiyyal._blocking.privacy_classification import SyncClassification
     from thaiyyal._blocking.privacy_erasure import SyncErasure
     from thaiyyal._blocking.privacy_subject_requests import SyncSubjectRequests
@@ -80,6 +81,8 @@ class SyncClient(BlockingClient):
 
     cluster: cached_property[SyncCluster] = sync_sub_api("cluster", "SyncCluster", "cluster")
     regions: cached_property[SyncRegions] = sync_sub_api("regions", "SyncRegions", "regions")
+    partitions: cached_property[SyncPartitions] = sync_sub_api("partitions", "SyncPartitions", "partitions")
+    tenants: cached_property[SyncTenants] = sync_sub_api("partitions", "SyncTenants", "tenants")
     access: cached_property[SyncAccess] = sync_sub_api("access_control", "SyncAccess", "access")
     logins: cached_property[SyncLogins] = sync_sub_api("access_sso", "SyncLogins", "logins")
     approvals: cached_property[SyncApprovals] = sync_sub_api(

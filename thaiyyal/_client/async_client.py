@@ -79,6 +79,7 @@ if TYPE_CHECKING:
     from thaiyyal.api.integrations.packages import PackageCalls
     from thaiyyal.api.kv import KeyValueCalls
     from thaiyyal.api.optimizer import OptimizerCalls
+    from thaiyyal.api.partitions import PartitionCalls, TenantCalls
     from thaiyyal.api.privacy.classification import ClassificationCalls
     from thaiyyal.api.privacy.erasure import ErasureCalls
     from thaiyyal.api.privacy.subject_requests import SubjectRequestCalls
@@ -104,6 +105,8 @@ class Client:
     _time_travel: cached_property[TimeTravelCalls] = sub_api("debugging.time_travel", "TimeTravelCalls")
     cluster: cached_property[ClusterCalls] = sub_api("cluster", "ClusterCalls")
     regions: cached_property[RegionCalls] = sub_api("regions", "RegionCalls")
+    partitions: cached_property[PartitionCalls] = sub_api("partitions", "PartitionCalls")
+    tenants: cached_property[TenantCalls] = sub_api("partitions", "TenantCalls")
     access: cached_property[AccessCalls] = sub_api("access.control", "AccessCalls")
     logins: cached_property[LoginCalls] = sub_api("access.sso", "LoginCalls")
     approvals: cached_property[ApprovalCalls] = sub_api("approvals.decisions", "ApprovalCalls")

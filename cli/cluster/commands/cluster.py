@@ -1,4 +1,4 @@
-"""Manage nodes, join tokens, queues, regions, settings and backups."""
+"""Manage nodes, join tokens, queues, regions, partitions, settings and backups."""
 
 from __future__ import annotations
 

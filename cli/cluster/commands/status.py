@@ -16,9 +16,11 @@ from rich.text import Text
 from cli.cluster.member_output import fault_tolerance_line
 from cli.common.node_calls import WAIT_FOR_DIAGNOSIS, call_node
 from cli.common.options import json_option, node_option
+from cli.partitions.output import print_partitions
 from cli.regions.output import status_line, verdict_style
 from cli.ui.hints import with_node
-from cli.ui.output import note, out_console, print_json, print_table, value_text
+from cli.ui.output import note, one_line, out_console, print_json, print_table, value_text
+from node.feature_levels import LEVEL_0_23
 from thaiyyal.api.cluster import Cluster
 from thaiyyal.client import ApiError, Unreachable
 
@@ -50,6 +52,7 @@ def command(addresses: list[str], as_json: bool, everything: bool) -> None:
         print_fault_tolerance(cluster)
         if status.get("region"):
             print_regions(addresses)
+        print_other_partitions(addresses, cluster)
     else:
         reason = str(status.get("reason") or "")
         also = f" ({reason})" if reason and reason not in missing else ""
@@ -82,6 +85,21 @@ def print_regions(addresses: list[str]) -> None:
         return
     if view.regions:
         out_console().print(Text(status_line(view), style=verdict_style(view)))
+
+
+def print_other_partitions(addresses: list[str], cluster: Cluster) -> None:
+    """Print the partitions if there are several, because the rest of the output describes only `default`."""
+    if cluster.feature_level < LEVEL_0_23:
+        return
+    try:
+        partitions = call_node(addresses, lambda client: client.partitions.list(), retry=WAIT_FOR_DIAGNOSIS)
+    except (ApiError, Unreachable):
+        return
+    if len(partitions) > 1:
+        print_partitions(partitions)
+        for problem in filter(None, (each.problem for each in partitions)):
+            out_console().print(Text(one_line(problem), style="red"))
+        note("The rest of this output describes the partition `default`.")
 
 
 def feature_level_line(cluster: Cluster) -> str:

@@ -80,9 +80,9 @@ def examples_in(command: click.Command) -> list[list[str]]:
     return found
 
 
-def test_help_lists_at_most_32_entries() -> None:
+def test_help_lists_at_most_33_entries() -> None:
     top = {path for path in tree() if " " not in path}
-    assert len(top) <= 32
+    assert len(top) <= 33
     assert top - set(groups()) == EVERYDAY | {"graphql"}
 
 

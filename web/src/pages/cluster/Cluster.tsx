@@ -13,6 +13,7 @@ import { PastDrills } from "./Drills"
 import { JoinDialog } from "./JoinDialog"
 import { MemberCard } from "./MemberCard"
 import { NodeMap } from "./NodeMap"
+import { Partitions } from "./Partitions"
 import { RegionSection, RegionTable } from "./Regions"
 import type { Member, Regions } from "./types"
 import "./page.css"
@@ -104,6 +105,7 @@ export default function ClusterPage() {
             </RegionSection>
           ))
         : cards(members)}
+      <Partitions regions={names.filter(Boolean)} />
       {regions && <PastDrills view={regions} />}
       {isAdding && (
         <JoinDialog

@@ -8,7 +8,7 @@ export const page: Page = {
   place: 40,
   section: "Admin",
   title: "Cluster",
-  keywords: "nodes health regions members",
+  keywords: "nodes health regions members partitions tenants",
   key: "c",
   icon: Network,
   may: "cluster:read",
