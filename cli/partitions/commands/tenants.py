@@ -37,10 +37,10 @@ def list_command(addresses: list[str], as_json: bool) -> None:
     """
 
     async def request(client: Client) -> list[Tenant]:
-        page, cursor = await client.tenants.list(limit=1000)
+        page, cursor = await client.tenants.list(limit=500)
         tenants = list(page)
         while cursor is not None:
-            page, cursor = await client.tenants.list(limit=1000, cursor=cursor)
+            page, cursor = await client.tenants.list(limit=500, cursor=cursor)
             tenants += page
         return tenants
 

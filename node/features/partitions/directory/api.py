@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import re
 from typing import Annotated, Final
 
@@ -12,18 +14,22 @@ from node.api.responses.problems import invalid_value
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
-from node.cluster.partitions.directory import DEFAULT, Partition, Survival
+from node.cluster.partitions.directory import DEFAULT, DEFAULT_PARTITION, Partition, Survival
+from node.errors import Unavailable
 from node.feature_levels import LEVEL_0_23
 from node.features.partitions.directory.queries import (
     CreatePartitionMutation,
     DeletePartitionMutation,
 )
-from node.json_fields import Envelope, schema_name
+from node.features.partitions.directory.responses import PartitionView, view_of
+from node.features.partitions.placement.health import fetch_health
+from node.json_fields import Envelope
 
 TAG: Final = "cluster"
 
 _NAME: Final = re.compile(r"[a-z0-9]+(-[a-z0-9]+)*", re.ASCII)
 partition_name_chars_max: Final = 40
+_REFRESH_S: Final = 1.0
 
 
 class PartitionBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -35,24 +41,22 @@ class PartitionBody(Struct, frozen=True, forbid_unknown_fields=True):
     survive: Survival = "node"
 
 
-@schema_name("Partition")
-class PartitionView(Struct, frozen=True):
-    """A partition: one Raft group, and the tenants that it serves."""
-
-    name: str
-    home: str
-    within: tuple[str, ...]
-    survive: Survival
-
-
 Partitions = Annotated[list[PartitionView], Envelope("Partitions", "partitions")]
 
 
 @Route("GET /v1/cluster/partitions", "listPartitions", Permission.CLUSTER, problems=(503,))
 async def list_partitions(call: Call) -> Partitions:
-    """List the partitions."""
-    await call.node.partitions.refresh()
-    return [_view(each) for each in (DEFAULT, *call.node.partitions.directory.partitions.values())]
+    """List the partitions with their leaders, voters and fault tolerance. `default` is first.
+
+    The list is also available while `default` has no leader.
+    """
+    with contextlib.suppress(
+        Unavailable, TimeoutError
+    ):  # The node's own copy is then the best that there is.
+        async with asyncio.timeout(_REFRESH_S):
+            await call.node.partitions.refresh()
+    listed = sorted(call.node.partitions.directory.partitions.values(), key=lambda each: each.name)
+    return await asyncio.gather(*(_view(call, each) for each in (DEFAULT, *listed)))
 
 
 @Route(
@@ -71,7 +75,7 @@ async def create_partition(call: Call, body: PartitionBody) -> PartitionView:
     wanted = Partition(0, body.name, body.home, tuple(sorted(set(body.within))), body.survive)
     created = await call.call_leader(CreatePartitionMutation(wanted))
     await call.node.partitions.refresh()
-    return _view(created)
+    return await _view(call, created)
 
 
 @Route(
@@ -86,5 +90,9 @@ async def delete_partition(call: Call) -> None:
     await call.call_leader(DeletePartitionMutation(call.parameters["name"]))
 
 
-def _view(partition: Partition) -> PartitionView:
-    return PartitionView(partition.name, partition.home, partition.within, partition.survive)
+async def _view(call: Call, partition: Partition) -> PartitionView:
+    partitions = call.node.partitions
+    if DEFAULT_PARTITION not in partitions.contexts:
+        raise Unavailable("this node is still starting")
+    health = await fetch_health(partitions.contexts[DEFAULT_PARTITION], partition)
+    return view_of(partition, health, partitions.directory)

@@ -13,6 +13,7 @@ from node.cluster.membership.survival import RegionVote, fatal_regions
 from node.cluster.partitions.directory import Partition
 from node.cluster.rpc.wire import decoded
 from node.errors import ThaiyyalError
+from node.tenants import name_of
 
 METHOD: Final = "admin.partition_health"
 HEALTH_TIMEOUT_S: Final = 3.0
@@ -40,6 +41,8 @@ class PartitionHealth(Struct, frozen=True, kw_only=True):
     does_not_survive: str = ""  # a sentence
     is_as_requested: bool = False  # whether `survives` meets the partition's `survive` setting
     commit_s: float = 0.0
+    active_tenants: int = 0  # with workflows or live executions
+    executions_live: int = 0
     next: str = ""  # the change to the voters that is running or blocked
 
 
@@ -75,11 +78,14 @@ def serve_health(node: NodeContext) -> None:
         assert coordinator is not None
         assert log is not None, "a leader has a log"
         status, round_trip_s = log.status(), coordinator.leader.proposer.way_s
+        state = coordinator.state
         commit_s = status.sync_latency_s + round_trip_s
         return msgspec.msgpack.encode(
             msgspec.structs.replace(
                 health,
                 commit_s=commit_s if round_trip_s else max(commit_s, status.commit_latency_s),
+                active_tenants=len({*state.tenants, *(name_of(key)[0] for key in state.workflows)}),
+                executions_live=len(state.executions),
                 next=control.membership.last_decision.next,
             )
         )

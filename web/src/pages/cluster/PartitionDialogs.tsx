@@ -45,15 +45,19 @@ export function CreatePartitionDialog({ regions, onClose }: { regions: string[];
             </div>
             <div className="field">
               <label htmlFor="partition-survive">Survives the loss of</label>
-              <select id="partition-survive" value={survive} onChange={(event) => setSurvive(event.target.value)}>
+              <select
+                id="partition-survive"
+                value={survive}
+                onChange={(event) => setSurvive(event.target.value)}
+              >
                 <option value="node">A node: commits stay in the home region</option>
                 <option value="region">A region: each commit waits for a second region</option>
               </select>
             </div>
-            <fieldset className="field">
+            <fieldset>
               <legend>Keep data only in</legend>
               {regions.map((region) => (
-                <label key={region} className="check">
+                <label key={region}>
                   <input
                     type="checkbox"
                     checked={within.includes(region)}

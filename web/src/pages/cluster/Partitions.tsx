@@ -48,7 +48,9 @@ export function Partitions({ regions }: { regions: string[] }) {
         {isAdmin && (
           <span className="line doings">
             <button onClick={() => setDialog({ kind: "create" })}>Create partition…</button>
-            {hasSeveral && <button onClick={() => setDialog({ kind: "move", tenant: "" })}>Move a tenant…</button>}
+            {hasSeveral && (
+              <button onClick={() => setDialog({ kind: "move", tenant: "" })}>Move a tenant…</button>
+            )}
           </span>
         )}
       </header>
@@ -60,8 +62,8 @@ export function Partitions({ regions }: { regions: string[] }) {
         />
       ) : (
         <p className="hint">
-          All tenants share one leader. Create a partition to give some of them their own leader, or to keep their
-          data in one region.
+          All tenants share one leader. Create a partition to give some of them their own leader, or to keep
+          their data in one region.
         </p>
       )}
       {tenants.length > 0 && (
@@ -84,7 +86,9 @@ export function Partitions({ regions }: { regions: string[] }) {
                   {isAdmin && (
                     <td>
                       {!isMoving(each) ? (
-                        <button onClick={() => setDialog({ kind: "move", tenant: each.tenant })}>Move…</button>
+                        <button onClick={() => setDialog({ kind: "move", tenant: each.tenant })}>
+                          Move…
+                        </button>
                       ) : (
                         each.partition !== each.move?.target && (
                           <button onClick={() => cancelMove(each.tenant)}>Cancel move</button>
@@ -100,19 +104,33 @@ export function Partitions({ regions }: { regions: string[] }) {
       )}
       {tenantsQuery.data?.cursor && (
         <p className="hint">
-          {renderInlineCode(`Only the first ${TENANTS_SHOWN} are shown. \`thaiyyal-node tenants list\` shows all.`)}
+          {renderInlineCode(
+            `Only the first ${TENANTS_SHOWN} are shown. \`thaiyyal-node tenants list\` shows all.`,
+          )}
         </p>
       )}
       {dialog?.kind === "create" && <CreatePartitionDialog regions={regions} onClose={close} />}
-      {dialog?.kind === "move" && <MoveTenantDialog tenant={dialog.tenant} partitions={partitions} onClose={close} />}
+      {dialog?.kind === "move" && (
+        <MoveTenantDialog tenant={dialog.tenant} partitions={partitions} onClose={close} />
+      )}
       {dialog?.kind === "delete" && <DeleteDialog name={dialog.name} onClose={close} />}
     </section>
   )
 }
 
-function PartitionTable({ partitions, onDelete }: { partitions: Partition[]; onDelete?: (name: string) => void }) {
+function PartitionTable({
+  partitions,
+  onDelete,
+}: {
+  partitions: Partition[]
+  onDelete?: (name: string) => void
+}) {
   const warnings = partitions.flatMap(({ problem, within, as_requested, does_not_survive }) =>
-    problem ? [sentence(problem)] : does_not_survive && (within.length || !as_requested) ? [does_not_survive] : [],
+    problem
+      ? [sentence(problem)]
+      : does_not_survive && (within.length || !as_requested)
+        ? [does_not_survive]
+        : [],
   )
   return (
     <>
@@ -171,7 +189,10 @@ function DeleteDialog({ name, onClose }: { name: string; onClose: () => void }) 
   return (
     <Dialog title={`Delete the partition ${name}`} onClose={onClose}>
       <Form work={remove} onDone={onClose}>
-        <p>Every node deletes the partition's files, including the records of its audit log that are not archived.</p>
+        <p>
+          Every node deletes the partition's files, including the records of its audit log that are not
+          archived.
+        </p>
         <footer>
           <button className="primary">Delete</button>
         </footer>
