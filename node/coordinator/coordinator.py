@@ -229,6 +229,7 @@ class Coordinator:
             deferred_starts=self.deferred_starts,
         )
         leader.on_leadership_change.append(self._child_continuation.on_leadership_change)
+        leader.on_tenants_changed.append(self._child_continuation.find_work)
 
         # Administration
         self.cluster = ClusterAdmin(
@@ -254,6 +255,7 @@ class Coordinator:
             recovery=leader.recovery,
             metrics=leader.dispatcher.metrics,
             is_running=self.executions.is_running,
+            is_suspended=leader.handover.is_suspended,
         )
 
         self.may_lead = True
@@ -352,6 +354,10 @@ class Coordinator:
     def state(self) -> State:
         """This replica's state. Do not modify it, and read this property again after each `await`."""
         return self.replica.state
+
+    def serves(self, tenant: str) -> bool:
+        """Return whether this partition serves the tenant. Background work must skip the rows of other tenants."""
+        return self.replica.state.tenant_homes.serves(tenant)
 
     @property
     def payloads(self) -> PayloadTable:

@@ -12,6 +12,7 @@ equal values of two tenants have different names. A payload never contains refer
 from __future__ import annotations
 
 import hashlib
+import re
 import struct
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
@@ -39,6 +40,7 @@ REFERENCE_MARKER: Final = bytes((0xC7, _BODY.size, _CODE)) + _MAGIC
 REFERENCE_MARKER_BYTE: Final = REFERENCE_MARKER[0]
 """The first byte of the marker, for hot paths. In a short value, a search for one byte is ten times faster."""
 REFERENCE_BYTES: Final = 3 + _BODY.size
+_EMBEDDED_HASH: Final = re.compile(re.escape(REFERENCE_MARKER) + b"(?=(.{%d}))" % HASH_BYTES, re.DOTALL)
 
 _JSON_KEY: Final = b"\xa8$payload\xd9\x40"
 _JSON_PREFIX: Final = b"\x81" + _JSON_KEY
@@ -166,6 +168,11 @@ def find_references(data: bytes) -> list[PayloadReference]:
         if end - at == REFERENCE_BYTES and data.startswith(REFERENCE_MARKER, at):
             found[_reference_at(data, at)] = None
     return list(found)
+
+
+def embedded_hashes(data: bytes) -> list[bytes]:
+    """Return everything that looks like a referenced hash in arbitrary bytes, such as an encoded record."""
+    return _EMBEDDED_HASH.findall(data)
 
 
 def replace_references(data: bytes, by: Callable[[PayloadReference], bytes]) -> bytes:

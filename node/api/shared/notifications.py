@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from node.api.ids import new_execution_id
 from node.caller import Caller
 from node.coordinator.engine import StartRequest
-from node.errors import NotFound, NotLeader, OutcomeUnknown, RequestInvalid, ThaiyyalError
+from node.errors import NotFound, NotLeader, OutcomeUnknown, RequestInvalid, ThaiyyalError, WrongPartition
 from node.language import codec
 from thaiyyal.api.workflows.names import split_name
 
@@ -45,7 +45,7 @@ async def start_notification(start: ExecutionStarter, request: StartRequest, own
     Raises an error if the outcome is unknown, in which case the caller must send the request again.
     """
     [started] = await start([replace(request, owner=owner)])
-    if isinstance(started, OutcomeUnknown | NotLeader):
+    if isinstance(started, OutcomeUnknown | NotLeader | WrongPartition):
         raise started
     if isinstance(started, ThaiyyalError):
         return "", started.message[:PROBLEM_CHARS_MAX]

@@ -1,5 +1,6 @@
 """The phases of a moving tenant, and the attempts that run while it moves."""
 
+from node.coordinator.leader.tenant_handover import StopOrder
 from node.coordinator.run.handover import (
     AttemptOutcome,
     active_attempt,

@@ -11,6 +11,7 @@ from node.coordinator.leader.pending_call import PendingCall, refusal_error
 from node.coordinator.leader.proposer import ProposalLog, Proposer, to_client_error
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
+from node.coordinator.run.tenant_fence import check_served
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.feature_levels import level_not_reached_error
 from node.coordinator.state.state import State
@@ -57,7 +58,9 @@ class CommandLog:
         """
         check_level(self._replica.state, command.feature_level)
         caller = caller or current_caller()
-        self._replica.state.tenant_homes.check_caller(caller)
+        if homes := self._replica.state.tenant_homes:
+            homes.check_caller(caller)
+            check_served(self._replica.state, command, caller.tenant if caller else None)
         call = PendingCall(1, self._loop, waits=False, watch=None)
         self._proposer.submit(command, size=size, first=first, waiter=call, caller=caller)
         await call.future
@@ -77,14 +80,17 @@ class CommandLog:
 
     async def read_barrier(self, *, stale: bool = False) -> None:
         """Wait until reads reflect all acknowledged writes, unless `stale` is set. Raises NotLeader or Unavailable."""
-        if stale:
-            return
-        if self.raft is None or self.is_closed:
-            raise Unavailable("the engine is starting or stopping")
-        try:
-            await self.raft.read_barrier()
-        except RaftError as error:
-            raise to_client_error(error) from error
+        if not stale:
+            if self.raft is None or self.is_closed:
+                raise Unavailable("the engine is starting or stopping")
+            try:
+                await self.raft.read_barrier()
+            except RaftError as error:
+                raise to_client_error(error) from error
+        self.check_caller()
+
+    def check_caller(self) -> None:
+        """Raise `WrongPartition` unless this replica serves the tenant of the current task's caller."""
         if homes := self._replica.state.tenant_homes:
             homes.check_caller(current_caller())
 

@@ -16,6 +16,7 @@ The main components are:
 - workers/roster.py, workers/recovery.py: workers that join or leave, and attempts whose location is unknown
 - scheduling/hedging.py, scheduling/breaker_controller.py: slow attempts and failing destinations
 - scheduling/placement.py: the extension point for placing tasks
+- tenant_handover.py: tenants that leave for another partition, or arrive from one
 - reads/duration_cache.py: historical durations of steps
 """
 
@@ -48,6 +49,7 @@ from node.coordinator.leader.scheduling.queue_demand import DemandTracker
 from node.coordinator.leader.scheduling.ready_attempts import is_current, key_of
 from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.sleep_timers import SleepTimers
+from node.coordinator.leader.tenant_handover import TenantHandover
 from node.coordinator.leader.timer_service import TimerService
 from node.coordinator.leader.versions.definition_cleaner import DefinitionCleaner
 from node.coordinator.leader.workers.recovery import AttemptRecovery
@@ -56,6 +58,7 @@ from node.coordinator.leader.workers.roster import WorkerRoster
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
+from node.coordinator.run.extension_points import TimerOwner
 from node.coordinator.settings import Settings
 from node.coordinator.state.cluster.members import MembershipTables
 from node.coordinator.state.effects import Effects, ReadyAttempt
@@ -190,6 +193,20 @@ class Leader:
             leadership=self.leadership,
             proposer=self.proposer,
         )
+        self.handover = TenantHandover(
+            replica=replica,
+            leadership=self.leadership,
+            proposer=self.proposer,
+            scheduler=self.scheduler,
+            dispatcher=self.dispatcher,
+            reports=self.reports,
+            recovery=self.recovery,
+            timers=self.timers,
+            writes_end_s=settings.writes_end_s,
+            reload=self._reload,
+        )
+        self.on_tenants_changed: list[Callable[[], None]] = []
+        """Listeners that are called on the leader when its partition starts or stops serving a tenant."""
         self.on_leadership_change: list[Callable[[bool], None]] = []
         """Listeners that are called with True when this node gains the leadership, and with False when it loses it."""
 
@@ -224,14 +241,26 @@ class Leader:
             },
         )
         self.timers.set(timers)
-        self.sleep_timers.lead()
-        now = self._clock.wall()  # The voters' clocks are unknown yet, but this only orders the timers.
-        parts = chain.from_iterable(rows.timers(now) for rows in state.more.values())
-        self.leadership.later(ROW_TIMERS_DELAY_S, lambda: self._load_row_timers(parts))
-        self.breakers.load_from_state()
+        self._resume_waiting_work(ROW_TIMERS_DELAY_S)
         self.dispatcher.schedule()
         for listener in self.on_leadership_change:
             listener(True)
+
+    def _resume_waiting_work(self, row_timers_delay_s: float) -> None:
+        """Watch the sleeping executions, the timers of rows and the breakers. Repeating this is harmless."""
+        self.sleep_timers.lead()
+        now = self._clock.wall()  # The voters' clocks may be unknown yet, but this only orders the timers.
+        parts = chain.from_iterable(rows.timers(now) for rows in self.state.more.values())
+        self.leadership.later(row_timers_delay_s, lambda: self._load_row_timers(parts))
+        self.breakers.load_from_state()
+
+    def _reload(self) -> None:
+        """Repeat the work that may have been refused or skipped while a tenant was not served."""
+        state = self._replica.state
+        self.timers.set([timer for owner in state.extensions[TimerOwner] for timer in owner.timers(state)])
+        self._resume_waiting_work(0.0)
+        for listener in self.timers.listeners.values():
+            listener([])
 
     def _load_row_timers(self, parts: Iterator[Sequence[TimerSet]]) -> None:
         """Load row timers one batch at a time. Loading 100,000 at once would take as long as an election."""
@@ -310,6 +339,7 @@ class Leader:
         self.breakers.clear()
         self.dispatcher.clear()
         self.hedging.clear()
+        self.handover.clear()
         self.definition_cleaner.clear()
         self.leadership.cancel_all()
 
@@ -335,6 +365,10 @@ class Leader:
         if self.scheduler.paused_queues is not self._replica.state.paused_queues:
             self.scheduler.paused_queues = self._replica.state.paused_queues
         self.placement.on_applied(fx)
+        if fx.homes:
+            self.handover.on_homes_changed(fx.homes)
+            for listener in self.on_tenants_changed:
+                listener()
         self.dispatcher.requeue_if_rules_changed()
         self.timers.drop(fx.timers_cleared)
         if fx.timers:

@@ -468,6 +468,15 @@ class Proposer:
                     keys.update(command.attempts)
         return keys
 
+    def pending_results(self) -> set[AttemptKey]:
+        """Return the attempts that may have run, and whose result or loss is submitted but not applied yet."""
+        return {
+            (command.id, command.segment, command.path, command.attempt)
+            for items in (self._inbox, self._big, self._failed, *self._sent.values())
+            for item in items
+            if isinstance(command := item.command, c.Completed | c.Lost)
+        }
+
     def pending_outcomes_from(self, nodes: Collection[str]) -> set[AttemptKey]:
         """Return the attempts with a pending result or loss that may have run on one of the nodes."""
         return {

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from typing import Final
 
 from node.beat import until_beat
@@ -39,6 +40,7 @@ class Sweeper:
         recovery: AttemptRecovery,
         metrics: TaskMetrics,
         is_running: IsRunning,
+        is_suspended: Callable[[str], bool],
     ) -> None:
         self._replica = replica
         self._stores = stores
@@ -48,6 +50,7 @@ class Sweeper:
         self._recovery = recovery
         self._metrics = metrics
         self._is_running = is_running
+        self._is_suspended = is_suspended
         self.without_next_step = 0
         self._found_without_next_step = 0  # The count of the current sweep.
         self._suspects: set[AttemptKey] = set()  # Attempts that this sweep has found orphaned.
@@ -90,6 +93,8 @@ class Sweeper:
             if x is None:
                 continue
             self._stores.offer_sleep(self._replica.state, x)  # It may date from before an upgrade.
+            if self._is_suspended(x.tenant):
+                continue
             if not has_next_step(x):
                 self._found_without_next_step += 1
                 self.without_next_step = max(self.without_next_step, self._found_without_next_step)

@@ -22,6 +22,7 @@ from node.coordinator.run.sagas.child_cleanup import notify_cleanup
 from node.coordinator.run.sagas.cleanup import advance_cleanup, conclude, handler_ended
 from node.coordinator.run.sagas.races import decide_race
 from node.coordinator.run.sagas.restarts import restart
+from node.coordinator.run.tenant_fence import apply_fenced
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Batch
 from node.coordinator.state.effects import CommandRefused, Effects, ReadyAttempt, no_effects
@@ -102,11 +103,11 @@ def apply(state: State, batch: Batch[Any], rule: TransitionFactory = BatchTransi
     state.keyed.expire(state.now)
     responses = fx.answers
     callers = dict(batch.callers)
-    commands = enumerate(batch.commands)
+    commands, fenced = enumerate(batch.commands), state.tenant_homes.fenced
     for position, command in commands:
         transition.caller = callers.get(position) if callers else None  # most commands are internal
         try:
-            responses.append(command.apply(transition))
+            responses.append(apply_fenced(transition, command) if fenced else command.apply(transition))
         except Refusal as refused:
             responses.append(CommandRefused(refused.code, refused.message, limit=refused.limit))
             if refused.bars_next and next(commands, None) is not None:
@@ -145,19 +146,32 @@ def _forget_old_keys(state: State) -> None:
 def outstanding(state: State) -> tuple[list[ReadyAttempt], list[TimerSet]]:
     """Return the work that a new leader takes over: all queued and active attempts, oldest first, and the timers.
 
-    The timers of sleeping executions are not included.
+    The timers of sleeping executions are not included. Of a tenant that is not served, only the attempts that may still
+    run here are included, and of one that has just arrived, only those that do not run at its source.
     """
     ready: list[ReadyAttempt] = []
     timers = [timer for owner in state.extensions[TimerOwner] for timer in owner.timers(state)]
     for x in sorted(state.executions.awake.values(), key=lambda x: x.number):
-        timers += timers_of(x)
+        is_served = x.tenant not in state.tenant_homes.fenced
+        if is_served:
+            timers += timers_of(x)
+        elif x.tenant not in state.handed.by_tenant:
+            continue
         program = state.definitions[x.plan].program
         for scope in scopes_of(x):
             for attempt in scope.attempts.values():
                 if attempt.stage in (Stage.QUEUED, Stage.ACTIVE):
                     ready.append(ReadyAttempt(x, scope, attempt, attempt.number, program))
+    if state.handed:
+        ready = [each for each in ready if _is_ours(state, each)]
     ready.sort(key=lambda item: item.attempt.since)
     return ready, timers
+
+
+def _is_ours(state: State, ready: ReadyAttempt) -> bool:
+    x = ready.execution
+    row = state.handed.find(x.tenant, (x.id, ready.attempt.segment, ready.scope.path, ready.number))
+    return row is None if state.tenant_homes.serves(x.tenant) else row is not None and not row.outcome
 
 
 __all__ = ["AttemptKey", "apply", "outstanding"]

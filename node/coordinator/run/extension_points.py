@@ -164,6 +164,10 @@ class TimerOwner(Extension, ABC):
         """Return the timers that a new leader must set."""
 
     @abstractmethod
+    def tenant_of(self, id: str) -> str:
+        """Return the tenant that the timer with this `TimerKey.id` belongs to."""
+
+    @abstractmethod
     def fire(self, t: Transition, id: str) -> None:
         """Handle the timer with this `TimerKey.id`. It may be outdated, or fire more than once."""
 

@@ -20,6 +20,7 @@ proposed until all members support the feature level that introduces it (feature
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
 
 import msgspec
@@ -42,6 +43,15 @@ class AuditDescription(NamedTuple):
     receipt: str = ""
 
 
+TenantSource = tuple[str, str | Callable[[Any, Any], str | None]]
+"""A field that leads to a command's tenant, and the kind of its value.
+
+The field is `name`, `name.attribute`, or "" for the caller's tenant. A list is checked item by item, and a tuple stands
+for its first element. The kind is one of those in node/coordinator/run/tenant_fence.py, or a function of the state and
+the value.
+"""
+
+
 class Command(Struct, frozen=True, array_like=True):
     """A change to the replicated state.
 
@@ -50,6 +60,8 @@ class Command(Struct, frozen=True, array_like=True):
 
     feature_level: ClassVar[int] = BASE_LEVEL
     """The feature level that introduces the command. The command is rejected until every member supports it."""
+    tenant_from: ClassVar[TenantSource | None] = None
+    """Leads to the tenant that the command changes, unless a field `tenant`, `workflow` or `workflow_id` does."""
     is_part_of_move: ClassVar[bool] = False
     """Whether the command copies, purges or hands over a tenant, and so may change one that is not served."""
 

@@ -114,6 +114,8 @@ class OptimizerManager:
 
     async def advance(self, key: str, *, may_start: bool = True) -> None:
         """Advance the workflow's auto mode and its experiment. Errors that this raises may be transient."""
+        if not self.leader.serves(name_of(key)[0]):
+            return
         await self.wait_free(key)
         with self.claim(key):
             had_experiment = suggestions_row(self.leader.state, key).trying is not None
@@ -130,6 +132,8 @@ class OptimizerManager:
         }
         for key in await analysis.workflows_due(self.leader):
             if key in self._analyzed_at or suggestions_row(self.leader.state, key).looked_at > now:
+                continue
+            if not self.leader.serves(name_of(key)[0]):
                 continue
             if self._tenant_lock(key).locked():
                 continue  # Other tenants must not wait for this tenant's requests.

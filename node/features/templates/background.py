@@ -72,7 +72,11 @@ class TemplateService(BackgroundService):
         leader = self.node.coordinator
         if leader is None or not leader.is_leading:
             return None
-        rows = [CatalogueListing(*key, row) for key, row in CATALOGUES.of(leader.state).items()]
+        rows = [
+            CatalogueListing(*key, row)
+            for key, row in CATALOGUES.of(leader.state).items()
+            if leader.serves(key[0])
+        ]
         due = due_for_refresh(rows, leader.cluster_clock.now())
         return next((each for each in due if not self.syncer.is_busy_for(each.owner)), None)
 

@@ -95,6 +95,7 @@ class AddCatalogue(Command, frozen=True, tag=400):
     """Adds a catalogue with its first edition."""
 
     feature_level = TEMPLATES_LEVEL
+    tenant_from = ("owner", "tenant")
     owner: str
     name: str
     row: Catalogue
@@ -119,6 +120,7 @@ class RenewCatalogue(Command, frozen=True, tag=401):
     """Replaces a catalogue's edition."""
 
     feature_level = TEMPLATES_LEVEL
+    tenant_from = ("owner", "tenant")
     owner: str
     name: str
     revision: str
@@ -144,6 +146,7 @@ class RecordCatalogueCheck(Command, frozen=True, tag=402):
     """Records a check that found no new edition, because of `problem` or because nothing changed."""
 
     feature_level = TEMPLATES_LEVEL
+    tenant_from = ("owner", "tenant")
     owner: str
     name: str
     revision: str
@@ -165,6 +168,7 @@ class RemoveCatalogue(Command, frozen=True, tag=403):
     """Removes a catalogue. Workflows that were created from its templates remain."""
 
     feature_level = TEMPLATES_LEVEL
+    tenant_from = ("owner", "tenant")
     owner: str
     name: str
     revision: str

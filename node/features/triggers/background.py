@@ -30,6 +30,7 @@ from node.errors import (
     StorageFull,
     ThaiyyalError,
     Unavailable,
+    WrongPartition,
 )
 from node.features.triggers.backfills.runner import BackfillRunner
 from node.features.triggers.definition import ScheduleDefinition
@@ -78,7 +79,7 @@ SCAN_CHUNK_SIZE, PAUSE_S = 500, 0.005
 
 A chunk takes about 1 ms. The pauses leave time for waiting executions, which are more urgent.
 """
-_TRANSIENT_ERRORS: Final = (Overloaded, StorageFull, Unavailable, OutcomeUnknown, NotLeader)
+_TRANSIENT_ERRORS: Final = (Overloaded, StorageFull, Unavailable, OutcomeUnknown, NotLeader, WrongPartition)
 
 
 class ScheduleService(BackgroundService):
@@ -116,6 +117,7 @@ class ScheduleService(BackgroundService):
         if coordinator is not None:
             coordinator.leader.timers.listeners[NAME] = self._on_alarms
             coordinator.leader.on_leadership_change.append(self._on_leadership_change)
+            coordinator.leader.on_tenants_changed.append(partial(self._on_leadership_change, True))
 
     def _on_alarms(self, rows: list[str]) -> None:
         self.enqueue(key_of_timer(row) for row in rows)
@@ -276,7 +278,7 @@ class ScheduleService(BackgroundService):
     ) -> _PendingStart | AdvanceSchedule | ReportLateRun | None:
         state = coordinator.state
         progress, schedule = SCHEDULE_PROGRESS.of(state).get(key), SCHEDULES.of(state).get(key)
-        if progress is None or schedule is None:
+        if progress is None or schedule is None or not coordinator.serves(key[0]):
             return None
         timetable = load_timetable(state, key, schedule)
         refused = self._refused.get(key, "")

@@ -44,6 +44,7 @@ from node.coordinator.run.lifecycle.idempotency_keys import dedupe_key_of
 from node.coordinator.run.lifecycle.keyed_signals import NO_RECEIVER
 from node.coordinator.run.lifecycle.version_routing import routing_key_of
 from node.coordinator.settings import Settings
+from node.coordinator.state.cluster.tenant_homes import moved_text
 from node.coordinator.state.effects import CommandRefused, StartAccepted
 from node.coordinator.state.executions.program import key_expressions
 from node.coordinator.state.flow_control.slots import workflow_name
@@ -57,6 +58,7 @@ from node.errors import (
     RequestInvalid,
     ThaiyyalError,
     Unavailable,
+    WrongPartition,
     without_frames,
 )
 from node.feature_levels import (
@@ -157,6 +159,8 @@ class StartHandler:
             if self._commands.is_closed:
                 return Unavailable("the node is stopping; nothing was accepted")
             return NotLeader("this node is not the leader; nothing was accepted")
+        if tenant in self._replica.state.tenant_homes.unserved:
+            return WrongPartition(moved_text(tenant))
         if self._stores.problem is not None:
             return self._proposer.disk_full_error(
                 f"the store cannot be written ({self._stores.problem}); free some space"

@@ -61,18 +61,22 @@ class ChildContinuation:
         for task in self._tasks:
             task.cancel()
         if is_leading:
-            state = self._replica.state
-            self.add(
-                EndedChild(x.id, link.step, link.path, link.execution_id)
-                for x in state.executions.awake.values()
-                if x.retry_state is not None
-                for link in x.retry_state.children.values()
-            )
-            self.add(
-                EndedChild(x.id, "", (), x.saga.waits_for)
-                for x in state.executions.awake.values()
-                if x.saga is not None and x.saga.running is not None and x.saga.waits_for
-            )
+            self.find_work()
+
+    def find_work(self) -> None:
+        """Queue the ended children that the state waits for."""
+        state = self._replica.state
+        self.add(
+            EndedChild(x.id, link.step, link.path, link.execution_id)
+            for x in state.executions.awake.values()
+            if x.retry_state is not None
+            for link in x.retry_state.children.values()
+        )
+        self.add(
+            EndedChild(x.id, "", (), x.saga.waits_for)
+            for x in state.executions.awake.values()
+            if x.saga is not None and x.saga.running is not None and x.saga.waits_for
+        )
 
     def add(self, children: Iterable[EndedChild]) -> None:
         """Queue those of the children that a step still waits for."""
@@ -89,6 +93,9 @@ class ChildContinuation:
         self.add(())
 
     async def _continue(self, child: EndedChild) -> None:
+        state = self._replica.state
+        if (parent := state.executions.get(child.parent_id)) and not state.tenant_homes.serves(parent.tenant):
+            return
         try:
             # Nobody may retry the child between the read and the command, or the record would be outdated.
             with self._operations.holding_record(child.child_id):

@@ -87,6 +87,8 @@ class ExecutionReader:
 
     def is_running(self, key: AttemptKey) -> bool:
         """Return whether the attempt is at a worker, as far as this node knows."""
+        if self._replica.state.handed.has(key):
+            return True
         if self._leadership.is_leading:
             return self._scheduler.assignments.is_running(key)
         is_running = running_per_leader.get()

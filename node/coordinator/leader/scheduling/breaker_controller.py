@@ -82,7 +82,9 @@ class BreakerController:
         self._armed.clear()
 
     def load_from_state(self) -> None:
-        """Resume managing the breakers that are in the state."""
+        """Resume managing the breakers that are in the state. Pending commands may have been refused."""
+        self._proposed.clear()
+        self._releasing.clear()
         for id in {*self._state.breakers.rows, *self._state.breakers.parked}:
             self.reconcile(id)
 

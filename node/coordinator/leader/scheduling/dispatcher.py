@@ -90,6 +90,8 @@ class Dispatcher:
         """Called with (attempt, queue, cluster time) when an attempt of a traced execution is dispatched."""
         self.on_hedgeable: Callable[[ReadyAttempt], None] = lambda ready: None
         """Called when an attempt of a step that may be hedged is dispatched."""
+        self.withholds: Callable[[ReadyAttempt], bool] | None = None
+        """Takes the attempts of a tenant that is leaving, and returns True for them. Usually it is None."""
         self.aside: Final[set[AttemptKey]] = set()
         """The attempts that `set_aside` has taken out of the ready queues."""
         self.heartbeats = HeartbeatMonitor()
@@ -125,7 +127,9 @@ class Dispatcher:
         If slots are free and no rule applies, they skip the ready queues, which saves a sixth of the cost of a task.
         Pass `must_queue` if the same batch may withdraw some of them.
         """
-        if self._is_plain and not (must_queue or self._to_requeue or self._placement.observes_tasks):
+        if self._is_plain and not (
+            must_queue or self._to_requeue or self.withholds or self._placement.observes_tasks
+        ):
             attempts = [
                 ready
                 for ready in attempts
@@ -152,6 +156,8 @@ class Dispatcher:
         """Queue a ready attempt. With `again`, it goes to the front, because it had its turn and certainly
         did not run.
         """
+        if self.withholds is not None and self.withholds(ready):
+            return
         if ready.execution.paused is not None or ready.execution.is_migrating:
             self._submit(c.AttemptWithheld(*key_of(ready)))
             return
@@ -271,7 +277,7 @@ class Dispatcher:
     def _requeue_batch(self) -> None:
         for _ in range(min(len(self._to_requeue), _REQUEUE_BATCH_SIZE)):
             ready = self._scheduler.waiting(self._to_requeue.pop())
-            if ready is not None:
+            if ready is not None and not (self.withholds is not None and self.withholds(ready)):
                 self._enqueue(ready, anew=True)
 
     def _set_start_deadline(self, key: AttemptKey, within_s: float) -> None:

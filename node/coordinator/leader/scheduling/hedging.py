@@ -183,6 +183,8 @@ class HedgeController:
         """Try to hedge the attempt, and return whether it was sent. Uses only idle capacity, within `hedge_share`."""
         if self._tokens < 1.0 or len(self._scheduler) or ready.execution.paused is not None:
             return False
+        if not self._replica.state.tenant_homes.serves(ready.execution.tenant):
+            return False
         program, segment = ready.program, ready.attempt.segment
         queue = program.queues[segment]
         if queue in self._replica.state.paused_queues or self._breakers.has_active_breaker(ready):

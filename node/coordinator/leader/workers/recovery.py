@@ -182,6 +182,7 @@ class AttemptRecovery:
                 if attempt.stage in (Stage.ACTIVE, Stage.QUEUED):
                     key = (x.id, attempt.segment, scope.path, attempt.number)
                     held = self._takeover is not None and key in self._takeover
+                    held = held or self._replica.state.handed.has(key)
                     if not held and not self._scheduler.knows(key) and key not in in_transit:
                         found.append(ReadyAttempt(x, scope, attempt, attempt.number, program))
         return found

@@ -81,6 +81,8 @@ class ReportHandler:
         """Returns the error of a step whose child the access rules deny."""
         self.problems: dict[TaskDecorator, set[Any]] = {}
         """The problems that each decorator has proposed during this leadership."""
+        self.stopped_by_target: set[AttemptKey] = set()
+        """The attempts of moved tenants that their new partition has asked to end."""
         self.input_hashes: Final = InputHasher()
 
     def handle_outcomes(
@@ -311,7 +313,7 @@ class ReportHandler:
     def _is_result_needed(self, key: AttemptKey) -> bool:
         """Return whether the state still waits for this attempt's result and would use it."""
         x = self._replica.state.executions.get(key[0])
-        if x is None or x.ending:
+        if x is None or x.ending or key in self.stopped_by_target:
             return False
         scope = scope_at(x, self._replica.state.definitions[x.plan].program, key[1], key[2])
         attempt = scope.attempts.get(key[1]) if scope is not None and scope.failed is None else None

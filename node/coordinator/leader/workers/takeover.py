@@ -15,7 +15,7 @@ which the `TaskPlacer` has blocked writes raises no doubt about writes.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
 from node.coordinator.leader.scheduling.ready_attempts import key_of
@@ -72,6 +72,9 @@ class TakeOver:
 
     def __len__(self) -> int:
         return len(self._pending)
+
+    def __iter__(self) -> Iterator[AttemptKey]:
+        return iter(self._pending)
 
     def __contains__(self, key: AttemptKey) -> bool:
         return key in self._pending

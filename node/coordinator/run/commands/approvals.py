@@ -37,6 +37,7 @@ class PostApprovalMessage(Command, frozen=True, tag=39):
     """
 
     feature_level = APPROVAL_FORMS_LEVEL
+    tenant_from = ("id", "execution")
     id: str
     step: str
     place: WaitingAttemptKey

@@ -60,6 +60,7 @@ class ForceBreaker(Command, frozen=True, tag=61):
 class ParkAttempts(InternalCommand, frozen=True, tag=62):
     """Park attempts that were not dispatched because their breaker is open."""
 
+    tenant_from = ("attempts", "execution")
     breaker: str
     attempts: list[AttemptKey]
 
@@ -77,6 +78,7 @@ class ReleaseAttempts(InternalCommand, frozen=True, tag=63):
     command.
     """
 
+    tenant_from = ("breaker", "breaker")
     breaker: str
     count: int = 0
 

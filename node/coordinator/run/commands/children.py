@@ -46,6 +46,7 @@ class ContinueChild(InternalCommand, frozen=True, tag=43):
     """
 
     feature_level = LEVEL_0_23
+    tenant_from = ("child.parent_id", "execution")
     child: EndedChild
     record: bytes = b""
     problem: str = ""

@@ -23,6 +23,7 @@ from node.values.references import is_object
 class RedriveDeadLettersCommand(Command, frozen=True, tag=40):
     """Retry the steps of these dead letters. For a single one, `edited` replaces the step's input."""
 
+    tenant_from = ("numbers", "dead_letter")
     numbers: list[int]
     edited: bytes | None = None
 
@@ -60,6 +61,7 @@ class RedriveDeadLettersCommand(Command, frozen=True, tag=40):
 class PurgeDeadLettersCommand(Command, frozen=True, tag=41):
     """Purge these dead letters and fail their steps, except for those that a `RetentionRule` retains."""
 
+    tenant_from = ("numbers", "dead_letter")
     numbers: list[int]
 
     def apply(self, t: Transition) -> CommandResponse:
@@ -86,6 +88,7 @@ class PurgeDeadLettersCommand(Command, frozen=True, tag=41):
 class ResolveDeadLetterCommand(Command, frozen=True, tag=42):
     """Complete the step of a dead letter with a supplied result."""
 
+    tenant_from = ("number", "dead_letter")
     number: int
     value: bytes
 

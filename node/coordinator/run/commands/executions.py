@@ -46,6 +46,7 @@ from node.language.messages import SegmentResult, StepError, UsageAmount
 class _AttemptCommand(InternalCommand, frozen=True):
     """The base of commands about one attempt, with the fields that identify it."""
 
+    tenant_from = ("id", "execution")
     id: str
     segment: int
     path: tuple[int, ...]
@@ -184,6 +185,7 @@ class TimerFired(_AttemptCommand, frozen=True, tag=5):
 class GrantWrites(InternalCommand, frozen=True, tag=6):
     """Allow write attempts beyond the write window to be dispatched."""
 
+    tenant_from = ("attempts", "execution")
     attempts: list[AttemptKey]
 
     def apply(self, t: Transition) -> CommandResponse:
@@ -204,6 +206,7 @@ class GrantWrites(InternalCommand, frozen=True, tag=6):
 class Cancel(Command, frozen=True, tag=7):
     """Cancel an execution. It starts no more steps, and ends when the running ones have reported."""
 
+    tenant_from = ("id", "execution")
     id: str
     reason: str
 
@@ -232,6 +235,7 @@ class Signal(Command, frozen=True, tag=8):
     `segments` that may still wait for it. It is rejected if that target is no longer valid.
     """
 
+    tenant_from = ("id", "execution")
     id: str
     name: str
     payload: bytes

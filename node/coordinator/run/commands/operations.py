@@ -60,6 +60,7 @@ from node.language.messages import NewDataKey, StepError
 class _OperatorCommand(Command, frozen=True):
     """The base of operator commands on one execution. `key` is the operation's idempotency key."""
 
+    tenant_from = ("id", "execution")
     id: str
     by: str
     reason: str
@@ -134,6 +135,7 @@ class Revive(Command, frozen=True, tag=34):
     its result.
     """
 
+    tenant_from = ("record", "record")
     id: str
     record: bytes
     by: str
@@ -189,6 +191,7 @@ class Revive(Command, frozen=True, tag=34):
 class SkipStep(Command, frozen=True, tag=35):
     """Take `value` as the result of a step that waits."""
 
+    tenant_from = ("id", "execution")
     id: str
     step: int
     path: tuple[int, ...]
@@ -241,6 +244,7 @@ class ResolveWrite(Command, frozen=True, tag=44):
     """Resolve an in-doubt write that a cleanup waits for. `value` is its result, or None if it took no effect."""
 
     feature_level = LEVEL_0_23
+    tenant_from = ("id", "execution")
     id: str
     step: str
     path: tuple[int, ...]

@@ -90,7 +90,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
 
     def apply(self, t: Transition) -> CommandResponse:
         state = t.state
-        if state.tenant_homes and not state.tenant_homes.serves(self.tenant):
+        if self.tenant in state.tenant_homes.unserved:
             return CommandRefused(WrongPartition.code, moved_text(self.tenant))
         if self.key is not None:  # first, because the workflow may have changed or been deleted
             earlier = response_if_repeated(state, self)

@@ -40,12 +40,14 @@ class TenantHome(Struct, frozen=True, array_like=True):
 class TenantHomes(Rows[str, TenantHome]):
     """The tenants that have taken part in a move. The partition serves a tenant that has no row."""
 
-    __slots__ = ("fenced",)
+    __slots__ = ("fenced", "unserved")
 
     def __init__(self) -> None:
         super().__init__()
         self.fenced: set[str] = set()
         """The tenants that may have data here, but are not served. Nothing may act on that data."""
+        self.unserved: set[str] = set()
+        """The tenants in `fenced`, and those that have been purged."""
 
     def __setitem__(self, tenant: str, home: TenantHome) -> None:
         super().__setitem__(tenant, home)
@@ -54,6 +56,7 @@ class TenantHomes(Rows[str, TenantHome]):
     def __delitem__(self, tenant: str) -> None:
         super().__delitem__(tenant)
         self.fenced.discard(tenant)
+        self.unserved.discard(tenant)
 
     def load(self, rows: Iterable[tuple[str, TenantHome]]) -> None:
         super().load(rows)
@@ -61,15 +64,12 @@ class TenantHomes(Rows[str, TenantHome]):
             self._index(tenant, home)
 
     def _index(self, tenant: str, home: TenantHome) -> None:
-        if home.is_served or home.is_purged:
-            self.fenced.discard(tenant)
-        else:
-            self.fenced.add(tenant)
+        (self.unserved.discard if home.is_served else self.unserved.add)(tenant)
+        (self.fenced.discard if home.is_served or home.is_purged else self.fenced.add)(tenant)
 
     def serves(self, tenant: str) -> bool:
         """Return whether this partition serves the tenant."""
-        home = self.get(tenant)
-        return home is None or home.is_served
+        return tenant not in self.unserved
 
     def check_tenant(self, tenant: str) -> None:
         """Raise `WrongPartition` unless this partition serves the tenant."""
@@ -115,6 +115,10 @@ class HandedAttempts(Rows[str, HandedAttempt]):
         """Return the row of an attempt, or None."""
         rows = self.by_tenant.get(tenant)
         return None if rows is None else rows.get(key)
+
+    def has(self, key: AttemptKey) -> bool:
+        """Return whether the attempt has a row."""
+        return bool(self) and _row_key(key) in self
 
     def put(self, row: HandedAttempt) -> None:
         """Add or replace a row."""

@@ -190,6 +190,7 @@ class RecordEgress(InternalCommand, frozen=True, tag=176):
     """Add a node's observations to the egress log."""
 
     feature_level = EGRESS_LOG_LEVEL
+    tenant_from = ("sightings.tenant", "tenant")
     sightings: list[EgressObservation]
 
     def apply(self, context: ApplyContext) -> None:

@@ -61,6 +61,7 @@ class RecordGrantUsage(InternalCommand, frozen=True, tag=162):
     """Record that the holders of these grants, given as (tenant, id), have recently made calls."""
 
     feature_level = ACCESS_POLICIES_LEVEL
+    tenant_from = ("grants", "tenant")
     grants: list[tuple[str, str]]
 
     def apply(self, context: ApplyContext) -> None:

@@ -85,13 +85,13 @@ class SloMonitor:
         problem = ""
         try:
             for key, slo in list(SLOS.of(coordinator.state).items()):
-                if slo.unnotified_breach is not None:
+                if slo.unnotified_breach is not None and coordinator.serves(key[0]):
                     await self._notify_if_pending(key)
             as_of = await self._complete_until()
         except ThaiyyalError as error:
             problem = error.message
         else:
-            for tenant in sorted(SLOS.of(coordinator.state).tenants()):
+            for tenant in sorted(filter(coordinator.serves, SLOS.of(coordinator.state).tenants())):
                 try:
                     observations |= await self._evaluate_tenant(coordinator, tenant, as_of)
                 except ThaiyyalError as error:

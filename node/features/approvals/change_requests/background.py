@@ -310,7 +310,7 @@ async def _erase_ended_keys(leader: Coordinator) -> None:
     ended = [
         key
         for key, request in leader.state.requests.items()
-        if request.encrypted_body and request.is_over(now)
+        if request.encrypted_body and request.is_over(now) and leader.serves(key[0])
     ]
     if ended:
         await leader.commands.propose(EraseChangeRequestKeys(ended[:_KEYS_PER_COMMAND]))

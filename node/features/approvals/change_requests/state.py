@@ -55,6 +55,7 @@ class EraseChangeRequestKeys(InternalCommand, frozen=True, tag=222):
     """Erase the encrypted bodies and the keys of change requests that have ended or expired."""
 
     feature_level = DATA_SUBJECTS_LEVEL
+    tenant_from = ("requests", "tenant")
     requests: list[tuple[str, int]]
 
     def apply(self, t: Transition) -> None:

@@ -89,6 +89,7 @@ class PutStream(Command, frozen=True, tag=230):
     """
 
     feature_level = AUDIT_LOG_LEVEL
+    tenant_from = ("owner", "tenant")
     owner: str
     name: str
     spec: AuditStreamSpec
@@ -131,6 +132,7 @@ class PauseStream(Command, frozen=True, tag=231):
     """Pause or resume a stream, keeping its position."""
 
     feature_level = AUDIT_LOG_LEVEL
+    tenant_from = ("owner", "tenant")
     owner: str
     name: str
     is_paused: bool
@@ -147,6 +149,7 @@ class DeleteStream(Command, frozen=True, tag=232):
     """Delete a stream and its position."""
 
     feature_level = AUDIT_LOG_LEVEL
+    tenant_from = ("owner", "tenant")
     owner: str
     name: str
 
@@ -162,6 +165,7 @@ class RecordStreamProgress(InternalCommand, frozen=True, tag=233):
     """Store a stream's confirmed progress. This writes no audit record, because that would have to be streamed too."""
 
     feature_level = AUDIT_LOG_LEVEL
+    tenant_from = ("owner", "tenant")
     owner: str
     name: str
     run: int
@@ -181,6 +185,7 @@ class RecordStreamHealth(Command, frozen=True, tag=234):
     """
 
     feature_level = AUDIT_LOG_LEVEL
+    tenant_from = ("owner", "tenant")
     owner: str
     name: str
     since: float

@@ -81,11 +81,12 @@ class BudgetMonitor:
         leader = self._leader
         if not leader.is_leading or not BUDGETS.of(leader.state):
             return
-        await evaluate_budgets(leader, list(BUDGETS.of(leader.state)))
+        await evaluate_budgets(leader, [key for key in BUDGETS.of(leader.state) if leader.serves(key[0])])
         pending = [
             (key, budget, notice)
             async for key, budget in scan_in_chunks(BUDGETS.of(leader.state).items())
             if (notice := budget.pending_notice_at(leader.cluster_clock.now())) is not None
+            and leader.serves(key[0])
         ]
         for first in range(0, len(pending), _CONCURRENT_NOTIFICATIONS):
             await asyncio.gather(
@@ -131,12 +132,14 @@ async def release_unblocked(leader: Coordinator) -> bool:
     """
     lines = []
     async for line, held in scan_in_chunks(BUDGETS.of(leader.state).waiting.items()):
-        if not BUDGETS.of(leader.state).blocking(line, leader.cluster_clock.now()):
+        if leader.serves(line.tenant) and not BUDGETS.of(leader.state).blocking(
+            line, leader.cluster_clock.now()
+        ):
             lines.append(zip(repeat(-line.priority), list(held.values()), list(held), strict=False))
     in_order, any_still_blocked = heapq.merge(*lines), False
     while batch := [id for _, _, id in islice(in_order, RELEASES_PER_COMMAND)]:
         state, now = leader.state, leader.cluster_clock.now()
-        live = [x for id in batch if (x := state.executions.get(id)) is not None]
+        live = [x for id in batch if (x := state.executions.get(id)) is not None and leader.serves(x.tenant)]
         ids = [x.id for x in live if may_leave_budget(state, x, now)]
         if not ids:
             await asyncio.sleep(0)

@@ -42,6 +42,7 @@ class PutBudget(Command, frozen=True, tag=385):
     """Sets a budget if it is still at `revision` (0 for a new one). Its status is unchanged until the next verdict."""
 
     feature_level = COST_LEVEL
+    tenant_from = ("key", "tenant")
     key: BudgetKey
     terms: BudgetTerms
     revision: int
@@ -84,6 +85,7 @@ class DeleteBudget(Command, frozen=True, tag=386):
     """Deletes a budget. `ReleaseBlockedExecutions` later releases the executions that it blocked."""
 
     feature_level = COST_LEVEL
+    tenant_from = ("key", "tenant")
     key: BudgetKey
 
     def apply(self, context: ApplyContext) -> None:
@@ -124,6 +126,7 @@ class RecordBudgetVerdicts(InternalCommand, frozen=True, tag=387):
     """
 
     feature_level = COST_LEVEL
+    tenant_from = ("verdicts.key", "tenant")
     as_of: float
     verdicts: list[BudgetVerdict]
 
@@ -146,6 +149,7 @@ class RecordBudgetNotification(InternalCommand, frozen=True, tag=388):
     """
 
     feature_level = COST_LEVEL
+    tenant_from = ("key", "tenant")
     key: BudgetKey
     id: str
     execution_id: str
@@ -167,6 +171,7 @@ class ReleaseBlockedExecutions(InternalCommand, frozen=True, tag=389):
     """Releases these executions in order, unless they are still blocked. Returns the number released."""
 
     feature_level = COST_LEVEL
+    tenant_from = ("ids", "execution")
     ids: list[str]
 
     def apply(self, t: Transition) -> int:

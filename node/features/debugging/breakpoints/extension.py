@@ -124,6 +124,9 @@ class BreakpointExpiry(TimerOwner):
     def timers(self, state: State) -> list[TimerSet]:
         return [timer_of(key, row.expires_at) for key, row in BREAKPOINTS.of(state).items()]
 
+    def tenant_of(self, id: str) -> str:
+        return id.partition("/")[2]
+
     def fire(self, t: Transition, id: str) -> None:
         end_breakpoint(t, id)
 

@@ -198,6 +198,7 @@ class Continue(Command, frozen=True, tag=410):
     """
 
     feature_level = BREAKPOINTS_LEVEL
+    tenant_from = ("id", "execution")
     id: str
     step: str  # "": any
     path: tuple[int, ...] | None

@@ -11,6 +11,7 @@ class RecordExport(Command, frozen=True, tag=430):
     """Records that the caller is about to receive a bundle. `about` lists the real values in it."""
 
     feature_level = BREAKPOINTS_LEVEL
+    tenant_from = ("", "tenant")
     id: str
     about: str
 

@@ -40,5 +40,5 @@ class DraftExpiryService(BackgroundService):
         if leader is None or not leader.is_leading:
             return
         expired = DRAFTS.of(leader.state).expired(leader.cluster_clock.now(), leader.state.limits.drafts)
-        for tenant in dict.fromkeys(tenant for tenant, _ in expired):
+        for tenant in dict.fromkeys(tenant for tenant, _ in expired if leader.serves(tenant)):
             await leader.commands.propose(ExpireDrafts(tenant))

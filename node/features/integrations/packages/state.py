@@ -128,6 +128,7 @@ class DropVersionsWith(Command, frozen=True, tag=332):
     """Deletes the old versions of one workflow that use a package which is about to be removed."""
 
     feature_level = PACKAGES_LEVEL
+    tenant_from = ("key", "workflow")
     pin: str
     key: str
 

@@ -114,15 +114,18 @@ class NodeEnvironment:
         return [kind(move) for kind in COPY_ORDER]
 
     async def close_tenant(self, tenant: str, epoch: int) -> None:
-        handover = getattr(self._leader.leader, "handover", None)
-        if handover is None:
-            return await self.propose(CloseTenant(tenant, epoch, []))
-        handover.pause(tenant)
+        handover = self._leader.leader.handover
         try:
             await handover.drain(tenant, DRAIN_S)
-            await self.propose(CloseTenant(tenant, epoch, handover.running_attempts(tenant)))
-        finally:
+        except asyncio.CancelledError:
             handover.unpause(tenant)
+            raise
+        # The list is complete only for as long as the pause lasts, so a cancellation must not end the pause.
+        closing = asyncio.ensure_future(
+            self.propose(CloseTenant(tenant, epoch, handover.running_attempts(tenant)))
+        )
+        closing.add_done_callback(lambda _: handover.unpause(tenant))
+        await asyncio.shield(closing)
 
     async def complete_parts(self, tenant: str, epoch: int, target: str) -> None:
         for kind in COPY_ORDER:

@@ -6,9 +6,8 @@ history before it deletes a payload.
 
 from __future__ import annotations
 
-import re
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
@@ -19,12 +18,10 @@ from node.features.privacy.classification.state import (
     DropReplacedPayloads,
     RetainReplacedPayloads,
 )
-from node.values.references import HASH_BYTES, REFERENCE_MARKER
+from node.values.references import HASH_BYTES, embedded_hashes
 
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
-
-_REFERENCE: Final = re.compile(re.escape(REFERENCE_MARKER) + b"(?=(.{%d}))" % HASH_BYTES, re.DOTALL)
 
 
 class PayloadCleanupProgress(Struct, frozen=True, array_like=True):
@@ -50,7 +47,7 @@ async def advance_payload_cleanup(
     if not _replaced_before(leader, tenant, started_at, 1):
         return PayloadCleanupProgress(started_at, None)
     if rows := await history_after(leader, after):
-        named = {name for _, record in rows for name in _REFERENCE.findall(record)}
+        named = {name for _, record in rows for name in embedded_hashes(record)}
         needed = sorted(name for name in named if (tenant, name) in REPLACED_PAYLOADS.of(leader.state))
         if needed:
             await leader.commands.propose(

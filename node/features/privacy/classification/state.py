@@ -118,6 +118,7 @@ class ReencryptExecution(InternalCommand, frozen=True, tag=212):
     """
 
     feature_level = CLASSIFICATION_LEVEL
+    tenant_from = ("row.tenant", "tenant")
     record: bytes
     row: KeyRow
     instead_of: bytes  # `key_row_digest` of the previous row

@@ -179,7 +179,7 @@ class ErasureService(BackgroundService):
     async def _find_payloads(self) -> None:
         holds = HOLDS.of(self._coordinator.state)
         for key in [(tenant, name) for tenant, names in holds.unsearched.items() for name in names]:
-            if (hold := holds.get(key)) is not None:
+            if (hold := holds.get(key)) is not None and self._coordinator.serves(key[0]):
                 with suppress(NotFound):
                     await record_hold_payloads(self._coordinator, key, hold)
 

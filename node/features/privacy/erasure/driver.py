@@ -68,7 +68,7 @@ class ErasureDriver:
                 await leader.commands.propose(c.RecordReplicaNodes())
             self._replica_nodes = nodes
         pause_s = sum([check.rows + 1 for check in self._last_checks.values()]) / _ROWS_PER_S
-        for key in list(ERASURES.of(leader.state).unfinished):
+        for key in [key for key in ERASURES.of(leader.state).unfinished if leader.serves(key[0])]:
             erasure = ERASURES.of(leader.state).get(key)
             if erasure is not None and erasure.subject and self._is_due(key, erasure, pause_s):
                 # withdrawn, or new rows appeared: the next check handles it
@@ -77,7 +77,7 @@ class ErasureDriver:
                 await asyncio.sleep(0)
         if 0.0 < SCRUBS.of(leader.state).last.due <= leader.cluster_clock.now():
             await leader.commands.propose(c.StartScrub())
-        for key in list(ERASURES.of(leader.state).unfinished):
+        for key in [key for key in ERASURES.of(leader.state).unfinished if leader.serves(key[0])]:
             erasure = ERASURES.of(leader.state).get(key)
             if (
                 erasure is not None

@@ -35,7 +35,7 @@ class RetentionSweeper:
 
     def __init__(self, leader: Coordinator) -> None:
         self._leader = leader
-        self._conditions: object = None  # data classes and legal holds at the last sweep
+        self._conditions: object = None  # data classes, legal holds and moving tenants at the last sweep
         self._index = 0
         self._not_before = 0.0
         self._due = 0.0  # the earliest expiry among the rows of the last sweep
@@ -46,7 +46,11 @@ class RetentionSweeper:
         leader = self._leader
         if not leader.state.vault.has_class_keys:
             return False
-        if self._conditions != (CLASSES.of(leader.state), HOLDS.of(leader.state).changes):
+        if self._conditions != (
+            CLASSES.of(leader.state),
+            HOLDS.of(leader.state).changes,
+            leader.state.tenant_homes.fenced,
+        ):
             return True
         is_changed = self._index != leader.replica.applied_index
         due = min(self._due, self._due_if_changed) if is_changed else self._due
@@ -59,6 +63,7 @@ class RetentionSweeper:
         """
         leader, history_keep_s = self._leader, self._leader.settings.history_keep_s
         classes, changes = dict(CLASSES.of(leader.state)), HOLDS.of(leader.state).changes
+        fenced = set(leader.state.tenant_homes.fenced)
         index, started_at = leader.replica.applied_index, leader.cluster_clock.now()
         next_due, after, seen, expired = math.inf, b"", 0, 0
         emptied: dict[bytes, None] = {}  # executions with expired items; each is deleted after its last item
@@ -73,6 +78,8 @@ class RetentionSweeper:
             for id, row in page:
                 if not id.startswith(owner_id):
                     owner_id, owner = id[:ROW_BYTES], row
+                if not leader.serves((owner or row).tenant):
+                    continue
                 for due in _expiry_times(
                     finder, id, row, owner or row, now=now, history_keep_s=history_keep_s
                 ):
@@ -91,7 +98,7 @@ class RetentionSweeper:
             [history_keep_s, *(each.keep_s for each in classes.values() if each.keep_s is not None)]
         )
         pause_s = max(min(shortest_s / 100, _PAUSE_S_MAX), seen * _PAUSE_PER_ROW_S)
-        self._conditions, self._index, self._due = (classes, changes), index, next_due
+        self._conditions, self._index, self._due = (classes, changes, fenced), index, next_due
         # re-encryption adds rows for old executions
         self._due_if_changed = started_at + min(shortest_s, 24 * _PAUSE_S_MAX)
         self._not_before = leader.cluster_clock.now() + pause_s

@@ -41,7 +41,7 @@ from node.features.privacy.erasure.rows import (
     replica_nodes,
 )
 from node.features.privacy.protection.data_classes import CLASSES, STORED_CLASSIFICATIONS, DataClass
-from node.features.privacy.protection.key_rows import LAST, key_rows_of
+from node.features.privacy.protection.key_rows import LAST, key_rows_of, tenant_of_key_row
 from node.features.privacy.protection.legal_holds import HOLDS, LegalHold, has_keys
 from node.language.messages import BUILT_IN_CLASSES, StepError
 from node.tenants import name_of
@@ -107,6 +107,7 @@ class ExpireKeyRows(InternalCommand, frozen=True, tag=182):
     """
 
     feature_level = DATA_SUBJECTS_LEVEL
+    tenant_from = ("ids", tenant_of_key_row)
     ids: list[bytes]
     history_keep_s: float
 

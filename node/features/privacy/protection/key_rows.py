@@ -299,6 +299,12 @@ SUBJECTS: Final = _SubjectTable(
 )
 
 
+def tenant_of_key_row(state: TableOwner, id: bytes) -> str | None:
+    """Return the tenant of a key row, or None if there is no such row."""
+    owner = key_rows_of(state).owner(id)
+    return None if owner is None else owner.tenant
+
+
 def key_rows_of(state: TableOwner) -> KeyRows:
     """Return the key rows of a state."""
     return KEY_ROWS.of(state).key_rows

@@ -15,7 +15,7 @@ from node.features.privacy.protection.data_classes import CLASSES as CLASSES
 from node.features.privacy.protection.data_classes import STORED_CLASSIFICATIONS as STORED_CLASSIFICATIONS
 from node.features.privacy.protection.key_rows import KEY_ROWS as KEY_ROWS
 from node.features.privacy.protection.key_rows import SUBJECTS as SUBJECTS
-from node.features.privacy.protection.key_rows import key_rows_of
+from node.features.privacy.protection.key_rows import key_rows_of, tenant_of_key_row
 from node.features.privacy.protection.legal_holds import HELD_PAYLOADS as HELD_PAYLOADS
 from node.features.privacy.protection.legal_holds import HOLDS as HOLDS
 from node.values.classified_format import DataClasses, merge_classes
@@ -39,6 +39,7 @@ class RecordRead(Command, frozen=True, tag=178):
     """Record the data classes that the caller is about to read, in the audit log and with each execution."""
 
     feature_level = CLASSIFICATION_LEVEL
+    tenant_from = ("", "tenant")
     seen: dict[str, DataClasses]
     why: str
 
@@ -66,6 +67,7 @@ class TrackClassifiedUploads(InternalCommand, frozen=True, tag=221):
     """
 
     feature_level = CLASSIFICATION_LEVEL
+    tenant_from = ("row", tenant_of_key_row)
     row: bytes
     names: list[bytes]
 

@@ -60,7 +60,9 @@ class BackfillRunner:
                 self._completed.clear()
                 self._retry_at.clear()
                 continue
-            running = list(BACKFILLS.of(self._coordinator.state).running)
+            running = [
+                id for id in BACKFILLS.of(self._coordinator.state).running if self._coordinator.serves(id[0])
+            ]
             self._completed = {id: self._completed[id] for id in running if id in self._completed}
             now = asyncio.get_running_loop().time()
             self._retry_at = {id: until for id, until in self._retry_at.items() if now < until}

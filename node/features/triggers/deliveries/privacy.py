@@ -65,6 +65,8 @@ async def _sweep(leader: Coordinator) -> None:
         rows = {id: table[(*key, id)] for id in table.keys_for(key)}
         workflows = {row.workflow for row in rows.values()}
         classified = {each for each in workflows if has_personal_data(leader, key, each)}
+        if not leader.serves(key[0]):
+            continue
         if ids := [
             id for id, row in rows.items() if row.workflow in classified and row != without_request(row)
         ]:

@@ -50,7 +50,9 @@ class FailureHandlerStarter:
             return
         rows, now = PENDING_FAILURES.of(leader.state), leader.cluster_clock.now()
         self._retry_at = {key: at for key, at in self._retry_at.items() if at > now}
-        due = [key async for key in scan_in_chunks(rows) if key not in self._retry_at]
+        due = [
+            key async for key in scan_in_chunks(rows) if key not in self._retry_at and leader.serves(key[0])
+        ]
         for first in range(0, len(due), _CONCURRENT_STARTS):
             batch = [(key, rows[key]) for key in due[first : first + _CONCURRENT_STARTS] if key in rows]
             problems = await asyncio.gather(*[self._start_one(key, row) for key, row in batch])

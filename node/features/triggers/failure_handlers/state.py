@@ -133,6 +133,7 @@ class RecordHandlerStarts(InternalCommand, frozen=True, tag=501):
     """Records attempts to start failure handlers, as (tenant, ID, problem). A handler without a problem has started."""
 
     feature_level = LEVEL_0_23
+    tenant_from = ("attempts", "tenant")
     attempts: list[tuple[str, str, str]]
 
     def apply(self, context: ApplyContext) -> None:

@@ -61,6 +61,7 @@ class PartitionAssigner:
         self._failed: dict[AssignmentKey, list[str]] = {}
         self._unplaced = 0
         leader.leader.on_leadership_change.append(self._on_leadership_change)
+        leader.leader.on_tenants_changed.append(self._on_change)
         self._on_leadership_change(leader.is_leading)
 
     def _on_leadership_change(self, is_leader: bool) -> None:
@@ -115,7 +116,7 @@ class PartitionAssigner:
         self._has_changed, self._eligible = False, {}
         eligible: dict[AssignmentKey, tuple[str, ...]] = {}
         for key, trigger in triggers.items():
-            if paused_of(state, key) is not None:
+            if paused_of(state, key) is not None or not self._leader.serves(key[0]):
                 continue
             requirements = consumer_requirements(key[0], trigger)
             if requirements not in self._eligible:

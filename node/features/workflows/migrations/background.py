@@ -77,11 +77,16 @@ class Migrator(BackgroundService):
             self._queues = {
                 key: self._queues.get(key) or _MigrationQueue(leader, key)
                 for key, row in rows
-                if row.status == RUNNING
+                if row.status == RUNNING and leader.serves(key[0])
             }
             while leader.is_leading and not self._wake.is_set():
                 ended = next(
-                    (key[:2] for key in PROGRESS.of(leader.state) if not _is_running(leader, key[:2])), None
+                    (
+                        key[:2]
+                        for key in PROGRESS.of(leader.state)
+                        if leader.serves(key[0]) and not _is_running(leader, key[:2])
+                    ),
+                    None,
                 )
                 if ended is not None:  # Clean up first: the next migration may pause the same executions.
                     await _propose(leader, ClearMigration(*ended))
@@ -112,7 +117,7 @@ class Migrator(BackgroundService):
 
 def _is_running(leader: Coordinator, key: MigrationKey) -> bool:
     row = MIGRATIONS.of(leader.state).get(key)
-    return row is not None and row.status == RUNNING
+    return row is not None and row.status == RUNNING and leader.serves(key[0])
 
 
 async def _propose(leader: Coordinator, command: Command) -> None:

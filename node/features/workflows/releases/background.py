@@ -67,7 +67,7 @@ class CanaryAnalysisService(BackgroundService):
 async def check_releases(leader: Coordinator, next_scans: ScanTimes | None = None) -> None:
     """Check all running releases. If a proposal fails, the next check or the next leader repeats it."""
     next_scans = {} if next_scans is None else next_scans
-    keys = sorted(leader.state.workflows.releasing)
+    keys = sorted(key for key in leader.state.workflows.releasing if leader.serves(name_of(key)[0]))
     for first in range(0, len(keys), _RELEASES_AT_ONCE):
         await asyncio.gather(
             *[_check_release(leader, key, next_scans) for key in keys[first : first + _RELEASES_AT_ONCE]]
@@ -79,7 +79,9 @@ async def check_releases(leader: Coordinator, next_scans: ScanTimes | None = Non
     }
     for ended in next_scans.keys() - running:
         del next_scans[ended]
-    obsolete = (key for key in COUNTS.of(leader.state) if key[:2] not in running)
+    obsolete = (
+        key for key in COUNTS.of(leader.state) if key[:2] not in running and leader.serves(name_of(key[0])[0])
+    )
     if batch := list(islice(obsolete, _ROWS_PER_COMMAND)):
         with suppress(ThaiyyalError):
             await leader.commands.propose(

@@ -308,6 +308,7 @@ class CountSlow(InternalCommand, frozen=True, tag=307):
     """Count running executions that have exceeded their release's threshold for slow executions."""
 
     feature_level = LABELS_LEVEL
+    tenant_from = ("ids", "execution")
     ids: list[str]
 
     def apply(self, t: Transition) -> None:
@@ -324,6 +325,7 @@ class DropReleaseCounts(InternalCommand, frozen=True, tag=308):
     """Delete the per-slice counters of ended releases, which store the totals themselves."""
 
     feature_level = LABELS_LEVEL
+    tenant_from = ("keys", "workflow")
     keys: list[CountsKey]
 
     def apply(self, context: ApplyContext) -> None:
