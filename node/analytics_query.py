@@ -115,6 +115,7 @@ class DataGap(Struct, frozen=True):
 
 
 BEHIND: Final = "behind"
+OTHER_PARTITIONS: Final = "other_partitions"
 CATCHING_UP: Final = frozenset({BEHIND, "taking_over", "copying"})
 """The reasons for gaps that a voter is still filling, and that other voters may not have."""
 
@@ -126,6 +127,7 @@ GAP_REASONS = {
     "damaged": "a file was damaged, and its rows have not been restored yet",
     "unreadable": "a history record could not be converted to rows; see the node's log",
     "disk": "the executions were deleted to stay within analytics_bytes_max",
+    OTHER_PARTITIONS: "each partition has its own tables; repeat the query as a tenant of each other partition",
 }
 
 

@@ -439,3 +439,17 @@ tests:
             exp_annotations:
               summary: "thaiyyal: executions blocked by a budget: 12"
               runbook: docs/operations/runbooks.md#thaiyyalbudgetholds
+
+  - name: a partition without a leader is named, although default has one
+    interval: 1m
+    input_series:
+      - {series: 'thaiyyal_leader{job="thaiyyal",instance="a"}', values: '1x10'}
+      - {series: 'thaiyyal_leader{job="thaiyyal",instance="a",partition="eu"}', values: '0x10'}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: ThaiyyalNoLeader
+        exp_alerts:
+          - exp_labels: {job: thaiyyal, partition: eu, severity: page}
+            exp_annotations:
+              summary: "thaiyyal: partition eu has no leader, so it cannot accept executions or dispatch tasks"
+              runbook: docs/operations/runbooks.md#thaiyyalnoleader

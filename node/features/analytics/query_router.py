@@ -12,11 +12,14 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 from msgspec import Raw, Struct
+from msgspec.structs import replace
 
 from node.analytics_query import (
     BEHIND,
+    OTHER_PARTITIONS,
     AnalyticsQuery,
     AnalyticsResult,
+    DataGap,
     Freshness,
     TenantScope,
     result_type_of,
@@ -129,7 +132,7 @@ class AnalyticsQueryRouter:
         for voter, only_if_current in attempts():
             chunks = self._chunks(voter, _QueryRequest(encoded, scope, only_if_current), query.s_max)
             try:
-                return await _read_response(chunks, query), chunks
+                return self._with_partition_gap(await _read_response(chunks, query), scope), chunks
             except TablesNotCurrent as declined:
                 await chunks.aclose()
                 lagging.append(declined.freshness)
@@ -142,6 +145,17 @@ class AnalyticsQueryRouter:
                     f"voter {voter} does not support analytics; upgrade it" if is_older else error.message
                 )
         raise failure
+
+    def _with_partition_gap(self, result: AnalyticsResult[A], scope: TenantScope) -> AnalyticsResult[A]:
+        """Mark a query of all tenants as incomplete if some tenants live in other partitions."""
+        own, placements = self.node.partition, self.node.partitions.directory.tenants.values()
+        if scope.tenant is not None or not (
+            own.number or any(each.partition != own.name for each in placements)
+        ):
+            return result
+        freshness = result.freshness
+        gap = DataGap(0.0, freshness.complete_until, OTHER_PARTITIONS)
+        return AnalyticsResult(result.value, replace(freshness, gaps=(*freshness.gaps, gap)))
 
     async def run_local_query(self, query: AnalyticsQuery[A], scope: TenantScope) -> AnalyticsResult[A]:
         """Run a query for this voter's own background work on its local tables, even if they are incomplete."""

@@ -123,3 +123,12 @@ def test_the_cost_export_has_the_total_of_the_report(node):
 
     reported, exported = eventually(totals)
     assert reported == exported
+
+
+def test_a_query_of_all_tenants_says_that_it_covers_one_partition(node):
+    def gaps(all_tenants):
+        body = {"sql": "SELECT count(*) FROM executions", "all_tenants": all_tenants}
+        return [gap["why"] for gap in node.request("POST", "/v1/analytics/sql", body)["gaps"]]
+
+    assert "other_partitions" in gaps(True)
+    assert "other_partitions" not in gaps(False)

@@ -9,6 +9,7 @@ from pathlib import Path
 import yaml
 
 from node.features import metrics
+from node.telemetry.metrics import NODE_WIDE
 from tests.unit.deploy.queries import (
     ALERT_TESTS,
     ALERTS,
@@ -61,7 +62,8 @@ def test_every_alert_has_a_runbook_and_a_test_that_makes_it_fire() -> None:
 def test_queries_use_only_existing_metrics_and_labels() -> None:
     known: dict[str, set[str]] = {}
     for metric in EVERY:
-        known[metric.exported] = set(metric.labels)
+        is_node_wide = metric.path.partition(".")[0] in NODE_WIDE
+        known[metric.exported] = {*metric.labels, *(() if is_node_wide else ("partition",))}
         if metric.kind == "summary":
             known[f"{metric.name}_count"] = set(metric.labels)
     known |= {"process_cpu_seconds_total": set(), "process_resident_memory_bytes": set()}

@@ -12,7 +12,7 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from node.analytics_query import Freshness
+from node.analytics_query import OTHER_PARTITIONS, Freshness
 from node.api.requests.query_parameters import IfInvalid, Parse
 from node.api.responses.problems import invalid_query
 from node.api.responses.replies import AnyReply, StreamReply, header_lines
@@ -174,7 +174,10 @@ async def _split(
         found = await query_analytics(
             dataclasses.replace(call, server=server), query, all_tenants=scope.tenant != caller.tenant
         )
-    return allocate_cost(amount, found.value, by_tag=query.by == "tag"), found.freshness
+    gaps = tuple(
+        gap for gap in found.freshness.gaps if gap.why != OTHER_PARTITIONS
+    )  # The report has them all.
+    return allocate_cost(amount, found.value, by_tag=query.by == "tag"), replace(found.freshness, gaps=gaps)
 
 
 @Route(

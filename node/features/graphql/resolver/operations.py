@@ -161,6 +161,7 @@ class ApiOperation:
         if whole == {"type": "string"}:
             return GraphQLString, lambda answer: answer
         properties = dict(whole.get("properties", {}))
+        properties.pop("unavailable_partitions", None)  # A released list must stay a list.
         if self.name in names.ONE_PAGE:
             del properties["cursor"]
         if [each.get("type") for each in properties.values()] == ["array"]:
