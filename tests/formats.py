@@ -43,7 +43,7 @@ from node.coordinator.leader.versions.node_requirements import WorkflowNodeUsage
 from node.coordinator.run import commands
 from node.coordinator.state import state
 from node.coordinator.state.auth import access, api_tokens, rbac
-from node.coordinator.state.cluster import members, trust
+from node.coordinator.state.cluster import members, moved_history, trust
 from node.coordinator.state.cost import usage
 from node.coordinator.state.executions import compensable_children, deadletters, execution, journal, sleep
 from node.coordinator.state.flow_control import breakers, keyed_state
@@ -407,7 +407,7 @@ FAMILIES: Final[dict[str, Family]] = {
             protocol.DrillResponse,
         ),
     ),
-    "moves": Family((), (move_wire.MoveRequest, move_wire.Inspection)),
+    "moves": Family((), (move_wire.MoveRequest, move_wire.Inspection, moved_history.MovedHistory)),
     "rules": Family((), (rbac.PolicyText, impact_analysis.PastCallHistory)),
     "raft": Family((raft.Message,), (storage_api.Config, transport._Hello)),
     "gossip": Family((gossip.DatagramMessage, gossip.StreamMessage), (NodeMeta,)),

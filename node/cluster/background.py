@@ -152,6 +152,18 @@ class BackgroundService:
     async def scrub(self) -> None:
         """Erase deleted data from this feature's files. Called on nodes with a replica, once its stores are flushed."""
 
+    async def send_tenant(self, tenant: str, target: str, epoch: int) -> None:
+        """Copy this feature's files of a tenant to the partition `target`, which already serves the tenant.
+
+        Called on the source's leader before it deletes the tenant, and again after an error or a change of leader.
+        """
+
+    async def delete_departed(self) -> None:
+        """Delete this feature's files of the tenants that have left (`MOVED_HISTORY`). `scrub` is called afterwards.
+
+        Called on nodes with a replica, once their history is complete and no longer has those tenants.
+        """
+
     async def close(self) -> None:
         """Release resources after `run` has ended."""
 

@@ -31,6 +31,7 @@ from node.errors import Unavailable
 OnApplied = Callable[[Batch[Any], Effects], None]
 
 _POLL_INTERVAL_S: Final = 0.005
+_IMPORTED_PAGES_MAX: Final = 8  # of about 1 MB each, before a flush starts early
 
 
 class Replica:
@@ -67,6 +68,8 @@ class Replica:
         their times.
         """
         self.on_applied: OnApplied = _ignore
+        self.watchers: list[Callable[[Effects], None]] = []
+        """Further listeners, with which a move notices the changes to a tenant's history."""
         self.on_restored: Callable[[], None] = _ignore_restore
         """Called from another thread after a snapshot has replaced the state."""
         self.dropped_total = 0
@@ -121,6 +124,12 @@ class Replica:
             self._stores.add_audited(fx.audited)
         if fx.recorded:
             self._stores.add_recorded(fx.recorded)
+        if fx.imported and self._stores.add_imported(fx.imported) >= _IMPORTED_PAGES_MAX:
+            self._flush_requested.set()
+        if fx.homes and self._stores.hold_reads(self._applying):
+            self._flush_requested.set()
+        for watcher in self.watchers:
+            watcher(fx)
         if self.follows_clock:
             self._clock.not_before(self.state.now)
         self.on_applied(batch, fx)

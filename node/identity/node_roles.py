@@ -79,6 +79,8 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.partitions.move_inspect": _ANY,
     "call.partitions.move_recover": _ANY,
     "call.partitions.shared": _VOTER,
+    # the files of a tenant that moves to another partition
+    "call.payloads.spread": _VOTER,
     "call.partitions.balance": _VOTER,
     # latencies between regions
     "call.node.distances": _VOTER,

@@ -189,6 +189,7 @@ class PayloadService:
             calls.serve(wire.STORED, self._on_stored)
             calls.serve(wire.LOOKUP, self._on_look)
             calls.serve(wire.PUT, self._on_put)
+            calls.serve(wire.SPREAD, self._on_spread)
             calls.serve(wire.GET, self._on_get)
 
     async def close(self) -> None:
@@ -596,6 +597,16 @@ class PayloadService:
     async def _on_put(self, caller: str, payload: bytes) -> bytes:
         await self._store_chunk(payload[:HASH_BYTES], payload[HASH_BYTES:])
         return b""
+
+    async def _on_spread(self, caller: str, payload: bytes) -> bytes:
+        assert self._coordinator is not None
+        if not self._coordinator.is_leading:
+            raise NotLeader("this node is not the leader; the chunk was not accepted")
+        source = BytesSource(payload[HASH_BYTES:])
+        manifest = await self._in_thread(source.manifest)
+        return wire.encode(
+            sorted(await self._push(payload[:HASH_BYTES], manifest, source, sorted(self._voters())))
+        )
 
     async def _store_chunk(self, name: bytes, chunk: bytes) -> None:
         """Write a chunk to this disk, after waiting for the local replica to apply its pin."""

@@ -18,6 +18,9 @@ PIN: Final = "payloads.pin"  # served by the leader
 STORED: Final = "payloads.stored"  # served by the leader
 LOOKUP: Final = "payloads.look"  # served by a replica: hash -> PayloadLocation
 PUT: Final = "payloads.put"  # the payload's hash, then a chunk
+SPREAD: Final = (
+    "payloads.spread"  # served by the leader, which stores a `PUT` on a majority -> the voters that have it
+)
 GET: Final = "payloads.get"  # object hash -> object
 RELAY: Final = "payloads.relay"  # served within a region: RelayCall -> chunk
 

@@ -1,6 +1,8 @@
 """Reads, copies and scrubs a node's databases."""
 
+from node.coordinator.state.cluster.moved_history import MOVED_HISTORY, MovedHistory
 from node.coordinator.state.invariants import check_invariants
+from node.coordinator.state.store import tenant_history
 from node.coordinator.state.store.audit import ChainPosition
 from node.coordinator.state.store.copies import (
     HISTORY_FORMAT,
@@ -13,8 +15,9 @@ from node.coordinator.state.store.copies import (
     install_live,
     live_chunks,
 )
-from node.coordinator.state.store.history import NUMBER_MAX, HistoryReader
+from node.coordinator.state.store.history import NUMBER_MAX, HistoryPage, HistoryReader
 from node.coordinator.state.store.history_copy import chunks_of, decode_record
+from node.coordinator.state.store.recording_rows import RecordingsPage
 from node.coordinator.state.store.retention_exemptions import ALL_EXEMPT, NO_EXEMPTIONS, RetentionExemptions
 from node.coordinator.state.store.scrubber import scrub_stores
 from node.coordinator.state.store.stores import Stores

@@ -5,6 +5,8 @@ Followers use only the effects for their stores and their event feed.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from msgspec import Struct
 
 from node.coordinator.state.audit.audit_chain import AuditRow
@@ -14,6 +16,9 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.recordings import NumberedEvent
 from node.coordinator.state.state import StoredDefinition
 from node.coordinator.state.timers import TimerSet
+
+if TYPE_CHECKING:
+    from node.coordinator.state.store.flush import ImportedPage
 
 
 class StartAccepted(Struct, frozen=True, gc=False):
@@ -109,6 +114,7 @@ class Effects(Struct):
     workflows: tuple[str, ...] = ()  # keys of added, changed or removed workflows
     ended_children: list[EndedChild] = []  # the leader reads their records and proposes `ContinueChild`
     homes: tuple[str, ...] = ()  # tenants that this partition has started or stopped serving
+    imported: tuple[ImportedPage, ...] = ()  # history from another partition, for history.db
 
 
 def no_effects() -> Effects:

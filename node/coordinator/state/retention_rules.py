@@ -35,9 +35,11 @@ def is_retained(state: State, x: Execution) -> bool:
 
 
 def unretained_payloads(state: State, names: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield those of the named payloads that exist, and that no rule retains."""
+    """Yield those of the named payloads that exist, and that no rule and no move of their tenant retains."""
     rules = state.extensions[RetentionRule]
     for name in names:
         row = state.payloads.rows.get(name)
-        if row is not None and not any(rule.retains_payload(state, row.tenant, name) for rule in rules):
+        if row is None or row.tenant in state.tenant_homes.fenced:
+            continue
+        if not any(rule.retains_payload(state, row.tenant, name) for rule in rules):
             yield name

@@ -13,6 +13,7 @@ from node.coordinator.state.auth.change_requests import REQUESTS
 from node.coordinator.state.auth.principals import PRINCIPALS
 from node.coordinator.state.auth.rbac import GRANTS, RULE_TEXTS
 from node.coordinator.state.cluster.members import CLIENTS, MEMBERS, REMOVED, TOKENS, TRUST
+from node.coordinator.state.cluster.moved_history import MOVED_HISTORY
 from node.coordinator.state.cluster.tenant_homes import HANDED_ATTEMPTS, TENANT_HOMES
 from node.coordinator.state.commands import Batch, BatchPart, Command
 from node.coordinator.state.cost.node_time import COUNTED_AT, NODE_TIME
@@ -66,6 +67,7 @@ CORE: Final[Tables] = (
     PRINCIPALS,
     TENANT_HOMES,
     HANDED_ATTEMPTS,
+    MOVED_HISTORY,
 )
 
 

@@ -95,6 +95,10 @@ class Rows(dict[K, R]):
         """Return the payloads that each row refers to, without duplicates within a row."""
         return ()
 
+    def tenant_of_records(self, owner: str) -> str | None:
+        """Return the tenant of the `FeatureRecord`s with this owner, if the owner is a row of this table."""
+        return None
+
     def reset_after_recovery(self, now: float) -> None:
         """Handle a restore from a copy, or a recovery from one voter's log. This runs inside `apply`.
 

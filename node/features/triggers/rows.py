@@ -189,6 +189,10 @@ class ScheduleProgressRows(PackedRows[Key, ScheduleProgress]):
                     if (progress := self.get(key)) is not None and after < progress.start <= until
                 ]
 
+    def tenant_of_records(self, owner: str) -> str | None:
+        """Return the tenant of a schedule's log, which outlives the schedule."""
+        return owner.split("/")[1] if owner.startswith(f"{NAME}/") else None
+
     def reset_after_recovery(self, now: float) -> None:
         """Flag all schedules as in doubt after a restore.
 

@@ -71,6 +71,10 @@ class TenantHomes(Rows[str, TenantHome]):
         """Return whether this partition serves the tenant."""
         return tenant not in self.unserved
 
+    def has_incoming(self) -> bool:
+        """Return whether a tenant is being copied to this partition."""
+        return any(self[tenant].phase == "incoming" for tenant in self.fenced)
+
     def check_tenant(self, tenant: str) -> None:
         """Raise `WrongPartition` unless this partition serves the tenant."""
         if not self.serves(tenant):

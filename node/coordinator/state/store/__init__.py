@@ -14,6 +14,7 @@ They are written after the Raft log, in batches. Each store has its own applied 
 - `rewritten.py`: Records that were encrypted after their execution ended.
 - `retention.py`, `retention_exemptions.py`: Deletion of old history, and the executions that features exempt.
 - `analytics_backlog.py`: Executions that analytics has not ingested yet.
+- `tenant_history.py`: Reads and deletes the history of a tenant that moves to another partition.
 - `scrubber.py`, `vacuum.py`: Rewrite both files so that no deleted bytes remain.
 
 The log is the source of truth, and anything that a store has not written yet is replayed from it. `history.db` is

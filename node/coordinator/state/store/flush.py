@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from typing import TYPE_CHECKING, TypeAlias
 
 import msgspec
 
@@ -30,6 +31,12 @@ from node.coordinator.state.tables import encode
 from node.feature_levels import LEVEL_0_23
 from node.tenants import key_of
 
+if TYPE_CHECKING:
+    from node.coordinator.state.store.history import HistoryPage
+    from node.coordinator.state.store.recording_rows import RecordingsPage
+
+ImportedPage: TypeAlias = "HistoryPage | RecordingsPage"
+"""History of a tenant that arrives from another partition, with this partition's execution numbers."""
 ShouldSleep = Callable[[float], bool]
 """Decides whether a waiting execution leaves memory, given the seconds until its first timer, which may be `inf`."""
 
@@ -93,6 +100,7 @@ class FlushJob:
         "ended",
         "exemptions",
         "finished",
+        "imported",
         "index",
         "is_written",
         "limits",
@@ -118,6 +126,7 @@ class FlushJob:
         audited: list[AuditRow] | None = None,
         recorded: list[FeatureRecord] | None = None,
         recorded_events: list[NumberedEvent] | None = None,
+        imported: list[ImportedPage] | None = None,
         exemptions: RetentionExemptions = NO_EXEMPTIONS,
         should_sleep: ShouldSleep | None = None,
     ) -> None:
@@ -144,6 +153,7 @@ class FlushJob:
         self.audited = audited or []
         self.recorded = recorded or []
         self.recorded_events = recorded_events or []
+        self.imported = imported or []
         self.finished: list[FinishedRow] = []
         self.plans: dict[
             bytes, tuple[bytes, bytes]

@@ -16,7 +16,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 from weakref import WeakSet
 
 from msgspec import Struct
@@ -35,6 +35,8 @@ from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS, Ret
 from node.coordinator.state.store.sqlite import insert_rows, open_database, open_reader
 from node.number_set import NumberSet
 from node.tenants import key_of, name_of
+
+T = TypeVar("T")
 
 _FORMAT: Final = 2  # format 1 had no gap and was always complete
 _FORMATS_READ: Final = (1, 2)
@@ -75,7 +77,7 @@ SEARCHED_ROWS_MAX: Final = 20_000
 
 _TAGGED: Final = "tags CROSS JOIN executions ON executions.number = tags.number"
 """A join that forces SQLite to follow the tag index, so that it reads only the rows of the requested page."""
-_IS_DEFAULT_TENANT: Final = f"(instr(workflow_id, '/') = 0 OR workflow_id LIKE '{DEFAULT_TENANT}/%')"
+IS_DEFAULT_TENANT: Final = f"(instr(workflow_id, '/') = 0 OR workflow_id LIKE '{DEFAULT_TENANT}/%')"
 _PUT_PLAN: Final = """
 INSERT INTO plans VALUES (?, ?, ?, ?) ON CONFLICT (hash) DO UPDATE SET last_used = max(last_used, excluded.last_used),
     control = CASE WHEN length(excluded.control) > length(control) THEN excluded.control ELSE control END
@@ -154,7 +156,7 @@ def tags_of(tags: dict[str, str] | None, workflow_id: str) -> list[str]:
     """Return a row's index terms: its tags, and its tenant unless that is the default one."""
     found = [tag_text(*tag) for tag in (tags or {}).items()]
     tenant, _ = name_of(workflow_id)
-    return found if tenant == DEFAULT_TENANT else [*found, _tenant_tag(tenant)]
+    return found if tenant == DEFAULT_TENANT else [*found, tenant_tag(tenant)]
 
 
 def visible_tags(column: str | None) -> dict[str, str]:
@@ -164,7 +166,7 @@ def visible_tags(column: str | None) -> dict[str, str]:
     return tags
 
 
-def _tenant_tag(tenant: str) -> str:
+def tenant_tag(tenant: str) -> str:
     return tag_text("", tenant)  # user tags never have an empty name
 
 
@@ -224,6 +226,7 @@ class HistoryStore:
                 )
             else:
                 connection.execute("DELETE FROM replaced")
+            self._write_imported(job)
             rows = rewritten.to_flush(connection, job, retains_replaced=copies)
             insert_rows(
                 connection,
@@ -382,29 +385,7 @@ class HistoryStore:
             reencrypted = [(row.number, row.id) for row in page.rows if row.number in page.rewritten]
             self.recordings.block_after_reencryption(self.recordings.of_executions(reencrypted), now=now)
             self.recordings.enforce_limits(now, added=0)
-            connection.executemany(
-                "DELETE FROM executions WHERE id = ? AND number < ?",  # retried since, and ended again
-                [(row.id, row.number) for row in rows],
-            )
-            rewritten.before_copy(connection, page.rows, page.rewritten)
-            before = connection.total_changes
-            connection.executemany(
-                "INSERT OR IGNORE INTO executions VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
-                [astuple(row) for row in rows],
-            )
-            added = connection.total_changes - before
-            if added:
-                self.analytics_backlog.note([row.number for row in rows], [row.finished_at for row in rows])
-            tags = [
-                (tag, row.number)
-                for row in rows
-                for tag in tags_of(json.loads(row.tags or "{}"), row.workflow_id)
-            ]
-            connection.executemany("INSERT OR IGNORE INTO tags VALUES (?, ?)", tags)
-            connection.executemany(
-                _PUT_PLAN,
-                [(plan.hash, plan.control, plan.payload, now) for plan in page.plans],
-            )
+            added = self._add_missing(page, rows, [row.finished_at for row in rows], now)
             # A record may arrive pages before its execution, so retention decides later which ones are exempt.
             records.write(
                 connection, [row for row in page.records if exemptions or row.at >= now - self._keep_s]
@@ -427,6 +408,50 @@ class HistoryStore:
         if self.gap == gap:
             self.gap = None if page.below is None else next_gap
         return added
+
+    def _add_missing(self, page: HistoryPage, rows: list[HistoryRow], ends: list[float], now: float) -> int:
+        """Add those of a page's `rows` that are missing, and return their number. `ends` is for analytics."""
+        connection = self._connection
+        connection.executemany(
+            "DELETE FROM executions WHERE id = ? AND number < ?",  # retried since, and ended again
+            [(row.id, row.number) for row in rows],
+        )
+        rewritten.before_copy(connection, page.rows, page.rewritten)
+        before = connection.total_changes
+        connection.executemany(
+            "INSERT OR IGNORE INTO executions VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+            [astuple(row) for row in rows],
+        )
+        added = connection.total_changes - before
+        if added:
+            self.analytics_backlog.note([row.number for row in rows], ends)
+        tags = [
+            (tag, row.number)
+            for row in rows
+            for tag in tags_of(json.loads(row.tags or "{}"), row.workflow_id)
+        ]
+        connection.executemany("INSERT OR IGNORE INTO tags VALUES (?, ?)", tags)
+        connection.executemany(
+            _PUT_PLAN,
+            [(plan.hash, plan.control, plan.payload, now) for plan in page.plans],
+        )
+        return added
+
+    def _write_imported(self, job: FlushJob) -> None:
+        """Write the history of incoming tenants. It counts as new for analytics, or the tables would seem to lag."""
+        for page in job.imported:
+            if isinstance(page, HistoryPage):
+                self._add_missing(page, page.rows, [job.now], job.now)
+                records.write(self._connection, page.records)
+            else:
+                self.recordings.add_imported(page, now=job.now)
+
+    def change(self, work: Callable[[HistoryStore], T]) -> T:
+        """Call a function of tenant_history.py in a transaction. Raises `sqlite3.Error`."""
+        with self._changing_recordings():
+            result = work(self)
+            self.recordings.note_size()
+        return result
 
     def copy_recordings(self, page: RecordingsPage, gap: RecordingsGap, *, flushed_at: float) -> None:
         """Atomically add a page of recordings and advance the gap, unless another snapshot has replaced it.
@@ -469,6 +494,14 @@ class HistoryReader:
     def close(self) -> None:
         """Close the file."""
         self._connection.close()
+
+    def query(self, read: Callable[..., T], *arguments: Any) -> T:
+        """Call a function of tenant_history.py with the connection, in one read transaction."""
+        self._connection.execute("BEGIN")
+        try:
+            return read(self._connection, *arguments)
+        finally:
+            self._connection.rollback()
 
     def drop_cache(self) -> None:
         """Drop SQLite's cached pages of the file."""
@@ -654,9 +687,9 @@ class HistoryReader:
             conditions.append("workflow_id = ? AND workflow_id <> ''")
             values.append(key_of(filters.tenant or DEFAULT_TENANT, filters.workflow_id))
         elif filters.tenant == DEFAULT_TENANT:
-            conditions.append(_IS_DEFAULT_TENANT)
+            conditions.append(IS_DEFAULT_TENANT)
         elif filters.tenant is not None:
-            tags.append(_tenant_tag(filters.tenant))
+            tags.append(tenant_tag(filters.tenant))
         source = "executions"
         if filters.business_keys:
             source = _TAGGED
@@ -724,9 +757,9 @@ class HistoryReader:
             condition = "workflow_id = ? AND workflow_id <> ''"
             values = [key_of(tenant or DEFAULT_TENANT, workflow_id)]
         elif tenant == DEFAULT_TENANT:
-            condition = _IS_DEFAULT_TENANT
+            condition = IS_DEFAULT_TENANT
         elif tenant is not None:
-            source, condition, values = _TAGGED, "tags.tag = ?", [_tenant_tag(tenant)]
+            source, condition, values = _TAGGED, "tags.tag = ?", [tenant_tag(tenant)]
         numbers = "tags.number" if source == _TAGGED else "executions.number"
         columns = "executions.number, workflow_id, status, created_at, finished_at, executions.tags"
         found = self._connection.execute(

@@ -163,6 +163,14 @@ class RecordingStore:
         else:
             connection.execute("UPDATE recordings_gap SET below = ?, first = ?", page.next)
 
+    def add_imported(self, page: RecordingsPage, *, now: float) -> None:
+        """Write recordings that arrive from another partition."""
+        if self._limits.bytes_max:
+            self.block_after_reencryption(
+                [head.number for head in page.heads if head.seen == REENCRYPTED], now=now
+            )
+            self._merge(page.heads, page.parts)
+
     def _heads_from(self, number: int | None) -> set[int]:
         """Return the stored recordings from this number on. There are none unless the log is being replayed."""
         found = self._connection.execute("SELECT number FROM recordings WHERE number >= ?", (number,))
@@ -253,7 +261,7 @@ class RecordingStore:
                     count += 1
                 self._delete(rows[:count])
                 pending.dropped += count
-        self._note_size()
+        self.note_size()
 
     def forget(self, executions: Sequence[int]) -> None:
         """Delete the recordings of these deleted executions, except for those that were retried since."""
@@ -306,7 +314,8 @@ class RecordingStore:
         self._pending.bytes -= sum([row[2] for row in rows])
         connection.execute("PRAGMA incremental_vacuum(256)")
 
-    def _note_size(self) -> None:
+    def note_size(self) -> None:
+        """Store the total size, in the transaction that has changed it."""
         if self._pending.bytes != self.stats.bytes:
             self._connection.execute(
                 "INSERT OR REPLACE INTO recordings_size VALUES (1, ?)", (self._pending.bytes,)
@@ -329,7 +338,7 @@ class RecordingStore:
         unfinished = self._connection.execute("SELECT number FROM recordings WHERE ended = 0")
         dead = [number for (number,) in unfinished if number not in live_recordings]
         self._remove(f"number IN {_LISTED}", (json.dumps(dead),))
-        self._note_size()
+        self.note_size()
         self._connection.execute("UPDATE recordings_gap SET below = ?1 WHERE below > ?1", (accepted + 1,))
 
     def close_gap(self) -> None:

@@ -131,14 +131,22 @@ class HistoryRetention:
             self._delete(to_delete, plans_before=min([self._plans_marked, *unseen]))
 
     def _delete(self, to_delete: Sequence[Row], *, plans_before: float) -> None:
+        self._analytics_backlog.removed([row[:2] for row in to_delete])
+        self.delete(to_delete, is_oldest=not self._has_exemptions)
+        self._connection.execute(
+            "DELETE FROM plans WHERE last_used < ?", (plans_before - 2 * PLAN_REFRESH_S,)
+        )
+        self._connection.execute("PRAGMA incremental_vacuum(256)")
+
+    def delete(self, to_delete: Sequence[Sequence[Any]], *, is_oldest: bool = False) -> None:
+        """Delete executions, given as (number, end time, workflow, tags), with their tags and recordings."""
         connection = self._connection
         connection.executemany("DELETE FROM executions WHERE number = ?", [row[:1] for row in to_delete])
         self._recordings.forget([row[0] for row in to_delete])
-        self._analytics_backlog.removed([row[:2] for row in to_delete])
         tags = [
             (tag, row[0]) for row in to_delete for tag in self._tags_of(json.loads(row[3] or "{}"), row[2])
         ]
-        if self._has_exemptions:  # any number of older executions may be retained
+        if not is_oldest:  # any number of older executions may be retained
             connection.executemany("DELETE FROM tags WHERE tag = ? AND number = ?", tags)
         else:
             # Delete up to the newest, because a retried execution also left tags under its earlier number.
@@ -147,8 +155,6 @@ class HistoryRetention:
                 "AND NOT EXISTS (SELECT 1 FROM executions WHERE executions.number = tags.number)",
                 dict(tags).items(),
             )
-        connection.execute("DELETE FROM plans WHERE last_used < ?", (plans_before - 2 * PLAN_REFRESH_S,))
-        connection.execute("PRAGMA incremental_vacuum(256)")
 
 
 class _Sweep:

@@ -14,7 +14,7 @@ import logging
 import shutil
 import sqlite3
 import threading
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from itertools import chain
 from pathlib import Path
@@ -22,21 +22,23 @@ from typing import Any, Final, Protocol, TypeVar
 
 from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_chain import AuditRow
+from node.coordinator.state.cluster.moved_history import MOVED_HISTORY
 from node.coordinator.state.effects import FeatureRecord, FinishedExecution
 from node.coordinator.state.executions.compensable_children import COMPENSABLE_CHILDREN
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.recordings import NumberedEvent, RecordingPart, parts_of
 from node.coordinator.state.schema import Schema
 from node.coordinator.state.state import State
+from node.coordinator.state.store import tenant_history
 from node.coordinator.state.store.analytics_backlog import AnalyticsBacklog, IngestionProgress
 from node.coordinator.state.store.audit import AuditGap, AuditRange, ChainPosition
-from node.coordinator.state.store.flush import FlushJob, ShouldSleep, due_if_asleep
+from node.coordinator.state.store.flush import FlushJob, ImportedPage, ShouldSleep, due_if_asleep
 from node.coordinator.state.store.history import HistoryGap, HistoryPage, HistoryReader, HistoryStore
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.store.recording_rows import RecordingsGap, RecordingsPage
 from node.coordinator.state.store.recordings import RecordingLimits
 from node.coordinator.state.store.retention import PLAN_REFRESH_S
-from node.coordinator.state.store.retention_exemptions import RetentionExemptions
+from node.coordinator.state.store.retention_exemptions import ALL_EXEMPT, RetentionExemptions
 from node.coordinator.state.tables import OnDiskRows, encode
 from node.errors import Unavailable
 from node.feature_levels import RECORDING_LEVEL
@@ -106,6 +108,9 @@ class Stores:
         self._audited: list[AuditRow] = []  # not in history.db yet
         self._recorded: list[FeatureRecord] = []  # not in history.db yet
         self._recorded_events: list[NumberedEvent] = []  # not in history.db yet
+        self._imported: list[ImportedPage] = []  # not in history.db yet
+        self._readable_from = 0  # reads wait until history.db has this log entry
+        self._is_receiving = False  # whether a tenant was incoming at the last flush
         self._by_id: dict[str, FinishedExecution] = {}  # waiting for history.db, or being written there
         self._plans_known: dict[bytes, float] = {}  # plan -> when its use was last written
         self._live_index = 0
@@ -145,6 +150,7 @@ class Stores:
             # History is written first, so the node crashed while installing a snapshot, or the file was lost.
             if history.gap is None or history.gap.log_index != self._live_index:
                 history.mark_gap(self._live_index, since=0.0)
+            self._widen_gap(state, self._live_index)
             self._recordings_after_snapshot(state)
             history.skip_to(self._live_index, accepted=state.accepted)
         history.audit.detect_gap(ChainPosition(state.audit.number, state.audit.hash))
@@ -233,8 +239,66 @@ class Stores:
         return iter(self._by_id.values())
 
     async def read_history(self, query: Callable[[HistoryReader], T]) -> T:
-        """Run a query on history.db in its thread."""
+        """Run a query on history.db in its thread. Raises `Unavailable` if a new tenant's rows stay unwritten."""
+        if self._readable_from > self._history.applied_index:
+            await self._wait_readable()
         return await self._read(lambda: query(self._reader))
+
+    # ---- tenants that move -------------------------------------------------------------------------------------
+
+    def add_imported(self, pages: Iterable[ImportedPage]) -> int:
+        """Queue history from another partition, and return how many pages wait for a flush."""
+        self._imported += pages
+        return len(self._imported)
+
+    def hold_reads(self, index: int) -> bool:
+        """Make reads wait for a flush of the log entry `index` if imported history is unwritten, and return whether."""
+        is_unwritten = bool(self._imported or (self._job is not None and self._job.imported))
+        if is_unwritten:
+            self._readable_from = index
+        return is_unwritten
+
+    async def _wait_readable(self) -> None:
+        try:
+            async with asyncio.timeout(self._settings.history_source_wait_s):
+                while self._readable_from > self._history.applied_index:
+                    await self.wait_flushed()
+        except TimeoutError:
+            raise Unavailable(
+                "this node is still writing the history of a tenant that has moved; try again"
+            ) from None
+
+    async def query_history(self, read: Callable[..., T], *arguments: Any) -> T:
+        """Run `HistoryReader.query` in the reader thread."""
+        return await self.read_history(lambda reader: reader.query(read, *arguments))
+
+    async def tenants_of(self, state: State, ids: Sequence[str]) -> dict[str, str]:
+        """Return the tenant of each of a few live or ended executions. Unknown ones are omitted."""
+        tenants = {}
+        for id in ids:
+            ended = self._by_id.get(id)
+            if (x := state.executions.get(id) if ended is None else ended.execution) is not None:
+                tenants[id] = x.tenant
+        others = [id for id in ids if id not in tenants]
+        return tenants | await self.query_history(tenant_history.tenants_of, others)
+
+    async def change_history(self, work: Callable[[HistoryStore], T]) -> T:
+        """Run `HistoryStore.change` in the writer thread, between two flushes."""
+        return await self._write(lambda: self._exclusively(lambda: self._history.change(work)))
+
+    def forget_written_plans(self) -> None:
+        """Make later flushes write their plans again, so that unused plans can be deleted meanwhile."""
+        self._plans_known.clear()
+
+    async def delete_dead_recordings(self, state: State) -> None:
+        """Delete the unfinished recordings of executions that are no longer in the state."""
+        in_memory, history = self._recordings_in_memory(state), self._history
+        await self.change_history(
+            lambda _: history.recordings.after_snapshot(
+                accepted=state.accepted,
+                live_recordings=NumberSet(chain(in_memory, self._live.sleeping_recordings())),
+            )
+        )
 
     # ---- the analytics backlog -----------------------------------------------------------------------------
 
@@ -290,7 +354,10 @@ class Stores:
         """The log index up to which `history.db` has all ended executions, except for its gap."""
         return self._history.applied_index
 
-    def _all_exemptions(self) -> RetentionExemptions:
+    def all_exemptions(self) -> RetentionExemptions:
+        """Return the exemptions of features, together with those of the core."""
+        if self._is_receiving:
+            return ALL_EXEMPT  # its legal holds may arrive after its history
         exemptions = self.exemptions()
         if not self._children and not exemptions.workflows:
             return exemptions
@@ -300,7 +367,7 @@ class Stores:
 
     async def copy_in(self, page: HistoryPage, gap: HistoryGap, *, now: float) -> int:
         """Write a page that was copied. Raises sqlite3.OperationalError when it cannot be written."""
-        exemptions = self._all_exemptions()
+        exemptions = self.all_exemptions()
         return await self._write(
             lambda: self._exclusively(
                 lambda: self._history.copy_in(page, gap, now=now, exemptions=exemptions)
@@ -379,6 +446,8 @@ class Stores:
         audited, self._audited = self._audited, []
         recorded, self._recorded = self._recorded, []
         events, self._recorded_events = self._recorded_events, []
+        imported, self._imported = self._imported, []
+        self._is_receiving = state.tenant_homes.has_incoming()
         self._children = COMPENSABLE_CHILDREN.of(state)
         self._job = FlushJob(
             state,
@@ -389,7 +458,8 @@ class Stores:
             audited=audited,
             recorded=recorded,
             recorded_events=events,
-            exemptions=self._all_exemptions(),
+            imported=imported,
+            exemptions=self.all_exemptions(),
             should_sleep=self.should_sleep,
         )
         self._accepted_at_flush = state.accepted
@@ -498,6 +568,7 @@ class Stores:
             since = self._live.now()
             self._history.mark_gap(index, since=since)
             state, installed = self._live.install(chunks)
+            self._widen_gap(state, installed)
             live_recordings = self._recordings_after_snapshot(state)
             self._history.skip_to(installed, accepted=state.accepted)
             self._history.audit.detect_gap(ChainPosition(state.audit.number, state.audit.hash))
@@ -507,19 +578,31 @@ class Stores:
             job, self._job = self._job, None
             if job is not None:
                 self._ended = job.ended + self._ended
+                self._imported = job.imported + self._imported
                 self._audited = job.audited + self._audited
                 self._recorded = job.recorded + self._recorded
                 self._recorded_events = job.recorded_events + self._recorded_events
             self._recorded_events = [each for each in self._recorded_events if each[0] in live_recordings]
         return state, installed
 
+    def _widen_gap(self, state: State, index: int) -> None:
+        """Copy the whole history if a snapshot has skipped the arrival of a tenant, whose rows can have any age."""
+        gap = self._history.gap
+        self._is_receiving = state.tenant_homes.has_incoming()
+        if gap is not None and any(
+            row.written_at >= gap.since > 0 for row in MOVED_HISTORY.of(state).values()
+        ):
+            self._history.mark_gap(index, since=0.0)
+
+    def _recordings_in_memory(self, state: State) -> list[int]:
+        ended = [each.execution for each in list(self._by_id.values())]
+        return [x.recording for x in chain(state.executions.awake.values(), ended)]
+
     def _recordings_after_snapshot(self, state: State) -> NumberSet:
         """Clean up recordings after a snapshot. Return those whose executions are live or wait for a flush."""
-        in_memory = [
-            *state.executions.awake.values(),
-            *(each.execution for each in list(self._by_id.values())),
-        ]
-        live_recordings = NumberSet(chain([x.recording for x in in_memory], self._live.sleeping_recordings()))
+        live_recordings = NumberSet(
+            chain(self._recordings_in_memory(state), self._live.sleeping_recordings())
+        )
         self._history.recordings_after_snapshot(
             accepted=state.accepted,
             live_recordings=live_recordings if state.level >= RECORDING_LEVEL else None,

@@ -15,6 +15,7 @@ from node.errors import Conflict, StorageFull
 from node.features.partitions.moves import wire
 from node.features.partitions.moves.parts import ImportCommand, ImportSender, ImportTicket, Move, MovePart
 from node.features.partitions.moves.state import CloseTenant, MoveCommand
+from node.features.partitions.tenant_files.parts import HistoryPart, PayloadPart, ServiceDataPart
 from node.tenants import name_of
 
 if TYPE_CHECKING:
@@ -44,9 +45,10 @@ class EmptyTenant(MovePart):
         await self.copy()
 
 
-COPY_ORDER: Final[tuple[type[MovePart], ...]] = (EmptyTenant,)
+COPY_ORDER: Final[tuple[type[MovePart], ...]] = (PayloadPart, EmptyTenant, HistoryPart, ServiceDataPart)
 """All parts. A kind of data that none of them copies is lost in a move."""
-PURGE_ORDER: Final[tuple[type[MovePart], ...]] = ()
+PURGE_ORDER: Final[tuple[type[MovePart], ...]] = (PayloadPart, HistoryPart)
+"""Payloads follow the rows that refer to them. `HistoryPart` comes last, because it starts the scrub of the disks."""
 
 CALL_S: Final = 10.0
 DRAIN_S: Final = 0.2

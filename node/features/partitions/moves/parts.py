@@ -13,8 +13,9 @@ with subclasses of `ImportCommand`:
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -26,6 +27,8 @@ from node.feature_levels import LEVEL_0_23
 if TYPE_CHECKING:
     from node.cluster.background import NodeContext
     from node.coordinator.interface.leader import Coordinator
+
+T = TypeVar("T")
 
 
 class Import(Struct, frozen=True, array_like=True):
@@ -104,6 +107,14 @@ class Move:
     node: NodeContext  # of the source
     leader: Coordinator  # of the source
     send: ImportSender
+    _singletons: dict[object, Any] = field(default_factory=dict, init=False, compare=False)
+
+    def singleton(self, kind: Callable[[Move], T]) -> T:
+        """Return this attempt's only instance of a class that several parts use."""
+        if kind not in self._singletons:
+            self._singletons[kind] = kind(self)
+        found: T = self._singletons[kind]
+        return found
 
     @property
     def ticket(self) -> ImportTicket:

@@ -15,11 +15,11 @@ from typing import Any, Final, Self
 
 from node.beat import until_beat
 from node.cluster.background import BackgroundService, NodeContext
+from node.cluster.disk_scrub import DiskScrubber
 from node.coordinator.interface.leader import Coordinator
 from node.coordinator.interface.stores import ALL_EXEMPT, NO_EXEMPTIONS, RetentionExemptions
 from node.errors import NotFound, NotLeader, StorageFull, ThaiyyalError
 from node.features.privacy.erasure import state as c
-from node.features.privacy.erasure.disk_scrub import DiskScrubber
 from node.features.privacy.erasure.driver import ErasureDriver
 from node.features.privacy.erasure.item_rows import ROWS_PER_BATCH
 from node.features.privacy.erasure.legal_hold_payloads import record_hold_payloads

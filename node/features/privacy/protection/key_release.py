@@ -147,4 +147,5 @@ async def recorded_reads_of(coordinator: Coordinator, row: bytes, limit: int) ->
     lines = await coordinator.stores.recorded(
         READ_LOG_PREFIX + _owner(coordinator, row), below=NUMBER_MAX, limit=limit
     )
-    return [_decode_read(line.row) for line in lines]
+    # Lines from another partition are not comparable with this one's.
+    return [_decode_read(line.row) for line in sorted(lines, key=lambda line: -line.at)]

@@ -276,6 +276,13 @@ class _StoredKeyRows(OnDiskRows[bytes, KeyRow]):
     def flushed(self) -> None:
         self.key_rows.flushed()
 
+    def tenant_of_records(self, owner: str) -> str | None:
+        try:
+            row = self.key_rows.get(bytes.fromhex(owner.partition("/")[2]))
+        except ValueError:
+            return None
+        return None if row is None else row.tenant
+
 
 class _KeyRowTable(Table[_StoredKeyRows]):
     def take(self, state: TableOwner) -> tuple[list[Columns], list[Columns]]:

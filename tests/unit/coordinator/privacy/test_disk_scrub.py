@@ -16,11 +16,11 @@ from pathlib import Path
 
 import pytest
 
+from node.cluster.disk_scrub import DiskScrubber
 from node.coordinator.state.store import scrubber as store_scrubbing
 from node.coordinator.state.store.sqlite import open_database, open_reader
 from node.coordinator.state.store.vacuum import rebuild
 from node.errors import StorageFull, Unavailable
-from node.features.privacy.erasure.disk_scrub import DiskScrubber
 from node.features.privacy.protection.key_rows import key_rows_of
 from node.values.key_row_format import KeyRow
 from tests.transcripts import transcribed

@@ -18,13 +18,17 @@ log = logging.getLogger(__name__)
 _WAIT_S: Final = 30.0
 
 
+def _scrub_lock(coordinator: Coordinator) -> asyncio.Lock:
+    return asyncio.Lock()
+
+
 class DiskScrubber:
-    """Runs one scrub at a time. It includes the files of the node's background `services`."""
+    """Runs one scrub at a time on each replica. It includes the files of the node's background `services`."""
 
     def __init__(self, coordinator: Coordinator, services: Mapping[str, BackgroundService]) -> None:
         self._coordinator = coordinator
         self._services = services
-        self._lock = asyncio.Lock()
+        self._lock = coordinator.singleton(_scrub_lock)
 
     async def scrub(self, *, wait_s: float = _WAIT_S) -> None:
         """Erase from disk everything that this replica's state had deleted or replaced at the time of the call.

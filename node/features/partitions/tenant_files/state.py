@@ -1,0 +1,120 @@
+"""The commands that write a moving tenant's history and payloads at the target, and delete them at the source."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.coordinator.interface.state import ApplyContext, State
+from node.coordinator.interface.stores import MOVED_HISTORY, HistoryPage, MovedHistory, RecordingsPage
+from node.coordinator.interface.tables import InternalCommand, Refusal
+from node.feature_levels import LEVEL_0_23
+from node.features.partitions.moves.parts import ImportCommand
+from node.values.references import PayloadManifest, split_hashes
+
+_RESERVED_MAX: Final = 1 << 32
+
+
+class ReserveNumbers(ImportCommand, frozen=True, tag=570):
+    """Reserve execution numbers, and return the first one in decimal."""
+
+    count: int
+
+    def write(self, at: ApplyContext) -> bytes:
+        if not 0 < self.count <= _RESERVED_MAX:
+            raise Refusal("conflict", f"cannot reserve {self.count} execution numbers")
+        state, rows, tenant = at.state, MOVED_HISTORY.of(at.state), self.ticket.tenant
+        row, first = rows.get(tenant, MovedHistory()), state.accepted + 1
+        state.accepted += self.count
+        rows[tenant] = replace(row, first=row.first or first, last=state.accepted)
+        return b"%d" % first
+
+
+class ImportHistory(ImportCommand, frozen=True, tag=571):
+    """Add ended executions, feature records and recordings to `history.db`. They have reserved numbers."""
+
+    executions: HistoryPage
+    recordings: RecordingsPage
+
+    def write(self, at: ApplyContext) -> None:
+        rows, tenant, page = MOVED_HISTORY.of(at.state), self.ticket.tenant, self.executions
+        numbers = [row.number for row in page.rows] + [head.number for head in self.recordings.heads]
+        row = rows.get(tenant, MovedHistory())
+        if not all(0 < row.first <= number <= row.last for number in numbers):
+            raise Refusal("conflict", f"the history of tenant {tenant} has numbers that were not reserved")
+        rows[tenant] = replace(row, written_at=at.now)
+        records = [replace(record, number=row.first or at.state.accepted) for record in page.records]
+        at.fx.imported += (replace(page, records=records), self.recordings)
+
+
+class MovedPayload(Struct, frozen=True, array_like=True):
+    """The row of a payload. `stored` says whether the target's voters have its chunks."""
+
+    size: int
+    head: int
+    chunks: bytes
+    keep_until: float
+    stored: bool
+
+
+class ImportPayloads(ImportCommand, frozen=True, tag=572):
+    """Add or update payload rows, and delete those that the source has deleted."""
+
+    payloads: list[MovedPayload]
+    dropped: list[bytes]
+
+    def write(self, at: ApplyContext) -> None:
+        table, tenant = at.state.payloads, self.ticket.tenant
+        for each in self.payloads:
+            manifest = PayloadManifest(each.size, each.head, split_hashes(each.chunks), tenant)
+            name = table.pin(manifest, 0.0, at.state.limits.payloads).hash
+            table.rows[name].keep_until = each.keep_until + self.clock_offset_s(at)
+            if each.stored:
+                table.store(name, 0.0)
+        _drop_payloads(at, tenant, self.dropped)
+
+
+class _Purge(InternalCommand, frozen=True):
+    feature_level = LEVEL_0_23
+    is_part_of_move = True
+    tenant: str
+    epoch: int
+
+    def is_due(self, state: State) -> bool:
+        """Return whether the tenant still awaits its purge."""
+        home = state.tenant_homes.get(self.tenant)
+        is_gone = home is not None and home.phase in ("released", "refused") and not home.is_purged
+        return is_gone and home is not None and home.epoch == self.epoch
+
+
+class PurgePayloads(_Purge, frozen=True, tag=573):
+    """Delete payloads of a tenant that has left. Each replica then deletes their files."""
+
+    hashes: list[bytes]
+
+    def apply(self, at: ApplyContext) -> None:
+        if self.is_due(at.state):
+            _drop_payloads(at, self.tenant, self.hashes)
+
+
+class PurgeFiles(_Purge, frozen=True, tag=574):
+    """Have every replica delete the history and the other files of a tenant that has left, and scrub its disk."""
+
+    def apply(self, at: ApplyContext) -> None:
+        if self.is_due(at.state):
+            row = MovedHistory(purged_up_to=at.state.accepted, purged_in=self.epoch)
+            at.state.accepted += (
+                1  # Feature records take this number, and later ones must not count as purged.
+            )
+            MOVED_HISTORY.of(at.state)[self.tenant] = row
+
+
+def _drop_payloads(at: ApplyContext, tenant: str, names: list[bytes]) -> None:
+    """Delete a tenant's payloads. Those that still have references expire when they lose the last one."""
+    table = at.state.payloads
+    for name in names:
+        if (row := table.rows.get(name)) is not None and row.tenant == tenant:
+            table.rows[name] = replace(row, keep_until=0.0)
+            table.drop([name], at.now)
