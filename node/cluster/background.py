@@ -28,6 +28,7 @@ from node.coordinator.state.audit.audit_records import ReportedCall
 from node.coordinator.state.commands import Command
 from node.coordinator.state.state import State
 from node.errors import Unavailable
+from node.identity.chain_signatures import audit_id_of
 from node.identity.manager import IdentityManager
 from node.language.steps.base import StepType
 from node.peers import Mesh, PeerRpc
@@ -103,6 +104,11 @@ class NodeContext:
     background: Mapping[str, BackgroundService]  # by feature name; complete before any service runs
     replica_reads: dict[str, Callable[[bytes], Awaitable[bytes]]]
     """The handlers for `LeaderClient.call_local_replica`, by method. Services add reads that any node may make."""
+
+    @property
+    def audit_id(self) -> str:
+        """The ID of the partition's audit log."""
+        return audit_id_of(self.cluster_id, self.partition.number)
 
     def full_voters(self) -> frozenset[str]:
         """Return the voters that are not witnesses."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import binascii
+import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Final
@@ -17,14 +18,16 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec import Struct
 
-from node.identity.authority import certificate_node_id, read_certificate, read_key
+from node.identity.authority import PEM_BYTES_MAX, certificate_node_id, read_key
 from node.identity.identity import NodeIdentity
 
 AUDIT: Final = "audit"
 """The name of the audit log's chain. The chain of an execution's history is named `execution:ID`."""
 FORMAT: Final = "thaiyyal-chain-1"
+_PEM: Final = re.compile(r"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]*)-----END CERTIFICATE-----")
 
 
 class HashChainHead(Struct, frozen=True):
@@ -76,11 +79,16 @@ class ChainSigner:
         return SignedHead(head, base64.b64encode(signature).decode("ascii"), self._certificate)
 
 
-def signer_of(identity: NodeIdentity) -> ChainSigner:
-    """Return a signer that uses the node's certificate and key."""
+def audit_id_of(cluster_id: str, partition: int) -> str:
+    """Return the ID of a partition's audit log, which its seals have as `cluster`. `default` uses the cluster's ID."""
+    return f"{cluster_id[:24]}{partition:08x}" if partition else cluster_id
+
+
+def signer_of(identity: NodeIdentity, partition: int = 0) -> ChainSigner:
+    """Return a signer that uses the node's certificate and key, for the partition with this number."""
     return ChainSigner(
         node_id=identity.node_id,
-        cluster_id=identity.cluster_id,
+        cluster_id=audit_id_of(identity.cluster_id, partition),
         certificate=identity.node_cert,
         key=identity.node_key,
     )
@@ -90,11 +98,11 @@ def verify_signed_head(signed_head: SignedHead, authorities: Sequence[x509.Certi
     """Verify that a node with a certificate from one of these CAs signed the head. Raises `SignedHeadInvalid`."""
     head = signed_head.head
     try:
-        certificate = read_certificate(signed_head.certificate.encode())
+        certificate = read_enclosed_certificate(signed_head.certificate)
         signature = base64.b64decode(signed_head.signature, validate=True)
     except (ValueError, binascii.Error, x509.InvalidVersion) as error:
         raise SignedHeadInvalid(f"its certificate or signature cannot be read: {error}") from error
-    if not any(_issued(certificate, authority) for authority in authorities):
+    if not any(is_signed_by(certificate, authority) for authority in authorities):
         raise SignedHeadInvalid(
             "its certificate was not issued by the given CA: it belongs to another cluster, or is forged"
         )
@@ -115,7 +123,23 @@ def verify_signed_head(signed_head: SignedHead, authorities: Sequence[x509.Certi
         raise SignedHeadInvalid("its signature does not match its contents") from None
 
 
-def _issued(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
+def read_enclosed_certificate(text: str) -> x509.Certificate:
+    """Parse the certificate of a seal or of an archived CA. Raises `ValueError` or `x509.InvalidVersion`.
+
+    PEM parsers disagree about damaged text, so this one has the rules of an audit archive's `verify.py`.
+    """
+    found = _PEM.findall(text) if len(text) <= PEM_BYTES_MAX else []
+    bodies = ["".join(each.split()) for each in found]
+    if not bodies or any(base64.b64encode(base64.b64decode(each)).decode() != each for each in bodies):
+        raise ValueError("it is not a certificate in PEM format")
+    return x509.load_der_x509_certificate(base64.b64decode(bodies[0]))
+
+
+def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
+    """Return whether the CA signed exactly this certificate."""
+    # The byte before the signature counts its unused bits. It is not signed, and `cryptography` ignores it.
+    if not certificate.public_bytes(Encoding.DER).endswith(b"\0" + certificate.signature):
+        return False
     try:
         certificate.verify_directly_issued_by(authority)
     except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):

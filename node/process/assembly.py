@@ -267,7 +267,7 @@ class NodeAssembly:
             else PartitionMembers(self.partitions, self.context.partition_calls),
         )
         if coordinator is not None:
-            coordinator.signer = lambda: signer_of(links.identity_manager.identity)
+            coordinator.signer = lambda: signer_of(links.identity_manager.identity, partition.number)
             coordinator.leader.reports.input_hashes.secret = lambda: (
                 links.identity_manager.identity.gossip_keys[0]
             )

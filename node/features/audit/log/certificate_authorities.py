@@ -15,7 +15,7 @@ from node.errors import Unavailable
 from node.features.audit.log.archive_format import CHAIN_AUTHORITY, ArchivedAuthority
 from node.features.audit.log.state import AUTHORITIES, StoreAuthority
 from node.identity.authority import fingerprint, is_issued_by, read_certificate, split_certificates
-from node.identity.chain_signatures import SignedHead, signer_of
+from node.identity.chain_signatures import SignedHead, audit_id_of, signer_of
 from node.identity.identity import NodeIdentity
 from node.identity.manager import IdentityManager
 
@@ -34,16 +34,17 @@ def sign_chain_head(leader: Coordinator, chain: str, number: int, hash: bytes) -
 class CertificateAuthorityTracker:
     """Tracks the CAs that this voter has seen."""
 
-    def __init__(self, coordinator: Coordinator, identity_manager: IdentityManager) -> None:
+    def __init__(self, coordinator: Coordinator, identity_manager: IdentityManager, partition: int) -> None:
         self._coordinator = coordinator
-        self._cluster = identity_manager.identity.cluster_id
+        self._partition = partition
+        self._cluster = audit_id_of(identity_manager.identity.cluster_id, partition)
         self._seen: dict[str, ArchivedAuthority] = {}
         self._on_identity_change(identity_manager.identity, identity_manager.identity)
         identity_manager.add_listener(self._on_identity_change)
 
     def _on_identity_change(self, before: NodeIdentity, current: NodeIdentity) -> None:
         with suppress(ValueError):  # The key cannot sign. `sign_chain_head` reports that.
-            signer, wall = signer_of(before), self._coordinator.clock.wall()
+            signer, wall = signer_of(before, self._partition), self._coordinator.clock.wall()
             own = _issuer_of(before)
             self._seen.setdefault(fingerprint(own).hex(), ArchivedAuthority(own.decode(), None))
             for other in (

@@ -81,7 +81,7 @@ class AuditMaintenance:
     """Schedules the audit log jobs of one voter."""
 
     def __init__(self, node: NodeContext, coordinator: Coordinator) -> None:
-        self._node = node
+        self.node = node
         self.coordinator = coordinator
         settings = coordinator.settings
         self._node_caller = Caller(f"node:{node.node_id}", CLUSTER, "", "node")
@@ -89,7 +89,9 @@ class AuditMaintenance:
         self._wake = asyncio.Event()
         self.disk = LocalSegmentManager(coordinator)
         self.finalizer = SegmentFinalizer(coordinator, self.disk, self._node_caller)
-        self.authorities = CertificateAuthorityTracker(coordinator, node.identity_manager)
+        self.authorities = CertificateAuthorityTracker(
+            coordinator, node.identity_manager, node.partition.number
+        )
         self.addresses: dict[ExternalAuditService, str] = {
             "Archive": settings.audit_archive,
             "Stamps": _redact_url(settings.audit_tsa),
@@ -104,7 +106,7 @@ class AuditMaintenance:
         self.archiver: SegmentArchiver | None = None
         self.timestamper: SegmentTimestamper | None = None
         if settings.audit_archive:
-            folder = self._archives.folder(settings.audit_archive, node.cluster_id)
+            folder = self._archives.folder(settings.audit_archive, node.audit_id)
             self.archiver = SegmentArchiver(coordinator, folder, self.authorities)
             self.jobs["Archive"] = AuditMaintenanceJob(self.archiver.is_due, self.archiver.step)
         if settings.audit_tsa:
@@ -128,7 +130,7 @@ class AuditMaintenance:
         The archive that is known to have it comes first, because other voters may be down and have usually deleted the
         same segments. Other archives may have it too, such as that of the cluster from which this one was restored.
         """
-        node, archives = self._node, ARCHIVES.of(self.coordinator.state)
+        node, archives = self.node, ARCHIVES.of(self.coordinator.state)
         found: list[SegmentSource] = [
             VoterSegmentSource(node.calls, id) for id in sorted(node.voters() - {node.node_id})
         ]

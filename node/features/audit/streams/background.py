@@ -86,9 +86,7 @@ class AuditStreamManager(BackgroundService):
     @classmethod
     def of(cls, node: NodeContext) -> Self:
         """Create the service for a node."""
-        return cls(
-            node.coordinator, node.cluster_id, node.worker, node.vault.secrets, lambda: node.watch.term
-        )
+        return cls(node.coordinator, node.audit_id, node.worker, node.vault.secrets, lambda: node.watch.term)
 
     def __init__(
         self,

@@ -11,6 +11,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from node.caller import Caller
+from node.cluster.partitions.directory import DEFAULT
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
@@ -73,7 +74,8 @@ class Voters:
         )
         node = SimpleNamespace(
             node_id=name,
-            cluster_id=self.keeper.identity.cluster_id,
+            audit_id=self.keeper.identity.cluster_id,
+            partition=DEFAULT,
             identity_manager=self.keeper,
             calls=calls,
             voters=lambda: frozenset(self.all),

@@ -14,15 +14,20 @@ from typing import Any, Final, Literal, NoReturn, TypeVar
 
 import msgspec
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.hashes import SHA256
 
 from node.features.audit.log import archive_format
 from node.features.audit.log.archive_format import ArchivedAuthority, SegmentStatement, SignedSegment
 from node.features.audit.log.timestamps.rfc3161 import TimestampInvalid
 from node.features.audit.log.verification.timestamp_verifier import verify_timestamp
-from node.identity.authority import read_certificate
-from node.identity.chain_signatures import FORMAT, SignedHead, SignedHeadInvalid, verify_signed_head
+from node.identity.chain_signatures import (
+    FORMAT,
+    SignedHead,
+    SignedHeadInvalid,
+    is_signed_by,
+    read_enclosed_certificate,
+    verify_signed_head,
+)
 
 VerificationErrorKind = Literal[
     "missing", "doubled", "seal", "moved", "signature", "chain", "records", "stamp", "late"
@@ -151,14 +156,13 @@ def parse_authority(value: Any) -> tuple[x509.Certificate, SignedHead | None] | 
     """Return a CA certificate and its endorsement. Invalid input gives None and does not fail the verification."""
     try:
         authority = convert_json(value, ArchivedAuthority)
-        certificate = read_certificate(authority.certificate.encode())
-        if authority.vouched is None:
-            # Only the self-signature shows that it is intact.
-            certificate.verify_directly_issued_by(certificate)
-        else:
+        certificate = read_enclosed_certificate(authority.certificate)
+        if authority.vouched is not None:
             _check_field_formats(authority.vouched)
+        elif not is_signed_by(certificate, certificate):  # Only the self-signature shows that it is intact.
+            return None
         return certificate, authority.vouched
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm, x509.InvalidVersion):
+    except (ValueError, TypeError, x509.InvalidVersion):
         return None
 
 

@@ -24,6 +24,7 @@ from node.features.audit.log.timestamps.rfc3161 import (
     TimestampToken,
     parse_timestamp,
 )
+from node.identity.chain_signatures import is_signed_by
 
 _HASHES: Final[dict[bytes, hashes.HashAlgorithm]] = {
     SHA256: hashes.SHA256(),
@@ -259,10 +260,9 @@ def _is_valid(certificate: x509.Certificate, at: datetime) -> bool:
 
 def _has_signed(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
     try:
-        certificate.verify_directly_issued_by(issuer)
-    except (*_PARSE_ERRORS, InvalidSignature):
+        return is_signed_by(certificate, issuer)
+    except _PARSE_ERRORS:
         return False
-    return True
 
 
 def _has_issued(issuer: x509.Certificate, certificate: x509.Certificate, below: int) -> bool:
