@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
 import click
 
@@ -15,11 +15,16 @@ from cli.common.time_options import datetime_from_ms
 from cli.doctor.audit_checks import disk_text, ranges_text, span_text
 from cli.ui.output import note, print_json
 
+partition_option: Final = click.option(
+    "--partition", metavar="NAME", help="Use this partition's audit log.  [default: that of the tenant]"
+)
+
 
 @click.command("status")
+@partition_option
 @node_option
 @json_option
-def status_command(addresses: list[str], as_json: bool) -> None:
+def status_command(partition: str | None, addresses: list[str], as_json: bool) -> None:
     """Show the state of the audit log.
 
     The output covers segments, disk usage, the archive, the latest trusted timestamp and missing records.
@@ -28,7 +33,7 @@ def status_command(addresses: list[str], as_json: bool) -> None:
     Example:
       thaiyyal-node audit status
     """
-    status = call_node(addresses, lambda client: client.audit.status())
+    status = call_node(addresses, lambda client: client.audit.status(partition=partition))
     if as_json:
         print_json(status)
         return
@@ -64,6 +69,9 @@ def _lines(status: Mapping[str, Any]) -> list[tuple[str, str]]:
             timestamp_text + (f", from {stamps['address']}{_failure_suffix(stamps)}" if stamps else ""),
         )
     )
+    for each in status.get("partitions", ()):
+        records = "" if each["records"] is None else f", {each['records']} records"
+        lines.append(("partition", f"{each['name']}: ID {each['audit_id']}{records}{_failure_suffix(each)}"))
     return lines
 
 
@@ -83,7 +91,7 @@ def _failure_suffix(part: Mapping[str, Any]) -> str:
 def seal_command(addresses: list[str], as_json: bool) -> None:
     """Finalize the open segment now, instead of at the end of the hour.
 
-    The segment is then timestamped and archived.
+    The segment is then timestamped and archived. Each partition finalizes its own segment.
 
     \b
     Example:
@@ -98,9 +106,10 @@ def seal_command(addresses: list[str], as_json: bool) -> None:
 
 @click.command("prove")
 @click.argument("number", type=click.IntRange(1, 2**63 - 1))
+@partition_option
 @node_option
 @always_json_option
-def prove_command(number: int, addresses: list[str]) -> None:
+def prove_command(number: int, partition: str | None, addresses: list[str]) -> None:
     """Print a proof that record NUMBER is in the log.
 
     The proof reveals no other record. Check it with `audit verify`, or with the `verify.py` script of an archive.
@@ -109,7 +118,7 @@ def prove_command(number: int, addresses: list[str]) -> None:
     Example:
       thaiyyal-node audit prove 4711 > proof.json
     """
-    proof = call_node(addresses, lambda client: client.audit.prove(number))
+    proof = call_node(addresses, lambda client: client.audit.prove(number, partition=partition))
     click.echo(json.dumps(proof, separators=(",", ":")))  # ASCII is safe in any shell encoding.
     if not proof["segment"]["number"]:
         note(

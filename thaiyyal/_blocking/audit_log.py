@@ -35,11 +35,13 @@ class SyncAudit(BlockingCalls):
         until: float | None = None,
         limit: int = 50,
         cursor: str | None = None,
+        partition: str | None = None,
         **filters: Never,
     ) -> tuple[tuple[Record, ...], str | None]:
         """Return a page of records, newest first, and the cursor for the next page.
 
-        Even a page with fewer than `limit` records can have a cursor.
+        Even a page with fewer than `limit` records can have a cursor. Each partition has its own log, and the default
+        for `partition` is the one in which the tenant lives.
         """
         return self._wait(
             self._calls.list(
@@ -52,6 +54,7 @@ class SyncAudit(BlockingCalls):
                 until=until,
                 limit=limit,
                 cursor=cursor,
+                partition=partition,
                 **filters,
             )
         )
@@ -62,26 +65,29 @@ class SyncAudit(BlockingCalls):
         tenant: str | None = None,
         since: float | None = None,
         until: float | None = None,
+        partition: str | None = None,
         **filters: Never,
     ) -> Iterator[bytes]:
         """Stream the audit log as signed lines, oldest record first.
 
         The export is complete only if the iterator ends without an error.
         """
-        return self._iterate(self._calls.export(tenant=tenant, since=since, until=until, **filters))
+        return self._iterate(
+            self._calls.export(tenant=tenant, since=since, until=until, partition=partition, **filters)
+        )
 
     def export_history(self, execution_id: str) -> Iterator[bytes]:
         """Stream the events of an execution as signed lines, like `export`."""
         return self._iterate(self._calls.export_history(execution_id))
 
-    def status(self) -> Mapping[str, Any]:
+    def status(self, *, partition: str | None = None) -> Mapping[str, Any]:
         """Return the status of the log: `segments`, `gone`, `outside_time`, `disk`, `archive` and `stamps`."""
-        return self._wait(self._calls.status())
+        return self._wait(self._calls.status(partition=partition))
 
-    def prove(self, number: int) -> Mapping[str, Any]:
+    def prove(self, number: int, *, partition: str | None = None) -> Mapping[str, Any]:
         """Return an inclusion proof for a record. Save it as JSON to check it with `thaiyyal-node audit verify`."""
-        return self._wait(self._calls.prove(number))
+        return self._wait(self._calls.prove(number, partition=partition))
 
     def finalize(self) -> Mapping[str, Any]:
-        """Finalize the open segment, and return its `number`, `first` and `last`."""
+        """Finalize each partition's open segment, and return the `number`, `first` and `last` of that of `default`."""
         return self._wait(self._calls.finalize())

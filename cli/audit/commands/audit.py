@@ -17,7 +17,7 @@ from typing import Any, Final
 
 import click
 
-from cli.audit.segments import prove_command, seal_command, status_command
+from cli.audit.segments import partition_option, prove_command, seal_command, status_command
 from cli.audit.streams import stream_command
 from cli.audit.verification import verify_command, verify_export_file
 from cli.command_registry import CommandGroup
@@ -44,6 +44,7 @@ command = CommandGroup()
 @click.option("--action", metavar="NAME", help="Only this API operation, such as startExecution.")
 @click.option("--target", metavar="ID", help="Only actions on this resource.")
 @click.option("--tenant", metavar="NAME", help="Only this tenant's records.")
+@partition_option
 @click.option("--refused", is_flag=True, help="Only denied or rejected requests.")
 @since_option
 @before_option
@@ -86,6 +87,23 @@ def list_command(addresses: list[str], as_json: bool, **wanted: Any) -> None:
         note("no records")
     if more:
         note(f"more: {repeat_command_with('--cursor', str(more))}")
+    _note_other_partitions(addresses, wanted)
+
+
+def _note_other_partitions(addresses: list[str], wanted: dict[str, Any]) -> None:
+    """Name the partitions, if the user may expect the output to have the records of all tenants."""
+
+    async def partitions(client: Client) -> list[str]:
+        with suppress(ApiError):  # An older release has no such route.
+            return [each["name"] for each in (await client.audit.status()).get("partitions", ())]
+        return []
+
+    if (
+        wanted["tenant"] is None
+        and wanted["partition"] is None
+        and (names := call_node(addresses, partitions))
+    ):
+        note(f"each partition has its own audit log; select one with --partition: {', '.join(names)}")
 
 
 async def _search(
@@ -116,6 +134,7 @@ async def _search(
 @click.option(
     "--tenant", metavar="NAME", help="Export this tenant's records, and only the hashes of all others."
 )
+@partition_option
 @since_option
 @before_option
 @click.option("--force", is_flag=True, help="Overwrite FILE if it exists.")
@@ -136,7 +155,9 @@ def export_command(
     from node.features.audit.log.verification.export_verifier import ChainBroken
 
     if execution is not None and any(value is not None for value in wanted.values()):
-        raise click.UsageError("--execution cannot be combined with --tenant, --since or --before")
+        raise click.UsageError(
+            "--execution cannot be combined with --tenant, --partition, --since or --before"
+        )
     if str(file) == "-":
         asyncio.run(_export(addresses, execution, wanted, sys.stdout.fileno()))
         return
@@ -162,6 +183,8 @@ def export_command(
     finally:
         with suppress(OSError):
             part.unlink(missing_ok=True)
+    if execution is None:
+        _note_other_partitions(addresses, wanted)
     count = max(found.last - found.first + 1, 0)
     if as_json:
         print_json({"file": str(file), "records": count})

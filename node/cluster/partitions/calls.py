@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from node.cluster.background import NodeContext
 
 RELAY: Final = "partitions.relay"
+CLOSE_AUDIT_LOG: Final = "admin.close_audit_log"
+"""Makes a partition finalize and archive its audit log. The response is a text that describes the end of the log."""
 _RELAY_EXTRA_S: Final = 1.0
 _TIMEOUT_S_MAX: Final = 120.0
 

@@ -39,44 +39,62 @@ class AuditCalls:
         until: float | None = None,
         limit: int = 50,
         cursor: str | None = None,
+        partition: str | None = None,
     ) -> tuple[tuple[Record, ...], str | None]:
         """Return a page of records, newest first, and the cursor for the next page.
 
-        Even a page with fewer than `limit` records can have a cursor.
+        Even a page with fewer than `limit` records can have a cursor. Each partition has its own log, and the default
+        for `partition` is the one in which the tenant lives.
         """
         query = _query_params(
-            who=who, action=action, target=target, tenant=tenant, since=since, until=until, cursor=cursor
+            who=who,
+            action=action,
+            target=target,
+            tenant=tenant,
+            since=since,
+            until=until,
+            cursor=cursor,
+            partition=partition,
         )
         query |= {"limit": str(limit)} | ({"refused": "1"} if refused else {})
         response = await self._connection.call("GET", "/v1/audit", query=query)
         return tuple(response["records"]), response["cursor"]
 
     def export(
-        self, *, tenant: str | None = None, since: float | None = None, until: float | None = None
+        self,
+        *,
+        tenant: str | None = None,
+        since: float | None = None,
+        until: float | None = None,
+        partition: str | None = None,
     ) -> AsyncIterator[bytes]:
         """Stream the audit log as signed lines, oldest record first.
 
         The export is complete only if the iterator ends without an error.
         """
-        query = urlencode(_query_params(tenant=tenant, since=since, until=until))
+        query = urlencode(_query_params(tenant=tenant, since=since, until=until, partition=partition))
         return self._connection.parts(f"/v1/audit:export{'?' if query else ''}{query}")
 
     def export_history(self, execution_id: str) -> AsyncIterator[bytes]:
         """Stream the events of an execution as signed lines, like `export`."""
         return self._connection.parts(f"/v1/executions/{quote(execution_id, safe='')}/history:export")
 
-    async def status(self) -> Mapping[str, Any]:
+    async def status(self, *, partition: str | None = None) -> Mapping[str, Any]:
         """Return the status of the log: `segments`, `gone`, `outside_time`, `disk`, `archive` and `stamps`."""
-        found: Mapping[str, Any] = await self._connection.call("GET", "/v1/audit/status")
+        found: Mapping[str, Any] = await self._connection.call(
+            "GET", "/v1/audit/status", query=_query_params(partition=partition)
+        )
         return found
 
-    async def prove(self, number: int) -> Mapping[str, Any]:
+    async def prove(self, number: int, *, partition: str | None = None) -> Mapping[str, Any]:
         """Return an inclusion proof for a record. Save it as JSON to check it with `thaiyyal-node audit verify`."""
-        found: Mapping[str, Any] = await self._connection.call("GET", f"/v1/audit/records/{number:d}/proof")
+        found: Mapping[str, Any] = await self._connection.call(
+            "GET", f"/v1/audit/records/{number:d}/proof", query=_query_params(partition=partition)
+        )
         return found
 
     async def finalize(self) -> Mapping[str, Any]:
-        """Finalize the open segment, and return its `number`, `first` and `last`."""
+        """Finalize each partition's open segment, and return the `number`, `first` and `last` of that of `default`."""
         found: Mapping[str, Any] = await self._connection.call("POST", "/v1/audit:seal")
         return found
 

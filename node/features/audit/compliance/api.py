@@ -24,6 +24,7 @@ from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission, permits
+from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.coordinator.interface.audit import DONE, ReportedCall
 from node.errors import Conflict
 from node.feature_levels import COMPLIANCE_LEVEL, UNANNOUNCED_LEVEL
@@ -32,6 +33,7 @@ from node.features.audit.compliance.findings import DAY_MS
 from node.features.audit.compliance.queries import GenerateComplianceReport
 from node.features.audit.compliance.report import ComplianceReport, ReportPeriod
 from node.features.audit.compliance.standards import STANDARDS
+from node.features.audit.log.partitions import chain_leader
 from node.json_fields import Doc, Schema, schema_name
 
 TAG: Final = "compliance"
@@ -149,8 +151,12 @@ async def _report_reply(call: Call, name: str, *, as_files: bool) -> Reply:
             f"compliance reports require cluster feature level {COMPLIANCE_LEVEL}: upgrade all nodes first"
         )
     cluster = str(call.node.facts().get("cluster_id", ""))
-    result = await call.call_leader(
-        GenerateComplianceReport(standard, cluster, period, as_files, _organization(parameters))
+    has_partitions = period.tenant is None and bool(call.node.partitions.directory.partitions)
+    call_leader = await chain_leader(call, DEFAULT_PARTITION if has_partitions else "", period.tenant)
+    result = await call_leader(
+        GenerateComplianceReport(
+            standard, cluster, period, as_files, _organization(parameters), has_partitions
+        )
     )
     if not result.packed:
         return Reply(as_json({"progress": result.progress, name: None}))

@@ -67,6 +67,11 @@ class InterventionLog:
         what = pattern.replace(TARGET, target)
         self._listed.append(Intervention(*origin, kind, affected_execution(record), what, approvers))
 
+    def extend(self, count: int, listed: list[Intervention]) -> None:
+        """Add the interventions of another partition."""
+        self.count += count
+        self._listed += listed[: interventions_max - len(self._listed)]
+
     def listed(self) -> list[Intervention]:
         """Return the first `interventions_max` interventions."""
         return self._listed

@@ -4,21 +4,33 @@ from __future__ import annotations
 
 import asyncio
 import zlib
-from typing import TYPE_CHECKING
+from copy import deepcopy
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from node.caller import resolve_actor
 from node.cluster.rpc.queries import Query
 from node.errors import Unavailable
 from node.features.audit.compliance.evidence_collector import collect_evidence
+from node.features.audit.compliance.partitions import (
+    PartitionEvidenceCollector,
+    merge_evidence,
+)
 from node.features.audit.compliance.report import ReportEvidence, ReportPeriod, build_report
 from node.features.audit.compliance.signed_files import render_report_files, sign_report_files
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
+
+_MOVED_NOTE: Final = (
+    "This tenant has moved between partitions, and this report uses the audit log of its current one. Its records "
+    "in other partitions, including its changes to tokens and other shared settings, appear in the report for all "
+    "tenants."
+)
 
 
 class ComplianceReportResult(Struct, frozen=True, array_like=True):
@@ -38,9 +50,10 @@ class GenerateComplianceReport(Query[ComplianceReportResult], frozen=True, tag=1
     period: ReportPeriod
     as_files: bool
     organization: str = ""
+    has_partitions: bool = False  # the report is for all tenants, in a cluster with several partitions
 
     async def execute(self, leader: Coordinator) -> ComplianceReportResult:
-        evidence = await collect_evidence(leader, self.period)
+        evidence = await self._evidence(leader)
         if not isinstance(evidence, ReportEvidence):
             return ComplianceReportResult(evidence)
         heading = {"organization": self.organization, "author": resolve_actor()[0]}
@@ -58,6 +71,21 @@ class GenerateComplianceReport(Query[ComplianceReportResult], frozen=True, tag=1
             raise Unavailable(f"cannot sign the report with this node's key: {error}") from error
         files = sign_report_files(files, signer, leader.state.audit.number, wall=leader.clock.wall())
         return ComplianceReportResult(1.0, await asyncio.to_thread(_compress_json, files))
+
+    async def _evidence(self, leader: Coordinator) -> ReportEvidence | float:
+        """Return the evidence of all partitions that the report concerns, or the progress."""
+        period, partitions = self.period, leader.singleton(PartitionEvidenceCollector)
+        others = await partitions.collect(leader, period) if self.has_partitions else {}
+        if others is None:
+            return 0.0
+        evidence = await collect_evidence(leader, period)
+        if not isinstance(evidence, ReportEvidence):
+            return evidence
+        partitions.forget(period)
+        home = leader.state.tenant_homes.get(period.tenant or "")
+        if home is not None and home.arrived_in:
+            evidence = replace(evidence, notes=(_MOVED_NOTE,))
+        return merge_evidence(deepcopy(evidence), others, period) if others else evidence
 
 
 def _compress_json(document: object) -> bytes:

@@ -81,6 +81,7 @@ class ReportEvidence(Struct, frozen=True):
     is_overrun: bool
     lacks_before: bool
     interventions: InterventionLog
+    notes: tuple[str, ...] = ()  # about partitions
 
 
 class ReportedException(Struct, frozen=True):
@@ -221,7 +222,7 @@ def build_report(
 
 
 def _notes(gathered: ReportEvidence, tenant: str | None, *, has_processing: bool) -> list[str]:
-    notes, state_evidence = [DISCLAIMER], gathered.state_evidence
+    notes, state_evidence = [DISCLAIMER, *gathered.notes], gathered.state_evidence
     if state_evidence is not None:
         storage_note = (
             "was stored for all reports that end on the same day"

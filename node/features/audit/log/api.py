@@ -7,6 +7,7 @@ from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta, Raw, Struct
+from msgspec.structs import replace
 
 from node.api.openapi.schema import (
     COUNT,
@@ -23,22 +24,33 @@ from node.api.responses.replies import AnyReply, Reply, StreamReply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
-from node.authorization.permissions import Permission, permits
+from node.api.shared.partitions import query_partitions
+from node.authorization.permissions import Permission
+from node.cluster.partitions.directory import DEFAULT_PARTITION
+from node.cluster.rpc.queries import LeaderCaller
 from node.errors import Conflict
 from node.feature_levels import AUDIT_LOG_LEVEL, UNANNOUNCED_LEVEL
+from node.features.audit.log.partitions import (
+    ChainPartition,
+    chain_leader,
+    other_partitions,
+    partition_statuses,
+    sees_all_tenants,
+)
 from node.features.audit.log.queries import (
     NEWEST,
     AuditFilter,
     ExportAudit,
     ExportHistory,
     FinalizeAuditSegment,
+    FinalizePartitionSegment,
     GetAuditStatus,
     ListAudit,
     ProveAuditRecord,
     stream_export,
 )
 from node.features.audit.log.status import AuditStatus
-from node.json_fields import Doc, JsonName, Ref, schema_name
+from node.json_fields import Doc, JsonName, OmitIfEmpty, Ref, schema_name
 
 TAG: Final = "audit"
 
@@ -55,6 +67,10 @@ class AuditRecords(Struct, frozen=True, kw_only=True):
     cursor: Annotated[
         str | None, Doc("The cursor of the next page. Even a page with few records can have one.")
     ]
+    other_partitions: Annotated[
+        OmitIfEmpty[tuple[str, ...]],
+        Doc("The partitions that have further records. Pass one as `partition`."),
+    ] = ()
 
 
 @Route(
@@ -78,6 +94,7 @@ async def list_records(
     below: Annotated[
         int, JsonName("cursor"), Parse(parse_integer), Doc("The cursor from the previous page.")
     ] = 0,
+    partition: ChainPartition = "",
 ) -> AuditRecords:
     """List audit records, newest first.
 
@@ -93,9 +110,14 @@ async def list_records(
         since=since,
         until=until,
     )
-    page = await call.call_leader(ListAudit(audit_filter, below or NEWEST, limit))
+    call_leader = await chain_leader(call, partition, audit_filter.tenant)
+    page = await call_leader(ListAudit(audit_filter, below or NEWEST, limit))
     cursor = None if page.cursor is None else str(page.cursor)
-    return AuditRecords(records=[Raw(each) for each in page.records], cursor=cursor)
+    return AuditRecords(
+        records=[Raw(each) for each in page.records],
+        cursor=cursor,
+        other_partitions=other_partitions(call, partition, audit_filter.tenant),
+    )
 
 
 @Route(
@@ -113,6 +135,7 @@ async def export(
     tenant: Annotated[str | None, Doc("Limit the response to what this tenant may see.")] = None,
     since: _Since = 0.0,
     until: _Until = 0.0,
+    partition: ChainPartition = "",
 ) -> AnyReply:
     """Export the audit log as hash-chained JSON lines, signed at both ends.
 
@@ -120,19 +143,24 @@ async def export(
     verify an export offline.
     """
     audit_filter = AuditFilter(tenant=_visible_tenant(call, tenant), since=since, until=until)
-    return await _stream_export(call, ExportAudit(audit_filter))
+    return await _stream_export(
+        await chain_leader(call, partition, audit_filter.tenant), ExportAudit(audit_filter)
+    )
 
 
-@Route("GET /v1/audit/status", "getAuditStatus", Permission.AUDIT, problems=(400, 503))
-async def get_status(call: Call) -> AuditStatus:
+@Route("GET /v1/audit/status", "getAuditStatus", Permission.AUDIT, problems=(400, 404, 503))
+async def get_status(call: Call, *, partition: ChainPartition = "") -> AuditStatus:
     """Get the status of the audit log: its segments, missing records and latest external timestamp.
 
     The status of the disk, archive and timestamp authority is included only if the caller may see the records of all
     tenants.
     """
     _check_feature_level(call)
-    call.query()
-    return await call.call_leader(GetAuditStatus(_visible_tenant(call, None) is None))
+    tenant = _visible_tenant(call, None)
+    status = await (await chain_leader(call, partition, tenant))(GetAuditStatus(tenant is None))
+    if other_partitions(call, partition, tenant):
+        return replace(status, partitions=await partition_statuses(call))
+    return status
 
 
 @Route(
@@ -143,7 +171,7 @@ async def get_status(call: Call) -> AuditStatus:
     problems=(400, 404, 409, 503),
     is_audited=True,
 )
-async def prove(call: Call) -> AnyReply:
+async def prove(call: Call, *, partition: ChainPartition = "") -> AnyReply:
     """Get a proof that one record is in the audit log.
 
     The proof reveals no other record. Use `thaiyyal-node audit verify` to verify it offline.
@@ -152,8 +180,8 @@ async def prove(call: Call) -> AnyReply:
     number = call.parameters["number"]
     if not (number.isascii() and number.isdigit() and len(number) < 19):
         raise ApiError("not_found", f"there is no record {number[:100]!r}: records are numbered from 1")
-    call.query()
-    return Reply(await call.call_leader(ProveAuditRecord(int(number), _visible_tenant(call, None))) + b"\n")
+    call_leader = await chain_leader(call, partition, None)
+    return Reply(await call_leader(ProveAuditRecord(int(number), _visible_tenant(call, None))) + b"\n")
 
 
 @Route(
@@ -164,9 +192,17 @@ async def prove(call: Call) -> AnyReply:
     problems=(400, 409, 503),
 )
 async def finalize_segment(call: Call) -> AnyReply:
-    """Finalize the open segment before the end of its hour, so that it is timestamped and archived."""
+    """Finalize the open segment before the end of its hour, so that it is timestamped and archived.
+
+    Each partition finalizes its own segment, and the response describes that of `default`. If a partition does not
+    respond, the error names it.
+    """
     call.query()
-    return Reply(msgspec.json.encode(await call.call_leader(FinalizeAuditSegment())) + b"\n")
+    if call.node.partitions.directory.partitions:
+        segment = (await query_partitions(call, FinalizePartitionSegment())).complete()[DEFAULT_PARTITION]
+    else:
+        segment = await call.call_leader(FinalizeAuditSegment())
+    return Reply(msgspec.json.encode(segment) + b"\n")
 
 
 @Route(
@@ -182,11 +218,11 @@ async def finalize_segment(call: Call) -> AnyReply:
 async def export_history(call: Call) -> AnyReply:
     """Export an execution's history as hash-chained JSON lines, signed at both ends."""
     call.query()
-    return await _stream_export(call, ExportHistory(await execution_id_of(call)))
+    return await _stream_export(call.call_leader, ExportHistory(await execution_id_of(call)))
 
 
-async def _stream_export(call: Call, export_query: ExportAudit | ExportHistory) -> AnyReply:
-    chunks = stream_export(call.call_leader, export_query)
+async def _stream_export(call_leader: LeaderCaller, export_query: ExportAudit | ExportHistory) -> AnyReply:
+    chunks = stream_export(call_leader, export_query)
     first = await anext(chunks)  # Until streaming starts, a failure can still become an error response.
     return StreamReply(_prepend(first, chunks), content_type="application/x-ndjson")
 
@@ -207,8 +243,7 @@ def _check_feature_level(call: Call) -> None:
 
 def _visible_tenant(call: Call, requested: str | None) -> str | None:
     """Return the tenant to filter by, or None for all. Raises `ApiError` if the caller may not see that tenant."""
-    # A role in one tenant is not enough.
-    if call.caller.everywhere and permits(call.caller, Permission.AUDIT):
+    if sees_all_tenants(call):
         return requested
     if requested not in (None, call.caller.tenant):
         raise ApiError(

@@ -19,9 +19,10 @@ from weakref import WeakKeyDictionary
 from node.beat import until_beat
 from node.caller import Caller
 from node.cluster.background import NodeContext
+from node.cluster.partitions.calls import CLOSE_AUDIT_LOG
 from node.coordinator.interface.audit import CLUSTER
 from node.coordinator.interface.leader import Coordinator
-from node.errors import NotLeader, ThaiyyalError, Unavailable
+from node.errors import Conflict, NotLeader, ThaiyyalError, Unavailable
 from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.log.archive_folders import ArchivePool, BestEffortArchiveSource
 from node.features.audit.log.archiver import SegmentArchiver
@@ -39,6 +40,7 @@ from node.features.audit.log.state import (
     ExternalAuditService,
     ExternalServiceStatus,
     RecordExternalServiceStatus,
+    RecordFinalizeRequest,
 )
 from node.features.audit.log.timestamps.timestamper import SegmentTimestamper
 from node.features.audit.storage.reader import AuditLog
@@ -116,6 +118,7 @@ class AuditMaintenance:
             SEGMENT_RANGE_METHOD, partial(serve_segment_range, coordinator, self.disk.unpackable)
         )
         coordinator.singleton(AuditLog).finalized.other_sources = self._remote_sources
+        node.calls.serve(CLOSE_AUDIT_LOG, self._close_chain)
         coordinator.segments_complete = self.disk.is_complete
         _by_coordinator[coordinator] = self
 
@@ -164,6 +167,20 @@ class AuditMaintenance:
             await asyncio.sleep(_FINALIZE_POLL_S)
         self._wake.set()
         return segment
+
+    async def _close_chain(self, sender: str, payload: bytes) -> bytes:
+        """Finalize and archive all records, because the partition is about to be deleted. Return the chain's head."""
+        await self.coordinator.commands.read_barrier()
+        await self.coordinator.commands.propose(RecordFinalizeRequest(), caller=self._node_caller)
+        segment, archiver = await self.finalize_open_segment(), self.archiver
+        while archiver is not None and archiver.progress.written < segment.number:
+            if not self.coordinator.is_leading:
+                raise NotLeader("this node is no longer the leader")
+            if problem := self.jobs["Archive"].problem:
+                raise Conflict(f"its audit log cannot be archived: {problem}")
+            await asyncio.sleep(_FINALIZE_POLL_S)
+        head = f"audit log {self.node.audit_id} ends with record {segment.last}, hash {segment.hash.hex()}"
+        return f"{head}, {'not archived' if archiver is None else 'archived'}".encode()
 
     async def run(self) -> None:
         """Start jobs as they become due, until cancelled."""

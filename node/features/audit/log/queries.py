@@ -223,6 +223,16 @@ class FinalizeAuditSegment(Mutation[SegmentStatement], frozen=True, tag=229):
         return build_statement(await get_audit_maintenance(leader).finalize_open_segment())
 
 
+class FinalizePartitionSegment(Query[SegmentStatement], frozen=True, tag=20):
+    """Finalize the open segment of a partition, for a node that may not run it. A repetition only adds a segment."""
+
+    method = "engine.audit"
+    allowed_callers = "any node"
+
+    async def execute(self, leader: Coordinator) -> SegmentStatement:
+        return await FinalizeAuditSegment().execute(leader, False)
+
+
 class RecordAuditCalls(Mutation[None], frozen=True, tag=80):
     """Record calls that produced no command. A retry after an in-doubt write may record them twice."""
 

@@ -10,7 +10,7 @@ from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.log.maintenance import AuditMaintenance
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.segments import AuditSegment
-from node.json_fields import Count, Doc
+from node.json_fields import Count, Doc, OmitIfEmpty
 
 _DAY_MS = 86_400_000
 
@@ -53,6 +53,15 @@ class TimestampStatus(Struct, frozen=True):
     problem: _Problem
 
 
+class PartitionAuditStatus(Struct, frozen=True):
+    """A summary of one partition's audit log."""
+
+    name: str
+    audit_id: Annotated[str, Doc("The `cluster` of its seals, and the name of its folder in an archive.")]
+    records: Annotated[Count | None, Doc("The number of its newest record. Null if it did not respond.")]
+    problem: Annotated[str | None, Doc("Why it did not respond, or what is wrong with its log.")]
+
+
 class AuditStatus(Struct, frozen=True):
     """The audit log status. Locations and errors are shown only to callers who may see the records of all tenants."""
 
@@ -70,6 +79,16 @@ class AuditStatus(Struct, frozen=True):
     disk: AuditDiskStatus | None = None
     archive: ArchiveStatus | None = None
     stamps: TimestampStatus | None = None
+    partitions: Annotated[
+        OmitIfEmpty[tuple[PartitionAuditStatus, ...]],
+        Doc("All partitions, if there are several and the caller may see the records of all tenants."),
+    ] = ()
+
+    def problems(self) -> str | None:
+        """Return the missing records and the failures as one text, or None."""
+        found = [f"records {first} to {last} are missing" for first, last in self.gone[:3]]
+        found += [each.problem for each in (self.disk, self.archive, self.stamps) if each and each.problem]
+        return "; ".join(found) or None
 
 
 async def build_audit_status(maintenance: AuditMaintenance, *, include_details: bool) -> AuditStatus:

@@ -70,7 +70,9 @@ class Voters:
         )
         coordinator.signer = lambda: signer_of(self.keeper.identity)
         calls = SimpleNamespace(
-            serve_stream=lambda _, serve: self._serving.update({name: serve}), stream=self._stream
+            serve_stream=lambda _, serve: self._serving.update({name: serve}),
+            stream=self._stream,
+            serve=lambda method, serve: None,
         )
         node = SimpleNamespace(
             node_id=name,
