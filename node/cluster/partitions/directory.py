@@ -50,7 +50,6 @@ class TenantPlacement(Struct, frozen=True, array_like=True):
     target: str = ""
     move_epoch: int = 0  # of the newest attempt to move the tenant
     is_abandoning: bool = False
-    recovered: tuple[int, ...] = ()  # the epochs of attempts whose target an operator has declared lost
 
 
 UNPLACED: Final = TenantPlacement()

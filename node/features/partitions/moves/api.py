@@ -138,7 +138,7 @@ async def abandon_move(call: Call) -> TenantView:
 async def recover_tenant(call: Call) -> TenantView:
     """Resume a paused tenant at the source of its move, because the target is lost for good.
 
-    Stop the target's remaining nodes first. If the target has opened the tenant and still runs, steps can run twice.
+    If the target comes back, it runs none of the tenant's steps, and deletes its copy.
     """
     tenant, calls = _tenant_of(call), _calls(call)
     record = await call.call_leader(GetTenant(tenant))

@@ -211,6 +211,7 @@ class MoveDriver:
         self.attempt: MoveAttempt | None = None
         """The last attempt that this driver has run."""
         self._failure: tuple[Failure, str] = _LEADER_CHANGED
+        self._confirmed = 0  # the epoch whose release the target knows of
         self._reported: Departure | None = None
 
     async def advance(self) -> bool:
@@ -218,12 +219,17 @@ class MoveDriver:
         env, tenant = self._env, self._tenant
         placement, home = env.directory.placement_of(tenant), env.state.tenant_homes.get(tenant)
         departure, incoming = DEPARTURES.of(env.state).get(tenant), IMPORTS.of(env.state).get(tenant)
+        arrival = c.UNCONFIRMED.of(env.state).get(tenant)
         if departure is not None and departure.phase in c.RUNNING_PHASES:
             await self._continue(departure)
         elif incoming is not None and _has_ended(placement, incoming.epoch):
             await env.propose(c.RefuseTenant(tenant, incoming.epoch))
-        elif home is not None and home.is_served and home.arrived_in in placement.recovered:
-            await env.propose(c.DiscardTenant(tenant, home.arrived_in))
+        elif arrival is not None and placement.epoch == arrival:
+            await env.propose(c.ConfirmArrival(tenant, arrival))
+        elif arrival is not None and _has_ended(placement, arrival):
+            await env.propose(
+                c.DiscardTenant(tenant, arrival)
+            )  # A move never completes before the confirmation.
         elif home is not None and home.phase == "refused" and not home.is_purged:
             await self._purge(home.epoch)
         elif placement.source == env.partition and placement.move_epoch > (
@@ -261,6 +267,9 @@ class MoveDriver:
                 await env.propose(c.ResumeTenant(tenant, epoch, *self._failure))
         elif departure.phase == "delivered":
             await self._purge(epoch)
+        elif self._confirmed != epoch:
+            await env.commit_in(departure.target, [c.ConfirmArrival(tenant, epoch)])
+            self._confirmed = epoch
         elif tenant in env.state.handed.by_tenant:
             await env.sleep(RETRY_S)
         else:
@@ -303,11 +312,8 @@ def tenants_with_work(env: MoveEnvironment) -> set[str]:
     return {
         *env.state.tenant_homes.fenced,
         *(name for name, each in DEPARTURES.of(env.state).items() if each.phase in c.RUNNING_PHASES),
-        *(
-            name
-            for name, each in env.directory.tenants.items()
-            if each.source == env.partition or each.recovered
-        ),
+        *(name for name, each in env.directory.tenants.items() if each.source == env.partition),
+        *c.UNCONFIRMED.of(env.state),
     }
 
 

@@ -30,8 +30,6 @@ attempts_max: Final = 5
 """Maximum attempts of one move. A new leader of the source starts another attempt."""
 running_moves_max: Final = 16
 """Maximum moves that run at once in a cluster."""
-recovered_epochs_max: Final = 16
-"""Maximum recoveries of one tenant that the directory remembers, for targets that come back."""
 error_chars_max: Final = 1_000
 
 Failure = Literal["interrupted", "abandoned", "recovered"]
@@ -67,6 +65,8 @@ class MoveRecord(Struct, frozen=True, array_like=True):
 
 
 DEPARTURES: Final = Table("tenant_departures", "name TEXT, row BLOB", Rows[str, Departure], home="cluster")
+UNCONFIRMED: Final = Table("unconfirmed_arrivals", "name TEXT, row BLOB", Rows[str, int], home="cluster")
+"""The epoch of each opened tenant that an operator could still recover at its source. Its tasks are not dispatched."""
 MOVES: Final = Table("tenant_moves", "name TEXT, row BLOB", Rows[str, MoveRecord], home="cluster")
 
 
@@ -232,6 +232,16 @@ class OpenTenant(MoveCommand, frozen=True, tag=538):
             raise self.outdated()
         change_home(t, self.tenant, replace(t.state.tenant_homes[self.tenant], phase="open"), self.running)
         del IMPORTS.of(t.state)[self.tenant]
+        UNCONFIRMED.of(t.state)[self.tenant] = self.epoch
+
+
+class ConfirmArrival(MoveCommand, frozen=True, tag=544):
+    """Record that the source has released the tenant, so that its tasks may run here."""
+
+    def apply(self, t: Transition) -> None:
+        if UNCONFIRMED.of(t.state).get(self.tenant) == self.epoch:
+            del UNCONFIRMED.of(t.state)[self.tenant]
+            announce_change(t.state)
 
 
 class RefuseTenant(MoveCommand, frozen=True, tag=539):
@@ -253,9 +263,11 @@ class DiscardTenant(MoveCommand, frozen=True, tag=540):
 
     def apply(self, t: Transition) -> None:
         home = t.state.tenant_homes.get(self.tenant)
-        if home is None or not home.is_served or home.arrived_in != self.epoch:
+        if home is None or UNCONFIRMED.of(t.state).get(self.tenant) != self.epoch:
             raise self.outdated()
         change_home(t, self.tenant, replace(home, phase="refused"))
+        del UNCONFIRMED.of(t.state)[self.tenant]
+        announce_change(t.state)
 
 
 # ---- The partition `default` -------------------------------------------------------------------------------
@@ -331,8 +343,6 @@ class ReportMove(MoveCommand, frozen=True, tag=543):
         record = replace(MOVES.of(t.state)[self.tenant], report=report)
         if report.phase in ("released", "delivered", "completed"):
             now = replace(now, partition=now.target, epoch=self.epoch, is_abandoning=False)
-        elif report.phase == "recovered":
-            now = replace(now, recovered=(*now.recovered, self.epoch)[-recovered_epochs_max:])
         if report.phase == "interrupted" and record.attempt < attempts_max and not now.is_abandoning:
             now = replace(now, move_epoch=self.epoch + 1)
             record = replace(record, attempt=record.attempt + 1, report=None)
