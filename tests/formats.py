@@ -100,6 +100,7 @@ from node.features.kv import queries as values
 from node.features.kv import state as kv
 from node.features.optimizer.estimates import analytics_queries as expecting
 from node.features.partitions.moves import wire as move_wire
+from node.features.partitions.tenant_state.state import MissingData
 from node.features.privacy.classification import candidates, payload_cleanup, recipes
 from node.features.privacy.protection import data_classes
 from node.features.privacy.protection.state import ClassifiedDataRead
@@ -407,7 +408,9 @@ FAMILIES: Final[dict[str, Family]] = {
             protocol.DrillResponse,
         ),
     ),
-    "moves": Family((), (move_wire.MoveRequest, move_wire.Inspection, moved_history.MovedHistory)),
+    "moves": Family(
+        (), (move_wire.MoveRequest, move_wire.Inspection, moved_history.MovedHistory, MissingData)
+    ),
     "rules": Family((), (rbac.PolicyText, impact_analysis.PastCallHistory)),
     "raft": Family((raft.Message,), (storage_api.Config, transport._Hello)),
     "gossip": Family((gossip.DatagramMessage, gossip.StreamMessage), (NodeMeta,)),
@@ -441,7 +444,7 @@ ELSEWHERE: Final = {
     "node.coordinator.state.timers.TimerKey",
     "node.coordinator.state.flow_control.keyed_state.CachedValue",
     "node.coordinator.state.resources.payloads.PayloadView",
-    "node.coordinator.state.state.DedupeRecord",
+    "node.coordinator.state.executions.idempotency_table.DedupeRecord",
     "node.features.kv.state.KvOperation",
     "node.values.signed_links.LinkSigner",  # Sent from a node to its runners.
     "gossip.messages.Member",

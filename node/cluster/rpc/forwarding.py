@@ -395,12 +395,11 @@ class ClusterEngine:
             return mutation
         field, is_digest = found
         key = getattr(mutation, field)
-        if not key:
-            key = f"~{self._new_operation()}"
-        elif is_digest:
-            key = f"{mutation.tenant}/{key}"
-        else:
+        if key and not is_digest:
             return mutation
+        key = key or f"~{self._new_operation()}"
+        if is_digest:
+            key = f"{mutation.tenant}/{key}"
         return msgspec.structs.replace(mutation, **{field: key})
 
     # ---- starting ---------------------------------------------------------------------------------------------

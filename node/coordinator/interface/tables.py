@@ -4,6 +4,17 @@ from node.coordinator.state.commands import AuditDescription, Command, InternalC
 from node.coordinator.state.feature_levels import LEVEL, level_not_reached_error
 from node.coordinator.state.limits import DraftLimits
 from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.row_movers import (
+    PAGE_KEYS,
+    Arrival,
+    Conversion,
+    RowLimit,
+    RowMover,
+    Unwatch,
+    first_column,
+    tenant_in_name,
+    watch_changes,
+)
 from node.coordinator.state.tables import (
     SLICES,
     Columns,

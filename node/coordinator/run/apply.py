@@ -99,7 +99,7 @@ def apply(state: State, batch: Batch[Any], rule: TransitionFactory = BatchTransi
         state.now = batch.now  # cluster time never goes back
     fx = no_effects()
     transition = rule(state, fx, state.now, batch.chance)
-    _forget_old_keys(state)
+    state.dedupe.expire(state.now - state.limits.dedupe_keep_s, DEDUPE_EXPIRED_PER_BATCH_MAX)
     state.keyed.expire(state.now)
     responses = fx.answers
     callers = dict(batch.callers)
@@ -127,20 +127,6 @@ def apply(state: State, batch: Batch[Any], rule: TransitionFactory = BatchTransi
     if batch.callers:
         fx.audited = record_calls(state.audit, batch, responses, state.now)
     return fx
-
-
-def _forget_old_keys(state: State) -> None:
-    horizon = state.now - state.limits.dedupe_keep_s
-    for _ in range(DEDUPE_EXPIRED_PER_BATCH_MAX):
-        if not state.dedupe_order or state.dedupe[state.dedupe_order[0]].at > horizon:
-            return
-        key = state.dedupe_order.popleft()
-        del state.dedupe[key]
-        left = state.dedupe_counts[key[0]] - 1
-        if left:
-            state.dedupe_counts[key[0]] = left
-        else:
-            del state.dedupe_counts[key[0]]
 
 
 def outstanding(state: State) -> tuple[list[ReadyAttempt], list[TimerSet]]:

@@ -6,7 +6,6 @@ Tests check them after each entry, and a restore checks them before it accepts t
 from __future__ import annotations
 
 from collections import Counter
-from itertools import chain
 
 from node.coordinator.state.executions.active_time import DECLARED_STAGES
 from node.coordinator.state.executions.approval_request import WAITING
@@ -48,6 +47,7 @@ def check_invariants(state: State) -> None:
             references[version.plan] += 1
     runs: dict[tuple[str, str, str], set[str]] = {}
     awake = state.executions.awake
+    partial = state.tenant_homes.fenced  # Their rows may be arriving or leaving, and need not agree.
     sleeping: Counter[SleepGroup] = Counter()
     last_number = children = 0
     for execution in state.executions.select():
@@ -68,7 +68,8 @@ def check_invariants(state: State) -> None:
             is_indexed = key in state.runs_maybe_waiting.get(row, ())
             assert is_indexed or execution.gate == Gate.OPEN, f"the waiting run {key} is not indexed"
         _check_execution(execution, state.definitions[execution.plan].program, granted, queued)
-        _check_children(state, execution)
+        if execution.tenant not in partial:
+            _check_children(state, execution)
         _check_stopwatch(execution)
     assert granted == state.granted, f"granted writes: counted {granted}, kept {state.granted}"
     assert queued == state.queued, f"queued writes: counted {queued}, kept {state.queued}"
@@ -82,7 +83,7 @@ def check_invariants(state: State) -> None:
     )
     assert state.executions.sleeping.held == held - sum([x.held for x in awake.values()])
     state.keyed.check_invariants()
-    state.business_keys.check_invariants(awake.values())
+    state.business_keys.check_invariants(awake.values(), partial)
     rebuilt = SlotIndex()
     for x in awake.values():
         index_all_slots(rebuilt, x, state.definitions[x.plan].program)
@@ -110,10 +111,7 @@ def check_invariants(state: State) -> None:
         assert references[plan] == definition.references, (
             f"references: {references[plan]} {definition.references}"
         )
-    keys = [*state.dedupe_order, *chain.from_iterable(state.sent.values())]
-    assert len(keys) == len(state.dedupe)
-    assert set(keys) == set(state.dedupe)
-    assert sum(state.dedupe_counts.values()) == len(state.dedupe_order)
+    state.dedupe.check_invariants()
     assert executions_without_next_step(state) == 0
 
 
@@ -121,10 +119,11 @@ def _checked_group(state: State, x: Execution) -> SleepGroup:
     """Assert that no index in memory needs a sleeping execution, and return its group."""
     program, slots = state.definitions[x.plan].program, SlotIndex()
     index_all_slots(slots, x, program)
-    assert is_only_waiting(x, state.executions), f"{x.id} sleeps, but has work to do"
+    is_partial = x.tenant in state.tenant_homes.fenced
+    assert is_partial or is_only_waiting(x, state.executions), f"{x.id} sleeps, but has work to do"
     assert has_next_step(x)
     assert not slots.involves(x.id), f"{x.id} sleeps with a slot"
-    if x.business_key:
+    if x.business_key and not is_partial:
         state.business_keys.check_key(business_key_of(x))
     return group_of(x, program, has_timer=any(True for _ in timers_of(x)))
 
@@ -162,11 +161,12 @@ def _check_dead_letters(state: State) -> None:
         for x in state.executions.awake.values()
         for scope in scopes_of(x)
         for attempt in scope.attempts.values()
-        if attempt.stage == Stage.DEAD
+        if attempt.stage == Stage.DEAD and x.tenant not in state.tenant_homes.fenced
     }
     dead_letters = {
         number: (dead_letter.execution_id, dead_letter.segment, dead_letter.path)
         for number, dead_letter in state.deadletters.letters.items()
+        if dead_letter.tenant not in state.tenant_homes.fenced
     }
     assert waiting == dead_letters, f"dead letters: {waiting} wait, {dead_letters} are there"
 

@@ -20,6 +20,7 @@ from node.coordinator.state.cost.node_time import COUNTED_AT, NODE_TIME
 from node.coordinator.state.cost.usage import USAGE
 from node.coordinator.state.executions.compensable_children import COMPENSABLE_CHILDREN
 from node.coordinator.state.executions.deadletters import DEAD_LETTERS, TOTALS
+from node.coordinator.state.executions.idempotency_table import DEDUPE
 from node.coordinator.state.extensions import Extension, Extensions
 from node.coordinator.state.feature_levels import LEVEL as LEVEL_OF_CORE
 from node.coordinator.state.flow_control.breakers import BREAKERS
@@ -28,7 +29,7 @@ from node.coordinator.state.resources.packages import PACKAGES
 from node.coordinator.state.resources.payloads import PAYLOADS
 from node.coordinator.state.resources.vault import VAULT
 from node.coordinator.state.resources.workflows import DELETED, WORKFLOWS
-from node.coordinator.state.state import DEDUPE, DEFINITIONS, LEVEL, PAUSED_QUEUES, State
+from node.coordinator.state.state import DEFINITIONS, LEVEL, PAUSED_QUEUES, State
 from node.coordinator.state.tables import SingleRowTable, Table
 from node.feature_levels import BASE_LEVEL
 

@@ -6,7 +6,6 @@ verified by `check_invariants`.
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from sys import intern
 from typing import Any, Final
@@ -25,6 +24,7 @@ from node.coordinator.state.cost.node_time import NodeTime
 from node.coordinator.state.cost.usage import UsageTable
 from node.coordinator.state.executions.deadletters import DeadLetters
 from node.coordinator.state.executions.execution import Execution, Gate, Stage, encode_execution
+from node.coordinator.state.executions.idempotency_table import IdempotencyKeys
 from node.coordinator.state.executions.key_index import KeyIndex
 from node.coordinator.state.executions.live_executions import LiveExecutions
 from node.coordinator.state.executions.program import Program
@@ -66,21 +66,6 @@ class StoredDefinition(Struct):
     references: int = 0
 
 
-class DedupeRecord(Struct, array_like=True, frozen=True, gc=False):
-    """The execution that an idempotency key started. `digest` distinguishes a repetition from a different request."""
-
-    execution_id: str
-    digest: bytes
-    at: float
-    number: int  # keys expire in this order
-
-
-SENDER_KEY_SUFFIX: Final = "\n"
-"""The suffix added to the tenant for keys that come from a sender of events, and not from an API client.
-
-No tenant name contains it. See node/coordinator/run/lifecycle/idempotency_keys.py.
-"""
-
 decode_control: Final[Callable[[bytes], ControlPlan]] = msgspec.msgpack.Decoder(ControlPlan).decode
 
 
@@ -98,8 +83,6 @@ class State(TableOwner):
         "children",
         "deadletters",
         "dedupe",
-        "dedupe_counts",
-        "dedupe_order",
         "definitions",
         "deleted_workflows",
         "executions",
@@ -124,10 +107,8 @@ class State(TableOwner):
         "rights",
         "runs",
         "runs_maybe_waiting",
-        "sent",
         "slots",
         "tables",
-        "tenant_homes",
         "tenants",
         "usage",
         "vault",
@@ -138,6 +119,7 @@ class State(TableOwner):
         """Create an empty state. Use `Schema.state` instead of calling this directly."""
         self.tables = tables
         self.extensions = extensions
+        self.tenant_homes = TenantHomes()
         self.more = {each.name: each.rows() for each in tables if isinstance(each, Table) and not each.at}
         for rows in self.more.values():
             rows.link(self)
@@ -148,10 +130,7 @@ class State(TableOwner):
         self.definitions: Rows[bytes, StoredDefinition] = Rows()
         self.workflows = WorkflowRows()
         self.deleted_workflows: Rows[str, DeletedWorkflow] = Rows()
-        self.dedupe: Rows[tuple[str, str], DedupeRecord] = Rows()
-        self.dedupe_order: deque[tuple[str, str]] = deque()  # of clients' keys, oldest first
-        self.dedupe_counts: dict[str, int] = {}
-        self.sent: dict[str, deque[tuple[str, str]]] = {}  # senders' keys, by tenant with `SENDER_KEY_SUFFIX`
+        self.dedupe = IdempotencyKeys()
         self.granted: dict[str, int] = {}  # queue -> write attempts that are ACTIVE
         self.queued: dict[str, int] = {}  # queue -> write attempts that are QUEUED
         self.held: int = 0  # bytes of values in live executions
@@ -164,7 +143,6 @@ class State(TableOwner):
         self.runs_maybe_waiting: dict[tuple[str, str, str], dict[str, Execution]] = {}
         """A subset of `runs` with all those that wait at a gate. Read it with `waiting_runs_of`, which prunes it."""
         self.membership = MembershipTables()
-        self.tenant_homes = TenantHomes()
         self.handed = HandedAttempts()
         self.payloads = PayloadTable()
         self.packages = StoredPackages()
@@ -210,12 +188,6 @@ class State(TableOwner):
             self.definitions[group.plan].references += count
             self.held += held
             self.count_live(group.tenant, count, held, is_child=group.is_child)
-        for key in self.dedupe:
-            if key[0].endswith(SENDER_KEY_SUFFIX):
-                self.sent.setdefault(key[0], deque()).append(key)
-                continue
-            self.dedupe_order.append(key)
-            self.dedupe_counts[key[0]] = self.dedupe_counts.get(key[0], 0) + 1
 
     def add_loaded(self, execution: Execution) -> None:
         """Add an execution from the store. Call this after `rebuild_indexes`, in order of acceptance."""
@@ -245,6 +217,28 @@ class State(TableOwner):
                     counts = self.granted if attempt.stage == Stage.ACTIVE else self.queued
                     queue = program.queues[segment]
                     counts[queue] = counts.get(queue, 0) + 1
+
+    def remove_loaded(self, execution: Execution) -> None:
+        """Remove an execution that is in memory, without ending it. This reverses `add_loaded`."""
+        definition = self.definitions[execution.plan]
+        definition.references -= 1
+        self.held -= execution.held
+        self.count_live(execution.tenant, -1, -execution.held, is_child=execution.depth > 0)
+        del self.executions.awake[execution.id]
+        self.drop_trigger_run(execution)
+        self.business_keys.remove(execution)
+        for index in self.extensions[ExecutionIndex]:
+            index.remove_loaded(self, execution)
+        self.payloads.release(execution.payloads or (), 0.0)
+        self.slots.forget(execution.id)
+        program = definition.program
+        for scope in scopes_of(execution):
+            for segment, attempt in scope.attempts.items():
+                if attempt.stage == Stage.BREAKER and attempt.name is not None:
+                    self.breakers.unpark(attempt.name, (execution.number, segment, scope.path, execution.id))
+                if program.writes[segment] and attempt.stage in (Stage.ACTIVE, Stage.QUEUED):
+                    counts = self.granted if attempt.stage == Stage.ACTIVE else self.queued
+                    decrement_count(counts, program.queues[segment])
 
     def count_live(self, tenant: str, executions: int, size: int, *, is_child: bool = False) -> None:
         """Adjust a tenant's number of live executions and the bytes that they hold."""
@@ -360,6 +354,9 @@ class ExecutionIndex(Extension):
     def add_loaded(self, state: State, x: Execution) -> None:
         """Index an execution from the store. The tables are already loaded."""
 
+    def remove_loaded(self, state: State, x: Execution) -> None:
+        """Reverse `add_loaded`, for an execution of a tenant that moves between partitions."""
+
     def check_invariants(self, state: State) -> None:
         """Raise `AssertionError` if the index disagrees with the executions."""
 
@@ -383,14 +380,6 @@ DEFINITIONS: Final = _DefinitionTable(
     home="cluster",
     at="definitions",
     is_big=True,
-)
-DEDUPE: Final = Table(
-    "dedupe",
-    "tenant TEXT, key TEXT, execution_id TEXT, digest BLOB, at REAL, number INTEGER",
-    Rows[tuple[str, str], DedupeRecord],
-    home="slice",
-    at="dedupe",
-    order="number",
 )
 PAUSED_QUEUES: Final = Table(
     "paused_queues", "name TEXT, row BLOB", Rows[str, PauseInfo], home="cluster", at="paused_queues"

@@ -3,7 +3,7 @@
     NOTES = Table("notes", "tenant TEXT, name TEXT, row BLOB", Rows[tuple[str, str], Note], home="tenant")
 
 A table's `home` says how it can be partitioned: `cluster`, `tenant`, or `slice` (by the hash of an execution id or a
-key).
+key). row_movers.py describes how a tenant's rows move to another partition.
 
 Table names, column names and row encodings are the format on disk and in snapshots. A version rejects rows of a table
 that it does not know. So a new table stays empty until all members support the feature level of the commands that write
@@ -21,9 +21,11 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import astuple
 
+from node.coordinator.state.row_movers import RowMover
 from node.coordinator.state.timers import TimerSet
 
 if TYPE_CHECKING:
+    from node.coordinator.state.cluster.tenant_homes import TenantHomes
     from node.coordinator.state.resources.packages import PackageCatalog
     from node.language.packages.descriptions import PackageDescription
     from node.language.versions.calls import SubWorkflowCall
@@ -68,7 +70,7 @@ class Rows(dict[K, R]):
     """The `dict` methods above are disabled, because they would bypass change tracking."""
 
     def link(self, state: TableOwner) -> None:
-        """Look up the other feature tables that this one needs. All of them exist, and are still empty."""
+        """Look up `tenant_homes`, or the feature tables that this one needs. They all exist, and are still empty."""
 
     def load(self, rows: Iterable[tuple[K, R]]) -> None:
         """Load rows from the store into an empty table. Subclasses rebuild their indexes here."""
@@ -91,13 +93,17 @@ class Rows(dict[K, R]):
         """Return the rows that need `package` and could not use one of `others`, as (tenant, kind of row, name)."""
         return ()
 
-    def referred_payloads(self) -> Iterable[Iterable[bytes]]:
-        """Return the payloads that each row refers to, without duplicates within a row."""
+    def payloads_of(self, row: R) -> Iterable[bytes]:
+        """Return the payloads that a row refers to, without duplicates."""
         return ()
 
     def tenant_of_records(self, owner: str) -> str | None:
         """Return the tenant of the `FeatureRecord`s with this owner, if the owner is a row of this table."""
         return None
+
+    def referred_payloads(self) -> Iterable[Iterable[bytes]]:
+        """Return the result of `payloads_of` for each row, or nothing if the table does not override it."""
+        return () if type(self).payloads_of is Rows.payloads_of else map(self.payloads_of, self.values())
 
     def reset_after_recovery(self, now: float) -> None:
         """Handle a restore from a copy, or a recovery from one voter's log. This runs inside `apply`.
@@ -189,8 +195,9 @@ class OnDiskRows(Rows[K, R]):
 class TableOwner:
     """The base class of `State`. `more` holds the rows of the features' tables, by table name."""
 
-    __slots__ = ("more",)
+    __slots__ = ("more", "tenant_homes")
     more: dict[str, Rows[Any, Any]]
+    tenant_homes: TenantHomes
 
 
 class SqliteTable:
@@ -240,7 +247,15 @@ class Table(SqliteTable, Generic[T]):
     """
 
     def __init__(
-        self, name: str, columns: str, rows: type[T], *, home: Home, at: str = "", **options: Any
+        self,
+        name: str,
+        columns: str,
+        rows: type[T],
+        *,
+        home: Home,
+        at: str = "",
+        mover: RowMover[Any, Any] | None = None,
+        **options: Any,
     ) -> None:
         """Declare a table. `at` is the attribute path of the rows in `State`; without it, they are in `State.more`."""
         key, kind = _types(rows)
@@ -250,6 +265,12 @@ class Table(SqliteTable, Generic[T]):
         self._get: Callable[[TableOwner], Any] = attrgetter(at)
         self._kind = kind
         self._decode = msgspec.msgpack.Decoder(kind).decode if self.has_blob else None
+        if mover is None and home != "cluster" and self.key_columns[0] == "tenant":
+            mover = RowMover()
+        self.mover = mover
+        """Moves a tenant's rows to another partition. If it is None, the rows stay."""
+        if mover is not None:
+            mover.table = self
 
     def of(self, state: TableOwner) -> T:
         """Return this table's rows in a state."""
@@ -272,7 +293,8 @@ class Table(SqliteTable, Generic[T]):
         rows = self.of(state)
         if not rows.changed:
             return [], []
-        changed, rows.changed = rows.changed, {}
+        changed = list(rows.changed)
+        rows.changed.clear()  # A move may be watching this object.
         if self.keys == 1:
             put = [(key, *self.pack(rows[key])) for key in changed if key in rows]
             return put, [(key,) for key in changed if key not in rows]

@@ -243,7 +243,7 @@ class ChangeDeadLetterChunk(Mutation[DeadLetterChunkResult], frozen=True, tag=41
     count_max: int = CHUNK_SIZE
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> DeadLetterChunkResult:
-        numbers = list(leader.state.deadletters.letters)
+        numbers = sorted(leader.state.deadletters.letters)
         chosen: list[int] = []
         after: int | None = None
         sees = leader.authorizer.visibility_filter()
@@ -353,7 +353,7 @@ async def _matching(
     """
     dead_letters, sees = leader.state.deadletters, leader.authorizer.visibility_filter()
     if filter.execution is None:
-        numbers = list(dead_letters.letters)
+        numbers = sorted(dead_letters.letters)
     else:
         numbers = sorted(dead_letter.number for dead_letter in dead_letters.of_execution(filter.execution))
     end = len(numbers)

@@ -10,14 +10,24 @@ applying it twice would overwrite newer values with an old one.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from msgspec import Struct
 
 from node.cluster.classified_data import classified_data
 from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import AuditDescription, Command, Refusal, Rows, Table
+from node.coordinator.interface.tables import (
+    Arrival,
+    AuditDescription,
+    Columns,
+    Command,
+    Refusal,
+    RowMover,
+    Rows,
+    Table,
+    Unwatch,
+)
 from node.language.messages import NewDataKey
 from node.values.classified_format import encode_classes, key_scope_of
 from node.values.key_row_format import KeyRow
@@ -36,8 +46,15 @@ class KvEntry(Struct, array_like=True, frozen=True, gc=False):
 class KvOperation(Struct, array_like=True, frozen=True, gc=False):
     """A recent change, stored by revision so that a retry gets the same response."""
 
-    operation: str
+    operation: str  # starts with the tenant and "/"; for a suffix, see `original`
     at: float
+
+    def original(self, stored_under: int) -> tuple[str, int]:
+        """Return the operation's id and revision. A change from another partition has its revision as a suffix."""
+        operation, separator, suffix = self.operation.rpartition("\n")
+        if separator and suffix.isascii() and suffix.isdigit():
+            return operation, int(suffix)
+        return self.operation, stored_under
 
 
 class KvTable(Rows[KvName, KvEntry]):
@@ -103,46 +120,112 @@ class KvTable(Rows[KvName, KvEntry]):
             entries = {key: entry for (owner, key), entry in self.items() if owner == tenant}
             assert self._order[tenant] == sorted(entries)
             assert self._sizes[tenant] == sum(_size(key, entry.value) for key, entry in entries.items())
-        assert len({entry.revision for entry in self.values()}) == len(self)
+        assert len({(name[0], entry.revision) for name, entry in self.items()}) == len(self)
 
 
 class KvOperationLog(Rows[int, KvOperation]):
     """The most recent changes, by revision."""
 
-    __slots__ = ("_revisions",)
+    __slots__ = ("_revisions", "watchers")
 
     def __init__(self) -> None:
         super().__init__()
         self._revisions: dict[str, int] = {}  # by operation
+        self.watchers: list[Callable[[str], None]] = []  # called with each new operation
 
     @property
     def revision(self) -> int:
         """The revision of the last change, or 0 if there was none."""
         return next(reversed(self), 0)
 
-    def revision_of(self, operation: str) -> int | None:
-        """Return the revision that an operation created, or None if it was never applied or is too old."""
-        return self._revisions.get(operation)
+    def operations(self) -> list[str]:
+        """Return the ids of the operations, oldest first."""
+        return list(self._revisions)
+
+    def find(self, operation: str) -> tuple[int, float] | None:
+        """Return the revision and the time of an operation, or None if it was never applied or is too old."""
+        at = self._revisions.get(operation)
+        return None if at is None else (self[at].original(at)[1], self[at].at)
 
     def add(self, operation: str, now: float, retained_max: int) -> int:
         """Record a change, and return its revision."""
-        revision = self.revision + 1
-        self[revision] = KvOperation(operation, now)
-        self._revisions[operation] = revision
+        self.append(self.revision + 1, KvOperation(operation, now), retained_max)
+        for watcher in self.watchers:
+            watcher(operation)
+        return self.revision
+
+    def append(self, revision: int, done: KvOperation, retained_max: int) -> None:
+        """Store a change under a new highest revision, and delete the oldest one if there are too many."""
+        self[revision] = done
+        self._revisions[done.original(revision)[0]] = revision
         if len(self) > retained_max:
             oldest = next(iter(self))
-            del self._revisions[self[oldest].operation]
+            self._revisions.pop(self[oldest].original(oldest)[0], None)
             del self[oldest]
-        return revision
+
+    def forget(self, operation: str) -> None:
+        """Delete an operation. The revision counter does not go back."""
+        revision = self._revisions.pop(operation)
+        del self[revision]
+        self.skip_to(revision)
+
+    def skip_to(self, revision: int) -> None:
+        """Make the next revision higher than this one."""
+        if revision > self.revision:
+            self.append(revision, KvOperation(f"~{revision}", 0.0), len(self) + 1)
 
     def load(self, rows: Iterable[tuple[int, KvOperation]]) -> None:
         """Load stored rows, and rebuild the index by operation."""
         super().load(rows)
-        self._revisions = {done.operation: revision for revision, done in self.items()}
+        self._revisions = {done.original(revision)[0]: revision for revision, done in self.items()}
+
+
+class _OperationMover(RowMover[str, tuple[int, float]]):
+    """Moves a tenant's operations by id, and the revision counter. The entries keep their revisions."""
+
+    def get(self, state: State, key: str) -> tuple[int, float] | None:
+        return CHANGES.of(state).find(key)
+
+    def all_keys(self, state: State) -> list[str]:
+        return CHANGES.of(state).operations()
+
+    def watch(self, state: State, tenant: str, on_change: Callable[[str], None]) -> Unwatch:
+        def report(operation: str) -> None:
+            if self.key_owner(operation) == tenant:
+                on_change(operation)
+
+        CHANGES.of(state).watchers.append(report)
+        return lambda: CHANGES.of(state).watchers.remove(report)
+
+    def counter(self, state: State) -> int:
+        return CHANGES.of(state).revision
+
+    def encode(self, key: str, row: tuple[int, float]) -> Columns:
+        return key, *row
+
+    def decode(self, columns: Columns) -> tuple[str, tuple[int, float]]:
+        return columns[0], (int(columns[1]), float(columns[2]))
+
+    def add(self, state: State, key: str, row: tuple[int, float]) -> None:
+        changes = CHANGES.of(state)
+        retained_max = 2 * state.limits.kv.operations_kept  # The other tenants' operations are still needed.
+        changes.append(changes.revision + 1, KvOperation(f"{key}\n{row[0]}", row[1]), retained_max)
+
+    def delete(self, state: State, key: str) -> None:
+        CHANGES.of(state).forget(key)
+
+    def complete(self, state: State, arrival: Arrival) -> None:
+        CHANGES.of(state).skip_to(arrival.counter)
 
 
 VALUES: Final = Table("kv", "tenant TEXT, key TEXT, row BLOB", KvTable, home="tenant")
-CHANGES: Final = Table("kv_done", "revision INTEGER, operation TEXT, at REAL", KvOperationLog, home="cluster")
+CHANGES: Final = Table(
+    "kv_done",
+    "revision INTEGER, operation TEXT, at REAL",
+    KvOperationLog,
+    home="cluster",
+    mover=_OperationMover(key_owner=lambda operation: operation.partition("/")[0]),
+)
 
 
 class KvClassification(Struct, array_like=True, frozen=True):
@@ -168,9 +251,9 @@ class PutKv(Command, frozen=True, tag=90, omit_defaults=True):
 
     def apply(self, context: ApplyContext) -> KvEntry:
         values, changes, limits = VALUES.of(context.state), CHANGES.of(context.state), context.state.limits.kv
-        earlier = changes.revision_of(self.operation)
+        earlier = changes.find(self.operation)
         if earlier is not None:
-            return KvEntry(self.value, earlier, changes[earlier].at)
+            return KvEntry(self.value, *earlier)
         name = self.tenant, self.key
         known = values.get(name)
         _check_revision(self.key, known, self.if_revision)
@@ -243,7 +326,7 @@ class DeleteKv(Command, frozen=True, tag=91):
 
     def apply(self, context: ApplyContext) -> None:
         values, changes = VALUES.of(context.state), CHANGES.of(context.state)
-        if changes.revision_of(self.operation) is not None:
+        if changes.find(self.operation) is not None:
             return
         known = values.get((self.tenant, self.key))
         if known is None:

@@ -12,7 +12,16 @@ from msgspec.structs import replace
 
 from node.coordinator.interface.resources import CanaryRelease, MoveAuthor, StoredWorkflow
 from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal, Rows, Table
+from node.coordinator.interface.tables import (
+    AuditDescription,
+    Command,
+    InternalCommand,
+    Refusal,
+    RowMover,
+    Rows,
+    Table,
+    tenant_in_name,
+)
 from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.optimizer import lifecycle, rows
 from node.features.optimizer.rows import (
@@ -31,7 +40,14 @@ from node.features.workflows.releases.state import BeginRelease, release_running
 from node.tenants import name_of
 from thaiyyal.api.workflows.names import LIVE
 
-SUGGESTIONS: Final = Table("suggestions", "id TEXT, row BLOB", SuggestionRows, home="tenant", is_big=True)
+SUGGESTIONS: Final = Table(
+    "suggestions",
+    "id TEXT, row BLOB",
+    SuggestionRows,
+    home="tenant",
+    is_big=True,
+    mover=RowMover(key_owner=tenant_in_name),
+)
 TRACK_RECORDS: Final = Table(
     "suggestion_kinds", "tenant TEXT, row BLOB", Rows[str, RuleTrackRecord], home="tenant"
 )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Final, Literal
 
 from msgspec import Struct
@@ -10,7 +9,15 @@ from msgspec.structs import replace
 
 from node.coordinator.interface.audit import CLUSTER
 from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import AuditDescription, Command, Refusal, Rows, Table
+from node.coordinator.interface.tables import (
+    AuditDescription,
+    Command,
+    Refusal,
+    RowLimit,
+    RowMover,
+    Rows,
+    Table,
+)
 from node.feature_levels import TEMPLATES_LEVEL
 from node.features.templates.format.editions import CatalogueEdition, replacement_problem
 
@@ -81,13 +88,17 @@ class Catalogues(Rows[Key, Catalogue]):
 
     __slots__ = ()
 
-    def referred_payloads(self) -> Iterator[list[bytes]]:
-        """Yield the hashes of the payloads that each catalogue refers to."""
-        return (_payload_hashes(row.taken) for row in self.values())
+    def payloads_of(self, row: Catalogue) -> list[bytes]:
+        return _payload_hashes(row.taken)
 
 
 CATALOGUES: Final = Table(
-    "catalogues", "owner TEXT, name TEXT, row BLOB", Catalogues, home="tenant", is_big=True
+    "catalogues",
+    "owner TEXT, name TEXT, row BLOB",
+    Catalogues,
+    home="tenant",
+    is_big=True,
+    mover=RowMover(limit=RowLimit("all_catalogues_max", lambda _: all_catalogues_max)),
 )
 
 

@@ -24,7 +24,7 @@ from node.coordinator.interface.rules import (
     TriggerText,
 )
 from node.coordinator.interface.state import CommandRefused, Execution, Gate, State
-from node.coordinator.interface.tables import Table
+from node.coordinator.interface.tables import RowLimit, RowMover, Table
 from node.features.triggers.backlog import add_to_backlog
 from node.features.triggers.descriptions import paused_trigger, trigger_owners, trigger_text
 from node.features.triggers.failure_handlers.extension import failure_handler_of
@@ -200,7 +200,15 @@ class ScheduleRows(TriggerRows[Key, Schedule], ScheduleIndex):
         return replace(progress, paused=PauseInfo(t.now, "pause_after", reason))
 
 
-SCHEDULES: Final = Table("schedules", "tenant TEXT, name TEXT, row BLOB", ScheduleRows, home="slice")
+SCHEDULES: Final = Table(
+    "schedules",
+    "tenant TEXT, name TEXT, row BLOB",
+    ScheduleRows,
+    home="slice",
+    mover=RowMover(
+        limit=RowLimit("schedules.schedules_max", lambda state: state.limits.schedules.schedules_max)
+    ),
+)
 
 
 def pinned_version(schedule: Schedule) -> VersionPin:

@@ -12,7 +12,7 @@ from typing import Any, Final
 from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.resources.payloads import PAYLOADS
 from node.coordinator.state.state import State
-from node.coordinator.state.tables import Rows, Table
+from node.coordinator.state.tables import Table
 from node.features import schema
 
 CROSS_PARTITION_COMMANDS: Final = {
@@ -36,10 +36,10 @@ def track_written_partitions(state: State) -> Iterator[set[str]]:
         for table in schema().tables
         if isinstance(table, Table) and (table.at or table.name in state.more)
     ]
-    before: list[tuple[Rows[Any, Any], dict[Any, None]]] = [(rows, rows.changed) for _, rows in tables]
-    executions, state.changed = state.changed, {}
-    for rows, _ in before:
-        rows.changed = {}
+    logs: list[dict[Any, Any]] = [state.changed, *(rows.changed for _, rows in tables)]
+    before = [dict(log) for log in logs]
+    for log in logs:
+        log.clear()  # A move may be watching these objects.
     yield homes
     for table, rows in tables:
         if table is PAYLOADS:  # wheels belong to the cluster
@@ -49,6 +49,7 @@ def track_written_partitions(state: State) -> Iterator[set[str]]:
             homes.add(table.home)  # any command may delete expired rows
     if state.changed:
         homes.add("slice")
-    for rows, earlier in before:
-        rows.changed = earlier | rows.changed
-    state.changed = executions | state.changed
+    for log, earlier in zip(logs, before, strict=True):
+        merged = earlier | log
+        log.clear()
+        log.update(merged)

@@ -7,14 +7,14 @@ rejection, and they must not use up the keys of the tenant's own clients.
 
 from __future__ import annotations
 
-from collections import deque
 from hashlib import sha256
 from typing import Protocol
 
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
+from node.coordinator.state.executions.idempotency_table import SENDER_KEY_SUFFIX, DedupeRecord
 from node.coordinator.state.executions.key_index import BusinessKey
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
-from node.coordinator.state.state import SENDER_KEY_SUFFIX, DedupeRecord, State
+from node.coordinator.state.state import State
 from node.feature_levels import LEVEL_0_23
 
 
@@ -56,7 +56,7 @@ def response_if_repeated(state: State, command: KeyedRequest) -> CommandResponse
 def key_limit_refusal(state: State, command: KeyedRequest) -> CommandRefused | None:
     """Return a refusal if the command has a client key and the tenant is at its key limit, and otherwise None."""
     tenant = command.tenant
-    count = state.dedupe_counts.get(tenant, 0)
+    count = state.dedupe.counts.get(tenant, 0)
     is_clients = command.key is not None and _dedupe_key(command)[0] == tenant
     if is_clients and count >= state.limits.dedupe_keys_max:
         return CommandRefused(
@@ -111,14 +111,12 @@ def _joined_key(command: KeyedRequest) -> tuple[str, str]:
 
 
 def _remember(state: State, key: tuple[str, str], execution_id: str, digest: bytes) -> None:
-    is_clients = not key[0].endswith(SENDER_KEY_SUFFIX)
-    order = state.dedupe_order if is_clients else state.sent.setdefault(key[0], deque())
-    number = state.accepted
+    keys, number = state.dedupe, state.accepted
+    order = keys.order.get(key[0], ())
     if order and state.level >= LEVEL_0_23:  # A start that joins an execution has no number of its own.
-        number = max(number, state.dedupe[order[-1]].number + 1)
-    state.dedupe[key] = DedupeRecord(execution_id, digest, state.now, number)
-    order.append(key)
-    if is_clients:
-        state.dedupe_counts[key[0]] = state.dedupe_counts.get(key[0], 0) + 1
-    elif len(order) > state.limits.schedules.sent_known_max:
-        del state.dedupe[order.popleft()]
+        number = max(number, keys[order[-1]].number + 1)
+    keys.add(key, DedupeRecord(execution_id, digest, state.now, number))
+    if key[0].endswith(SENDER_KEY_SUFFIX):
+        order = keys.order[key[0]]
+        if len(order) > state.limits.schedules.sent_known_max:
+            keys.remove(order[0])

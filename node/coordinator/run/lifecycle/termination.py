@@ -228,7 +228,7 @@ def finish(t: Transition, x: Execution, status: str) -> None:
     may_be_reopened = x.saga is not None and _close_saga(x, x.saga)
     children = COMPENSABLE_CHILDREN.of(state)
     if may_be_reopened and x.parent is not None and x.parent.id in state.executions:
-        children.add(x.id, x.parent.id, x.payloads or (), state.payloads)
+        children.add(x.id, x.parent.id, x.payloads or (), state.payloads, x.tenant)
     elif children:
         children.release(x.id, state.payloads)
     if not may_continue:

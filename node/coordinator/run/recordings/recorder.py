@@ -38,6 +38,7 @@ from node.coordinator.state.executions.execution import (
     encode_execution,
 )
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.recordings import NEEDS_IMAGE
 from node.coordinator.state.executions.scopes import times_migrated
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
@@ -85,8 +86,11 @@ class Recorder:
             return
         in_force = self.state.rules()
         if x.rules != in_force.mark:
-            x.rules = in_force.mark
-            self._add(x, RulesChanged(self.now, None, in_force.rules))
+            if x.rules == NEEDS_IMAGE:
+                self._add_image(x, len(x.journal), None)
+            else:
+                x.rules = in_force.mark
+                self._add(x, RulesChanged(self.now, None, in_force.rules))
         self._add(x, event)
 
     def record_report(self) -> None:
@@ -150,27 +154,23 @@ class Recorder:
 
     def take_images(self) -> None:
         """Record the requested images. Call this at the end of a command."""
-        state = self.state
         pending, self.images = self.images, {}
         for x, entries, migrations, _, inherited in pending.values():
             entries = entries if migrations == times_migrated(x) else 0  # a migration renumbers all entries
-            x.rules = state.rules().mark
-            image = replace(
-                _without_stored_values(x, state.definitions[x.plan].program), journal=x.journal[entries:]
-            )
-            dead_letters = list(state.deadletters.of_execution(x.id))
-            self._add(
-                x,
-                RecordSnapshot(
-                    self.now,
-                    None,
-                    state.rules().rules,
-                    encode_execution(image),
-                    entries,
-                    dead_letters,
-                    inherited,
-                ),
-            )
+            self._add_image(x, entries, inherited)
+
+    def _add_image(self, x: Execution, entries: int, inherited: InheritedValues | None) -> None:
+        """Record the execution as it is now, without its first `entries` journal entries."""
+        state = self.state
+        x.rules = state.rules().mark
+        image = replace(
+            _without_stored_values(x, state.definitions[x.plan].program), journal=x.journal[entries:]
+        )
+        dead_letters = list(state.deadletters.of_execution(x.id))
+        record = encode_execution(image)
+        self._add(
+            x, RecordSnapshot(self.now, None, state.rules().rules, record, entries, dead_letters, inherited)
+        )
 
     def record_previous(self, x: Execution, *, is_migration: bool) -> None:
         """Record the execution's current record. Call this before changing data that the recording refers to."""

@@ -6,14 +6,18 @@ full, expired tokens are removed first, and then new rows are rejected.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.state.auth.api_tokens import ApiToken
 from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.row_movers import RowMover
 from node.coordinator.state.tables import Rows, Table
+
+if TYPE_CHECKING:
+    from node.coordinator.state.state import State
 
 
 class AccessLimits(Struct, array_like=True, frozen=True, kw_only=True):
@@ -108,4 +112,18 @@ class AccessTables:
 API_TOKENS: Final = Table(
     "api_tokens", "id TEXT, row BLOB", Rows[str, ApiToken], home="cluster", at="access.tokens"
 )
-QUOTAS: Final = Table("quotas", "tenant TEXT, row BLOB", Rows[str, Quota], home="tenant", at="access.quotas")
+
+
+class _QuotaMover(RowMover[str, Quota]):
+    def after_changes(self, state: State) -> None:
+        state.access.quota_changes += 1
+
+
+QUOTAS: Final = Table(
+    "quotas",
+    "tenant TEXT, row BLOB",
+    Rows[str, Quota],
+    home="tenant",
+    at="access.quotas",
+    mover=_QuotaMover(),
+)

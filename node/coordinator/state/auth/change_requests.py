@@ -6,7 +6,7 @@ follows a `ClaimChangeRequest` in the same log entry, which lets only one node's
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 from msgspec import Struct
@@ -14,7 +14,11 @@ from msgspec.structs import replace
 
 from node.caller import Caller
 from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.row_movers import RowMover
 from node.coordinator.state.tables import Rows, Table
+
+if TYPE_CHECKING:
+    from node.coordinator.state.state import State
 
 WAITING, AGREED, DONE, EXPIRED = "waiting", "agreed", "done", "expired"
 DUE_S: Final = 86_400.0
@@ -149,6 +153,11 @@ class ChangeRequests(Rows[RequestKey, ChangeRequest]):
     def load(self, rows: object) -> None:
         """Load the rows and find each tenant's highest number."""
         super().load(rows)  # type: ignore[arg-type]
+        self.index_numbers()
+
+    def index_numbers(self) -> None:
+        """Find the number of each tenant's newest change request."""
+        self._newest = {}
         for tenant, number in self:
             self._newest[tenant] = max(number, self._newest.get(tenant, 0))
 
@@ -209,6 +218,16 @@ class ChangeRequests(Rows[RequestKey, ChangeRequest]):
         assert all(number <= self._newest[tenant] for tenant, number in self)
 
 
+class _RequestMover(RowMover[RequestKey, ChangeRequest]):
+    def after_changes(self, state: State) -> None:
+        state.requests.index_numbers()
+
+
 REQUESTS: Final = Table(
-    "access_requests", "tenant TEXT, number INTEGER, row BLOB", ChangeRequests, home="tenant", at="requests"
+    "access_requests",
+    "tenant TEXT, number INTEGER, row BLOB",
+    ChangeRequests,
+    home="tenant",
+    at="requests",
+    mover=_RequestMover("until", "urgent_until"),
 )

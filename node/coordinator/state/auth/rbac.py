@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.state.auth.principals import Principals
 from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.row_movers import RowMover
 from node.coordinator.state.tables import Rows, Table
+
+if TYPE_CHECKING:
+    from node.coordinator.state.state import State
 
 ALL: Final = "*"
 """The tenant name that stands for all tenants."""
@@ -132,8 +136,19 @@ class RbacTables:
         assert all(row.text for row in self.texts.values()), "no rules are no row"
 
 
+class _RightsMover(RowMover[object, object]):
+    def after_changes(self, state: State) -> None:
+        state.rights.changes += 1
+        state.rights.text_changes += 1
+
+
 RULE_TEXTS: Final = Table(
-    "access_rules", "tenant TEXT, row BLOB", Rows[str, PolicyText], home="tenant", at="rights.texts"
+    "access_rules",
+    "tenant TEXT, row BLOB",
+    Rows[str, PolicyText],
+    home="tenant",
+    at="rights.texts",
+    mover=_RightsMover(),
 )
 GRANTS: Final = Table(
     "access_grants",
@@ -141,4 +156,5 @@ GRANTS: Final = Table(
     Rows[GrantKey, TemporaryGrant],
     home="tenant",
     at="rights.grants",
+    mover=_RightsMover("until"),
 )

@@ -6,12 +6,14 @@ payloads. A row stays until the child ends again, or until no ancestor can compe
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import Final
 
 from msgspec import Struct
 
+from node.caller import DEFAULT_TENANT
 from node.coordinator.state.resources.payloads import PayloadTable
+from node.coordinator.state.row_movers import RowMover
 from node.coordinator.state.tables import Rows, Table
 
 
@@ -20,6 +22,7 @@ class CompensableChild(Struct, array_like=True, frozen=True, gc=False):
 
     parent_id: str
     payloads: tuple[bytes, ...]
+    tenant: str = DEFAULT_TENANT
 
 
 class CompensableChildren(Rows[str, CompensableChild]):
@@ -37,14 +40,32 @@ class CompensableChildren(Rows[str, CompensableChild]):
         for id, row in self.items():
             self._by_parent.setdefault(row.parent_id, set()).add(id)
 
-    def referred_payloads(self) -> Iterator[tuple[bytes, ...]]:
-        """Yield the payloads of each child."""
-        return (row.payloads for row in self.values())
+    def __setitem__(self, id: str, row: CompensableChild) -> None:
+        super().__setitem__(id, row)
+        self._by_parent.setdefault(row.parent_id, set()).add(id)
 
-    def add(self, id: str, parent_id: str, names: Iterable[bytes], payloads: PayloadTable) -> None:
+    def __delitem__(self, id: str) -> None:
+        parent_id = self[id].parent_id
+        super().__delitem__(id)
+        self._by_parent[parent_id].remove(id)
+        if not self._by_parent[parent_id]:
+            del self._by_parent[parent_id]
+
+    def payloads_of(self, row: CompensableChild) -> Iterable[bytes]:
+        return row.payloads
+
+    def add(
+        self,
+        id: str,
+        parent_id: str,
+        names: Iterable[bytes],
+        payloads: PayloadTable,
+        tenant: str = DEFAULT_TENANT,
+    ) -> None:
         """Retain a child that has just completed, with the named payloads."""
-        self[id] = CompensableChild(parent_id, tuple([name for name in names if name in payloads.rows]))
-        self._by_parent.setdefault(parent_id, set()).add(id)
+        self[id] = CompensableChild(
+            parent_id, tuple([name for name in names if name in payloads.rows]), tenant
+        )
         payloads.load_references(self[id].payloads)
 
     def release(self, id: str, payloads: PayloadTable) -> None:
@@ -55,11 +76,12 @@ class CompensableChildren(Rows[str, CompensableChild]):
             ids += sorted(self._by_parent.get(id, ()))
             if (row := self.drop(id)) is not None:
                 payloads.release(row.payloads, 0.0)
-                self._by_parent[row.parent_id].remove(id)
-                if not self._by_parent[row.parent_id]:
-                    del self._by_parent[row.parent_id]
 
 
 COMPENSABLE_CHILDREN: Final = Table(
-    "compensable_children", "id TEXT, row BLOB", CompensableChildren, home="slice"
+    "compensable_children",
+    "id TEXT, row BLOB",
+    CompensableChildren,
+    home="slice",
+    mover=RowMover(row_owner=lambda row: row.tenant),
 )

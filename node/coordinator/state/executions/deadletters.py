@@ -7,6 +7,8 @@ outputs.
 Numbers start at 1 and are never reused, so a repeated operation cannot affect a different dead letter. The kind
 `dead_letter` is purged automatically after `keep_s`. The kind `pause` waits until someone decides.
 
+A dead letter also keeps its number when its tenant moves, so each partition has its own series of numbers.
+
 When the table has `count_max` rows, a step fails as if its policy were `fail`, and its history gives the reason.
 """
 
@@ -14,13 +16,17 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct
 
+from node.coordinator.state.row_movers import Arrival, RowLimit, RowMover
 from node.coordinator.state.tables import Rows, SingleRowTable, Table
 from node.language.messages import StepError
 from node.values.error_texts import normalize_error_text
+
+if TYPE_CHECKING:
+    from node.coordinator.state.state import State
 
 DEAD_LETTER: Final = "dead_letter"
 PAUSE: Final = "pause"
@@ -31,6 +37,12 @@ RECENT_ERRORS_MAX: Final = 5
 """The number of most recent failures that a dead letter shows."""
 MESSAGE_CHARS_MAX: Final = 1000
 """The maximum message length of a recent failure. The error that ends the execution is not truncated."""
+_SERIES_START: Final = 10**9
+_SERIES_COUNT: Final = 1000
+"""From `_SERIES_START` on, a number's last three digits are those of the partition's number.
+
+Only `default` assigns lower numbers.
+"""
 
 
 class DeadLetterLimits(Struct, array_like=True, frozen=True, kw_only=True):
@@ -76,7 +88,7 @@ class DeadLetter(Struct, array_like=True, frozen=True):
 
 
 class DeadLetterTotals(Struct, array_like=True):
-    """Lifetime counts of dead letters by outcome. `made` is also the last number assigned."""
+    """Lifetime counts of dead letters by outcome. `made + skipped` is the highest number in use so far."""
 
     made: int = 0
     redriven: int = 0
@@ -85,6 +97,12 @@ class DeadLetterTotals(Struct, array_like=True):
     expired: int = 0
     dropped: int = 0  # their execution ended for another reason
     refused: int = 0  # there were `count_max` already
+    moved: int = 0  # left with their tenant, minus those that arrived; this and the next two need level 20
+    skipped: int = 0
+    partition_number: int = 0  # set when the first tenant arrives
+
+
+_REPORTED_TOTALS: Final = ("made", "redriven", "resolved", "purged", "expired", "dropped", "refused")
 
 
 def fingerprint_of(workflow: str, step: str, code: str, message: str) -> str:
@@ -120,7 +138,7 @@ class DeadLetters:
     __slots__ = ("_by_execution", "counts", "letters", "totals", "touched")
 
     def __init__(self) -> None:
-        self.letters: Rows[int, DeadLetter] = Rows()  # numbers ascend
+        self.letters: Rows[int, DeadLetter] = Rows()
         self.totals = DeadLetterTotals()
         self.counts: dict[tuple[str, str], int] = {}  # (kind, queue) -> how many there are
         self._by_execution: dict[str, dict[int, None]] = {}
@@ -131,8 +149,14 @@ class DeadLetters:
 
     def next_number(self) -> int:
         """Allocate the number for a new dead letter."""
-        self.totals.made += 1
-        return self.totals.made
+        totals = self.totals
+        totals.made += 1
+        number = totals.made + totals.skipped
+        if totals.partition_number or number >= _SERIES_START:
+            number = max(number, _SERIES_START)
+            number += (totals.partition_number - number) % _SERIES_COUNT
+            totals.skipped = number - totals.made
+        return number
 
     def add(self, dead_letter: DeadLetter) -> None:
         """Store a new dead letter."""
@@ -165,21 +189,17 @@ class DeadLetters:
 
     def drop_execution(self, execution_id: str) -> None:
         """Remove the dead letters of an execution that has ended."""
-        for number in list(self._by_execution.get(execution_id, ())):
+        for number in sorted(self._by_execution.get(execution_id, ())):
             self.remove(number)
             self.totals.dropped += 1
 
     def of_execution(self, execution_id: str) -> Iterator[DeadLetter]:
         """Iterate over an execution's dead letters, oldest first. The table must not change meanwhile."""
-        return (self.letters[number] for number in self._by_execution.get(execution_id, ()))
+        return (self.letters[number] for number in sorted(self._by_execution.get(execution_id, ())))
 
     def has_any(self, execution_id: str) -> bool:
         """Return whether the execution has a dead letter."""
         return execution_id in self._by_execution
-
-    def newest(self) -> Iterator[DeadLetter]:
-        """Iterate over all dead letters, newest first. The table must not change meanwhile."""
-        return reversed(self.letters.values())
 
     def stats(self) -> dict[str, Any]:
         """Return the counts for `/v1/status` and the metrics."""
@@ -190,7 +210,7 @@ class DeadLetters:
                 paused += count
             else:
                 by_queue[queue] = count
-        totals = {f"{name}_total": getattr(self.totals, name) for name in self.totals.__struct_fields__}
+        totals = {f"{name}_total": getattr(self.totals, name) for name in _REPORTED_TOTALS}
         return {"waiting": len(self) - paused, "paused": paused, "by_queue": by_queue, **totals}
 
     # ---- loading and indexes -------------------------------------------------------------------------------
@@ -207,9 +227,7 @@ class DeadLetters:
 
     def check_invariants(self) -> None:
         """Raise `AssertionError` if an index or a count disagrees with the rows."""
-        numbers = list(self.letters)
-        assert numbers == sorted(numbers), "numbers ascend"
-        assert not numbers or numbers[-1] <= self.totals.made
+        assert max(self.letters, default=0) <= self.totals.made + self.totals.skipped
         counts: dict[tuple[str, str], int] = {}
         by_execution: dict[str, list[int]] = {}
         for number, dead_letter in self.letters.items():
@@ -222,11 +240,41 @@ class DeadLetters:
         assert by_execution == {id: list(found) for id, found in self._by_execution.items()}
         totals = self.totals
         gone = totals.redriven + totals.resolved + totals.purged + totals.expired + totals.dropped
-        assert totals.made == gone + len(self.letters), f"{totals}, {len(self.letters)} are there"
+        assert totals.made == gone + totals.moved + len(self.letters), (
+            f"{totals}, {len(self.letters)} are there"
+        )
+
+
+class _DeadLetterMover(RowMover[int, DeadLetter]):
+    """Moves dead letters with their numbers, and hides that from the subscribers to changes."""
+
+    def add(self, state: State, key: int, row: DeadLetter) -> None:
+        state.deadletters.add(row)
+        state.deadletters.touched.pop()
+        totals = state.deadletters.totals
+        totals.moved -= 1
+        totals.skipped = max(totals.skipped, key - totals.made)  # Later dead letters get higher numbers.
+
+    def delete(self, state: State, key: int) -> None:
+        state.deadletters.remove(key)
+        state.deadletters.touched.pop()
+        state.deadletters.totals.moved += 1
+
+    def complete(self, state: State, arrival: Arrival) -> None:
+        state.deadletters.totals.partition_number = arrival.partition_number
 
 
 DEAD_LETTERS: Final = Table(
-    "dead_letters", "number INTEGER, row BLOB", Rows[int, DeadLetter], home="slice", at="deadletters.letters"
+    "dead_letters",
+    "number INTEGER, row BLOB",
+    Rows[int, DeadLetter],
+    home="slice",
+    at="deadletters.letters",
+    mover=_DeadLetterMover(
+        "expires",
+        row_owner=lambda row: row.tenant,
+        limit=RowLimit("dead_letters.count_max", lambda state: state.limits.dead_letters.count_max),
+    ),
 )
 TOTALS: Final = SingleRowTable(
     "dead_letter_totals", "row BLOB", DeadLetterTotals, home="cluster", at="deadletters.totals"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import insort
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from operator import attrgetter
 from typing import Final
 
@@ -66,8 +66,11 @@ class KeyIndex:
         """Return all live executions of a key, in the order in which they hold it."""
         return [*self.claimants(key), *filter(None, [self.collector(key)])]
 
-    def check_invariants(self, awake: Iterable[Execution]) -> None:
-        """Raise `AssertionError` if the index disagrees with the executions in memory, or a key has two holders."""
+    def check_invariants(self, awake: Iterable[Execution], partial: Container[str] = ()) -> None:
+        """Raise `AssertionError` if the index disagrees with the executions in memory, or a key has two holders.
+
+        The holders are not checked for the `partial` tenants, whose executions are arriving or leaving.
+        """
         rebuilt = KeyIndex(self._sleeping)
         for x in awake:
             rebuilt.add(x)
@@ -75,7 +78,8 @@ class KeyIndex:
             key: [x.id for x in each] for key, each in rebuilt._awake.items()
         }
         for key in self._awake:
-            self.check_key(key)
+            if key[0] not in partial:
+                self.check_key(key)
 
     def check_key(self, key: BusinessKey) -> None:
         """Raise `AssertionError` unless a key that is in use has one holder, or only an open window."""

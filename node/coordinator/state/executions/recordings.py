@@ -19,6 +19,9 @@ from node.coordinator.state.limits import Limits
 NumberedEvent = tuple[int, int, Struct]
 """(recording, event number, event). Numbers start at 0, have no gaps, and are identical on every replica."""
 
+NEEDS_IMAGE: Final = -1
+"""The value of `Execution.rules` after a move to another partition, whose conversions no event describes."""
+
 encode_recorded_events: Final = msgspec.msgpack.Encoder().encode
 
 

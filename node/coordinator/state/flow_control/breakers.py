@@ -23,6 +23,7 @@ from msgspec.structs import replace
 
 from node.coordinator.operations import BreakerState, ForcedState
 from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.row_movers import RowLimit, RowMover
 from node.coordinator.state.tables import Rows, Table
 from node.language.messages import ControlPlan, SegmentResult, StepError
 from node.language.policies.node_labels import effective_labels
@@ -112,7 +113,17 @@ class Breakers:
 
 
 BREAKERS: Final = Table(
-    "breakers", "id TEXT, row BLOB", Rows[str, Breaker], home="tenant", at="breakers.rows"
+    "breakers",
+    "id TEXT, row BLOB",
+    Rows[str, Breaker],
+    home="tenant",
+    at="breakers.rows",
+    mover=RowMover(
+        "since",
+        "until",
+        row_owner=lambda row: row.tenant,
+        limit=RowLimit("breakers_max", lambda state: state.limits.breakers_max),
+    ),
 )
 
 

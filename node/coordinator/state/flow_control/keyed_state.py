@@ -11,11 +11,15 @@ from __future__ import annotations
 
 import heapq
 from bisect import bisect_left, bisect_right
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
+from node.coordinator.state.row_movers import Conversion, RowMover
 from node.coordinator.state.tables import Rows, Table
+
+if TYPE_CHECKING:
+    from node.coordinator.state.state import State
 
 Key = tuple[str, str]  # (tenant, key)
 
@@ -122,9 +126,13 @@ class KeyedState:
         ends = now + min(max(ttl_s, 0.0), limits.cache_ttl_s_max)
         if earlier is not None:
             self._uncount(key)
-        self.cache[key] = CachedValue(value, ends)
+        self.add_cached(key, CachedValue(value, ends))
+
+    def add_cached(self, key: Key, entry: CachedValue) -> None:
+        """Store an entry whose key is not counted, without checking any limit."""
+        self.cache[key] = entry
         self._count(key)
-        self._set_due(ends, 0, key)
+        self._set_due(entry.ends, 0, key)
 
     def delete(self, key: Key, now: float) -> bool:
         """Delete a key, and return whether it had a value."""
@@ -197,6 +205,19 @@ class KeyedState:
                 del rate.slots[at]
                 self.rates.changed[key] = None
 
+    def add_rate(self, key: Key, rate: RateReservations) -> None:
+        """Store a rate limiter that has come from another partition."""
+        self.rates[key] = rate
+        self.rate_counts[key[0]] = self.rate_counts.get(key[0], 0) + 1
+        self._set_due(rate.ends, 1, key)
+
+    def drop_rate(self, key: Key) -> None:
+        """Delete a rate limiter."""
+        del self.rates[key]
+        self.rate_counts[key[0]] -= 1
+        if not self.rate_counts[key[0]]:
+            del self.rate_counts[key[0]]
+
     def is_temporarily_full(self, key: Key, now: float, limits: KeyedLimits) -> bool:
         """Return whether `reserve` would raise now, but could succeed later."""
         rate = self.rates.get(key)
@@ -226,10 +247,7 @@ class KeyedState:
                 continue  # A stale heap entry is not counted, because other replicas may not have it.
             left -= 1
             if kind:
-                del self.rates[key]
-                self.rate_counts[key[0]] -= 1
-                if not self.rate_counts[key[0]]:
-                    del self.rate_counts[key[0]]
+                self.drop_rate(key)
             else:
                 self._drop_cached(key)
 
@@ -267,13 +285,40 @@ def _check_key(key: Key, limits: KeyedLimits) -> None:
         raise KeyedLimitExceeded("key_chars_max", f"the key {key[1][:40]!r}… has {len(key[1])} characters")
 
 
+class _CacheMover(RowMover[Key, CachedValue]):
+    def add(self, state: State, key: Key, row: CachedValue) -> None:
+        state.keyed.add_cached(key, row)
+
+    def delete(self, state: State, key: Key) -> None:
+        state.keyed.delete(key, state.now)
+
+
+class _RateMover(RowMover[Key, RateReservations]):
+    def convert(self, row: RateReservations, conversion: Conversion) -> RateReservations:
+        return RateReservations(
+            list(map(conversion.time, row.slots)), row.window_s, conversion.time(row.ends)
+        )
+
+    def add(self, state: State, key: Key, row: RateReservations) -> None:
+        state.keyed.add_rate(key, row)
+
+    def delete(self, state: State, key: Key) -> None:
+        state.keyed.drop_rate(key)
+
+
 CACHE: Final = Table(
     "cache",
     "tenant TEXT, key TEXT, value BLOB, ends REAL",
     Rows[Key, CachedValue],
     home="slice",
     at="keyed.cache",
+    mover=_CacheMover("ends"),
 )
 RATES: Final = Table(
-    "rates", "tenant TEXT, key TEXT, row BLOB", Rows[Key, RateReservations], home="slice", at="keyed.rates"
+    "rates",
+    "tenant TEXT, key TEXT, row BLOB",
+    Rows[Key, RateReservations],
+    home="slice",
+    at="keyed.rates",
+    mover=_RateMover(),
 )

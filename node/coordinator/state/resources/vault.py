@@ -16,12 +16,16 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
-from typing import Final, Literal
+from typing import TYPE_CHECKING, Final, Literal
 
 from msgspec import Struct
 
 from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.row_movers import RowLimit, RowMover
 from node.coordinator.state.tables import Rows, Table
+
+if TYPE_CHECKING:
+    from node.coordinator.state.state import State
 
 RowKind = Literal["key", "secret", "classes", "credentials"]
 RowName = tuple[str, str, str]  # (tenant, kind, name)
@@ -178,10 +182,23 @@ def links_in(rows: Mapping[tuple[str, str], VaultRow]) -> dict[str, str]:
 
 _NONE: Final[dict[tuple[str, str], VaultRow]] = {}
 
+
+class _VaultMover(RowMover[RowName, VaultRow]):
+    def add(self, state: State, key: RowName, row: VaultRow) -> None:
+        state.vault.put_unchecked(key, row)
+
+    def delete(self, state: State, key: RowName) -> None:
+        state.vault.delete(key)
+
+    def after_changes(self, state: State) -> None:
+        state.vault.has_class_keys = bool(state.vault.class_keys())
+
+
 VAULT: Final = Table(
     "vault",
     "tenant TEXT, kind TEXT, name TEXT, row BLOB",
     Rows[RowName, VaultRow],
     home="tenant",
     at="vault.rows",
+    mover=_VaultMover(limit=RowLimit("vault.rows_max", lambda state: state.limits.vault.rows_max)),
 )

@@ -158,12 +158,12 @@ class FlushJob:
         self.plans: dict[
             bytes, tuple[bytes, bytes]
         ] = {}  # of finished executions: hash -> (control, payload)
-        changed, state.changed = state.changed, {}
-        for number, execution in changed.items():
+        for number, execution in state.changed.items():
             if not execution.status:
                 state.frozen[number] = execution
             elif number <= accepted_before:
                 self.removed.append(number)
+        state.changed.clear()  # A move may be watching this object.
         taken = [(table, *table.take(state)) for table in state.tables]
         self.tables = [each for each in taken if each[1] or each[2]]
         """(table, rows to put, keys to delete)"""

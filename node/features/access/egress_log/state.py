@@ -118,7 +118,7 @@ class EgressLogRows(Rows[Key, EgressRecord]):
                 least = min(resources, key=self._retention_priority)
                 if self[least].count > 1 and self[least].last_at > now - RETENTION_S / 10:
                     return
-                self._remove(least)
+                del self[least]
         self._add(key, row)
 
     def expired_keys(self, now: float) -> list[Key]:
@@ -128,7 +128,7 @@ class EgressLogRows(Rows[Key, EgressRecord]):
     def prune(self, now: float) -> None:
         """Delete one batch of expired rows."""
         for key in self.expired_keys(now)[:_PRUNED_MAX]:
-            self._remove(key)
+            del self[key]
 
     def check_invariants(self) -> None:
         """Assert that the prefix counts match the rows."""
@@ -143,10 +143,9 @@ class EgressLogRows(Rows[Key, EgressRecord]):
             self[key] = replace(last, first_at=known.first_at, count=min(known.count + row.count, 1 << 53))
             return
         self[key] = row
-        self._count(key, 1)
         for depth, most in ((2, workflow_resources_max), (1, tenant_resources_max), (0, resources_max)):
             if (self._prefix_counts[key[: depth - 1]].get(key[depth - 1], 0) if depth else len(self)) > most:
-                self._remove(self._eviction_candidate(key[:depth]))
+                del self[self._eviction_candidate(key[:depth])]
                 return
 
     def _eviction_candidate(self, prefix: tuple[object, ...]) -> Key:
@@ -160,13 +159,18 @@ class EgressLogRows(Rows[Key, EgressRecord]):
         keys: list[Key] = [(*prefix, resource_key) for resource_key in self._prefix_counts[prefix]]  # type: ignore[misc]
         return min(keys, key=self._retention_priority)
 
+    def __setitem__(self, key: Key, row: EgressRecord) -> None:
+        if key not in self:
+            self._count(key, 1)
+        super().__setitem__(key, row)
+
+    def __delitem__(self, key: Key) -> None:
+        super().__delitem__(key)
+        self._count(key, -1)
+
     def _retention_priority(self, key: Key) -> tuple[bool, bool, float, str]:
         row = self[key]
         return key[5] == OTHERS, row.count > 1, row.last_at, key[5]
-
-    def _remove(self, key: Key) -> None:
-        del self[key]
-        self._count(key, -1)
 
     def _count(self, key: Key, delta: int) -> None:
         for depth, part in enumerate(key):

@@ -9,7 +9,16 @@ from msgspec.structs import replace
 
 from node.coordinator.interface.audit import CLUSTER
 from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal, Rows, Table
+from node.coordinator.interface.tables import (
+    AuditDescription,
+    Command,
+    InternalCommand,
+    Refusal,
+    RowLimit,
+    RowMover,
+    Rows,
+    Table,
+)
 from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.streams.progress import StreamProgress
 from node.json_fields import After, Convert, Count, Internal, JsonName, NullIfEmpty
@@ -66,7 +75,11 @@ class AuditStream(Struct, frozen=True, array_like=True):
 
 
 STREAMS: Final = Table(
-    "audit_streams", "tenant TEXT, name TEXT, row BLOB", Rows[StreamKey, AuditStream], home="tenant"
+    "audit_streams",
+    "tenant TEXT, name TEXT, row BLOB",
+    Rows[StreamKey, AuditStream],
+    home="tenant",
+    mover=RowMover(limit=RowLimit("all_tenant_streams_max", lambda _: all_tenant_streams_max)),
 )
 
 

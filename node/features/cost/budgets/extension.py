@@ -73,6 +73,10 @@ class WaitingExecutionIndex(ExecutionIndex):
         if x.gate == Gate.BUDGET:
             BUDGETS.of(state).add_waiting(budget_queue_key(x), x.id, x.number)
 
+    def remove_loaded(self, state: State, x: Execution) -> None:
+        if x.gate == Gate.BUDGET:
+            BUDGETS.of(state).remove_waiting(budget_queue_key(x), x.id)
+
     def check_invariants(self, state: State) -> None:
         waiting: dict[BudgetQueueKey, dict[str, int]] = {}
         for x in state.executions.awake.values():

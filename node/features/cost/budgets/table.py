@@ -12,7 +12,7 @@ from typing import Annotated, Final, Literal, NamedTuple, get_args
 from msgspec import Struct
 
 from node.coordinator.interface.state import Execution
-from node.coordinator.interface.tables import Table, VersionedRows
+from node.coordinator.interface.tables import RowMover, Table, VersionedRows
 from node.json_fields import Count, Doc, Internal, NullIfEmpty, Schema, Timestamp, schema_name
 from node.language.versions.calls import SubWorkflowCall
 from thaiyyal.api.workflows.names import split_name
@@ -210,7 +210,11 @@ def raise_budget_command(key: BudgetKey) -> str:
 
 
 BUDGETS: Final = Table(
-    "budgets", "tenant TEXT, workflow_id TEXT, period TEXT, row BLOB", Budgets, home="tenant"
+    "budgets",
+    "tenant TEXT, workflow_id TEXT, period TEXT, row BLOB",
+    Budgets,
+    home="tenant",
+    mover=RowMover("as_of"),
 )
 
 

@@ -138,6 +138,10 @@ class PausedAttemptIndex(ExecutionIndex):
         for scope, attempt, stop in paused_attempts_of(x):
             BREAKPOINTS.of(state).add_paused(x.tenant, stop.by, x.id, (attempt.segment, scope.path))
 
+    def remove_loaded(self, state: State, x: Execution) -> None:
+        for scope, attempt, stop in paused_attempts_of(x):
+            BREAKPOINTS.of(state).remove_paused(x.tenant, stop.by, x.id, (attempt.segment, scope.path))
+
     def check_invariants(self, state: State) -> None:
         rebuilt = Breakpoints()
         for x in state.executions.awake.values():

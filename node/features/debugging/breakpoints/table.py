@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.tables import Rows, Table
+from node.coordinator.interface.tables import RowMover, Rows, Table, TableOwner
 
 breakpoints_max: Final = 100
 """The maximum number of breakpoints per tenant."""
@@ -52,7 +52,7 @@ class Breakpoint(Struct, array_like=True, frozen=True):
 class Breakpoints(Rows[BreakpointKey, Breakpoint]):
     """The table of breakpoints, with an index of the attempts that are paused at them."""
 
-    __slots__ = ("_by_workflow", "paused_attempts", "paused_counts")
+    __slots__ = ("_by_workflow", "_partial", "paused_attempts", "paused_counts")
 
     def __init__(self) -> None:
         super().__init__()
@@ -61,6 +61,9 @@ class Breakpoints(Rows[BreakpointKey, Breakpoint]):
         """The paused attempts by breakpoint and execution, unordered."""
         self.paused_counts: dict[str, int] = {}
         """The number of paused attempts, by execution id."""
+
+    def link(self, state: TableOwner) -> None:
+        self._partial = state.tenant_homes.fenced
 
     def __setitem__(self, key: BreakpointKey, row: Breakpoint) -> None:
         super().__setitem__(key, row)
@@ -123,9 +126,13 @@ class Breakpoints(Rows[BreakpointKey, Breakpoint]):
     def check_invariants(self) -> None:
         """Assert that paused attempts refer to existing breakpoints and stay within their limits."""
         for key, paused in self.paused_attempts.items():
+            if key[0] in self._partial:
+                continue
             assert key in self, f"breakpoint {key} is gone, and holds {paused}"
             assert len(paused) <= self[key].most
             assert all(len(locations) <= held_rounds_max for locations in paused.values())
 
 
-BREAKPOINTS: Final = Table("breakpoints", "tenant TEXT, id TEXT, row BLOB", Breakpoints, home="tenant")
+BREAKPOINTS: Final = Table(
+    "breakpoints", "tenant TEXT, id TEXT, row BLOB", Breakpoints, home="tenant", mover=RowMover("expires_at")
+)

@@ -39,7 +39,7 @@ def add_capacity_limits(report: BlockerReport, leader: Coordinator) -> None:
 async def add_paused_and_exhausted(report: BlockerReport, leader: Coordinator) -> None:
     """Add exhausted quotas, the blockers of other features, and paused queues and triggers."""
     state = leader.state
-    async for tenant in scan_in_chunks(sorted({*state.tenants, *state.access.quotas, *state.dedupe_counts})):
+    async for tenant in scan_in_chunks(sorted({*state.tenants, *state.access.quotas, *state.dedupe.counts})):
         if report.sees(tenant):
             _add_quotas(report, leader, tenant)
     for explainer in state.extensions[WaitExplainer]:
@@ -105,7 +105,7 @@ def _add_quotas(report: BlockerReport, leader: Coordinator, tenant: str) -> None
     if limit is not None and state.payloads.bytes_of.get(tenant, 0) >= limit:
         text = f"starts with large inputs are rejected, because the quota of {limit} payload bytes is used up"
         report.add(("payloads", tenant), Blocker("tenant_quota", text, advice, True, tenant))
-    if (count := state.dedupe_counts.get(tenant, 0)) >= state.limits.dedupe_keys_max:
+    if (count := state.dedupe.counts.get(tenant, 0)) >= state.limits.dedupe_keys_max:
         text = f"starts with a new idempotency key are rejected, because the tenant has {count} such keys"
         advice = "wait until older keys expire, or raise the limit dedupe_keys_max"
         report.add(("keys", tenant), Blocker("tenant_quota", text, advice, True, tenant))

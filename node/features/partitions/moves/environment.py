@@ -10,44 +10,21 @@ from node.caller import ANY_EPOCH, DEFAULT_TENANT, NODE_SUBJECT, Caller
 from node.cluster.background import NodeContext
 from node.cluster.partitions.directory import Directory
 from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import Command, Table, encode
-from node.errors import Conflict, StorageFull
+from node.coordinator.interface.tables import Command, encode
+from node.errors import StorageFull
 from node.features.partitions.moves import wire
 from node.features.partitions.moves.parts import ImportCommand, ImportSender, ImportTicket, Move, MovePart
 from node.features.partitions.moves.state import CloseTenant, MoveCommand
 from node.features.partitions.tenant_files.parts import HistoryPart, PayloadPart, ServiceDataPart
-from node.tenants import name_of
+from node.features.partitions.tenant_state.part import RowsPart
 
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
 
 
-class EmptyTenant(MovePart):
-    """Abandons the move of a tenant that has data, for as long as no part copies it."""
-
-    async def copy(self) -> int:
-        state, tenant = self.move.leader.state, self.move.tenant
-        has_data = state.accepted and self.move.node.partition.number
-        has_data = (
-            has_data or tenant in state.tenants or any(name_of(key)[0] == tenant for key in state.workflows)
-        )
-        for table in state.tables:
-            if isinstance(table, Table) and "tenant" in table.key_columns:
-                at = table.key_columns.index("tenant")
-                has_data = has_data or any(
-                    (key[at] if table.keys > 1 else key) == tenant for key in table.of(state)
-                )
-        if has_data:
-            raise Conflict(f"the tenant {tenant} already has data")
-        return 0
-
-    async def finish(self) -> None:
-        await self.copy()
-
-
-COPY_ORDER: Final[tuple[type[MovePart], ...]] = (PayloadPart, EmptyTenant, HistoryPart, ServiceDataPart)
+COPY_ORDER: Final[tuple[type[MovePart], ...]] = (PayloadPart, RowsPart, HistoryPart, ServiceDataPart)
 """All parts. A kind of data that none of them copies is lost in a move."""
-PURGE_ORDER: Final[tuple[type[MovePart], ...]] = (PayloadPart, HistoryPart)
+PURGE_ORDER: Final[tuple[type[MovePart], ...]] = (RowsPart, PayloadPart, HistoryPart)
 """Payloads follow the rows that refer to them. `HistoryPart` comes last, because it starts the scrub of the disks."""
 
 CALL_S: Final = 10.0

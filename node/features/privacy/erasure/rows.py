@@ -16,7 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import Refusal, Rows, Table, VersionedRows
+from node.coordinator.interface.tables import Arrival, Refusal, RowMover, Rows, Table, VersionedRows
 from node.features.privacy.protection.legal_holds import has_keys
 from node.values.classified_format import ROW_BYTES, merge_classes
 from node.values.key_row_format import KeyRow
@@ -110,6 +110,10 @@ class ErasureTable(VersionedRows[ErasureKey, Erasure]):
             self.unfinished[key] = None
         else:
             self.unfinished.pop(key, None)
+
+    def __delitem__(self, key: ErasureKey) -> None:
+        super().__delitem__(key)
+        self.unfinished.pop(key, None)
 
     def load(self, rows: Iterable[tuple[ErasureKey, Erasure]]) -> None:
         """Load stored rows, and rebuild `unfinished`."""
@@ -210,5 +214,22 @@ def is_scrubbed(state: State, number: int) -> bool:
     )
 
 
-ERASURES: Final = Table("erasures", "tenant TEXT, number INTEGER, row BLOB", ErasureTable, home="tenant")
+class _ErasureMover(RowMover[ErasureKey, Erasure]):
+    def complete(self, state: State, arrival: Arrival) -> None:
+        """Make unfinished erasures wait for a scrub of this partition, whose log may contain the erased keys."""
+        erasures = ERASURES.of(state)
+        for key in sorted(key for key in erasures.unfinished if key[0] == arrival.tenant):
+            erasure = erasures[key]
+            if erasure.status == SCRUBBING:
+                due = state.now if erasure.now_at else erasure.erased_at + state.limits.data.scrub_after_s
+                erasures[key] = replace(erasure, scrub=SCRUBS.of(state).schedule(due))
+
+
+ERASURES: Final = Table(
+    "erasures",
+    "tenant TEXT, number INTEGER, row BLOB",
+    ErasureTable,
+    home="tenant",
+    mover=_ErasureMover("at"),
+)
 SCRUBS: Final = Table("scrubs", "one INTEGER, row BLOB", ScrubTable, home="cluster")

@@ -12,7 +12,20 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.tables import Columns, OnDiskRows, Rows, SqlReader, Table, TableOwner
+from node.coordinator.interface.state import State
+from node.coordinator.interface.tables import (
+    PAGE_KEYS,
+    Columns,
+    Conversion,
+    OnDiskRows,
+    RowMover,
+    Rows,
+    SqlReader,
+    Table,
+    TableOwner,
+    Unwatch,
+    watch_changes,
+)
 from node.values.class_keys import derive_item_key_part, derive_key_part
 from node.values.classified_format import ITEM_BYTES, ROW_BYTES, encode_classes
 from node.values.data_subjects import DIGEST_BYTES, merge_digests, split_digests
@@ -153,14 +166,8 @@ class KeyRows:
 
     def add(self, id: bytes, row: KeyRow) -> None:
         """Add a new row, and propagate its subjects to the rows that it feeds."""
-        self.put(id, row)
-        for subject in split_digests(row.subjects):
-            self._indexed[subject, id] = True
-        if len(id) > ROW_BYTES:
-            self._added.setdefault(("items", id[:ROW_BYTES]), []).append(id)
+        self.add_unchanged(id, row)
         if row.follows:
-            self._added.setdefault(("followers", row.follows), []).append(id)
-            self._indexed[row.follows, id] = True
             followed = self.get(row.follows)
             self._changed[id] = replace(row, inner=followed.inner) if followed is not None else row
         left = list(row.feeds) if row.subjects else []
@@ -173,6 +180,23 @@ class KeyRows:
             if inner != fed.inner:
                 self.put(each, fed := replace(fed, inner=inner))
                 left += self.fed_by(each, fed)
+
+    def add_unchanged(self, id: bytes, row: KeyRow) -> None:
+        """Add and index a row, without updating the rows that it is related to."""
+        self.put(id, row)
+        for subject in split_digests(row.subjects):
+            self._indexed[subject, id] = True
+        if len(id) > ROW_BYTES:
+            self._added.setdefault(("items", id[:ROW_BYTES]), []).append(id)
+        if row.follows:
+            self._added.setdefault(("followers", row.follows), []).append(id)
+            self._indexed[row.follows, id] = True
+
+    def remove(self, id: bytes, row: KeyRow) -> None:
+        """Delete one row and its index entries."""
+        for subject in filter(None, (*split_digests(row.subjects), row.follows)):
+            self._indexed[subject, id] = False
+        self._changed[id] = None
 
     def put(self, id: bytes, row: KeyRow) -> None:
         """Replace a row with one that has the same subjects."""
@@ -225,10 +249,7 @@ class KeyRows:
         """Delete a row and the rows of its loop items completely."""
         for each, row in [*self.items(id), (id, self.get(id))]:
             if row is not None:
-                self._put_anonymized(each, row)
-                if row.follows:
-                    self._indexed[row.follows, each] = False
-                self._changed[each] = None
+                self.remove(each, row)
 
     def _put_anonymized(self, id: bytes, row: KeyRow) -> None:
         """Store the row without anything that identifies people. It still shows whether it has loop items."""
@@ -241,7 +262,8 @@ class KeyRows:
 
     def take_rows(self) -> tuple[list[Columns], list[Columns]]:
         """Return the rows to write and to delete in a flush. The previous flush must have completed."""
-        changed, self._changed = self._changed, {}
+        changed = dict(self._changed)
+        self._changed.clear()  # A move may be watching this object.
         self._flushing = changed if self.reader is not None else self._flushing | changed
         if self.reader is not None:
             self._added_before, self._added = self._added, {}
@@ -285,6 +307,12 @@ class _StoredKeyRows(OnDiskRows[bytes, KeyRow]):
 
 
 class _KeyRowTable(Table[_StoredKeyRows]):
+    def pack(self, row: KeyRow) -> Columns:
+        return (encode_row(row),)
+
+    def unpack(self, columns: Columns) -> KeyRow:
+        return decode_row(columns[0])
+
     def take(self, state: TableOwner) -> tuple[list[Columns], list[Columns]]:
         return key_rows_of(state).take_rows()
 
@@ -300,7 +328,39 @@ class _SubjectTable(Table[Rows[tuple[bytes, bytes], None]]):
         """Do nothing, because the index stays on disk."""
 
 
-KEY_ROWS: Final = _KeyRowTable(KEY_ROWS_TABLE, "id BLOB, row BLOB", _StoredKeyRows, home="slice")
+class _KeyRowMover(RowMover[bytes, KeyRow]):
+    """Moves key rows, and with them their entries in `SUBJECTS`."""
+
+    def get(self, state: State, key: bytes) -> KeyRow | None:
+        return key_rows_of(state).get(key)
+
+    def pages(self, state: State, tenant: str) -> Iterator[list[bytes]]:
+        after = b""
+        while page := key_rows_of(state).page(after, limit=PAGE_KEYS):
+            after = page[-1][0]
+            yield [id for id, row in page if row.tenant == tenant]
+
+    def watch(self, state: State, tenant: str, on_change: Callable[[bytes], None]) -> Unwatch:
+        return watch_changes(key_rows_of(state), "_changed", lambda id, _: on_change(id))
+
+    def convert(self, row: KeyRow, conversion: Conversion) -> KeyRow:
+        return replace(row, ended=round(conversion.time(row.ended)))
+
+    def add(self, state: State, key: bytes, row: KeyRow) -> None:
+        key_rows_of(state).add_unchanged(key, row)
+
+    def delete(self, state: State, key: bytes) -> None:
+        if (row := self.get(state, key)) is not None:
+            key_rows_of(state).remove(key, row)
+
+
+KEY_ROWS: Final = _KeyRowTable(
+    KEY_ROWS_TABLE,
+    "id BLOB, row BLOB",
+    _StoredKeyRows,
+    home="slice",
+    mover=_KeyRowMover(row_owner=lambda row: row.tenant),
+)
 SUBJECTS: Final = _SubjectTable(
     SUBJECTS_TABLE, "subject BLOB, id BLOB", Rows[tuple[bytes, bytes], None], home="slice"
 )

@@ -15,14 +15,14 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.tables import Rows, Table, TableOwner, VersionedRows
+from node.coordinator.interface.tables import Arrival, RowMover, Rows, Table, TableOwner, VersionedRows
 from node.features.privacy.protection.key_rows import KeyRows, execution_of, key_rows_of
 from node.values.classified_format import ROW_BYTES
 from node.values.data_subjects import split_digests
 from node.values.key_row_format import KeyRow
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.state import Execution
+    from node.coordinator.interface.state import Execution, State
 
 HoldKey = tuple[str, str]  # (tenant, name)
 PayloadKey = tuple[str, str, bytes]  # (tenant, hold name, payload hash)
@@ -62,20 +62,26 @@ class HeldPayloads(Rows[PayloadKey, float]):
         super().load(rows)
         self.counts = Counter(name for _, _, name in self)
 
+    def __setitem__(self, key: PayloadKey, since: float) -> None:
+        self.counts[key[2]] += key not in self
+        super().__setitem__(key, since)
+
+    def __delitem__(self, key: PayloadKey) -> None:
+        super().__delitem__(key)
+        self.counts[key[2]] -= 1
+        if not self.counts[key[2]]:
+            del self.counts[key[2]]
+
     def add(self, hold: HoldKey, names: Iterable[bytes], now: float) -> None:
         """Retain these payloads for as long as the hold exists."""
         for name in names:
             if (*hold, name) not in self:
                 self[(*hold, name)] = now
-                self.counts[name] += 1
 
     def release(self, hold: HoldKey) -> None:
         """Remove the payload references of a hold that has ended."""
         for key in [key for key in self if key[:2] == hold]:
             del self[key]
-            self.counts[key[2]] -= 1
-            if not self.counts[key[2]]:
-                del self.counts[key[2]]
 
 
 class LegalHolds(VersionedRows[HoldKey, LegalHold]):
@@ -92,6 +98,7 @@ class LegalHolds(VersionedRows[HoldKey, LegalHold]):
         "_names",
         "_new_rows",
         "_new_subjects",
+        "_partial",
         "_reached",
         "changes",
         "payloads",
@@ -113,6 +120,7 @@ class LegalHolds(VersionedRows[HoldKey, LegalHold]):
 
     def link(self, state: TableOwner) -> None:
         self._keys: KeyRows = key_rows_of(state)
+        self._partial = state.tenant_homes.fenced
         self.payloads: HeldPayloads = HELD_PAYLOADS.of(state)
 
     def target_version(self, tenant: str, name: str) -> object:
@@ -134,6 +142,11 @@ class LegalHolds(VersionedRows[HoldKey, LegalHold]):
 
     def release(self, key: HoldKey) -> None:
         """Remove a hold and its payload references."""
+        self.remove(key)
+        self.payloads.release(key)
+
+    def remove(self, key: HoldKey) -> None:
+        """Remove a hold, but not its payload references."""
         (tenant, name), hold = key, self[key]
         del self[key]
         for kind, target in _targets(hold):
@@ -142,8 +155,14 @@ class LegalHolds(VersionedRows[HoldKey, LegalHold]):
                 del self._names[tenant, kind, target]
         if hold.subject and (tenant, "subject", hold.subject) not in self._names:
             self._forget(hold.subject)
-        self.payloads.release(key)
         self._note_change(key, is_unsearched=False)
+
+    def follow_again(self, tenant: str) -> None:
+        """Discard the cached rows that the tenant's subjects reach."""
+        for subject in {hold.subject for key, hold in self.items() if key[0] == tenant and hold.subject}:
+            self._forget(subject)
+            self._new_subjects.add(subject)
+            self.revision += 1
 
     def retain_payloads(self, x: Execution, now: float) -> None:
         """Retain the payloads of an execution that has just ended, for each hold that covers it."""
@@ -219,10 +238,10 @@ class LegalHolds(VersionedRows[HoldKey, LegalHold]):
     def check_invariants(self) -> None:
         """Assert that the cached rows match a fresh search, and that every retained payload has a hold."""
         self.advance_index()
-        for subject in {hold.subject for hold in self.values()} - {b""}:
+        for subject in {hold.subject for key, hold in self.items() if key[0] not in self._partial} - {b""}:
             known = {id for id, by in self._reached.items() if subject in by and self._keys.get(id)}
             assert known == set(self._keys.reachable_from(self._keys.ids_for_subject(subject)))
-        assert all(key[:2] in self for key in self.payloads)
+        assert all(key[:2] in self or key[0] in self._partial for key in self.payloads)
 
     def _for_subjects_of(self, tenant: str, id: bytes) -> set[str]:
         self.advance_index()
@@ -276,7 +295,20 @@ def _targets(hold: LegalHold) -> set[tuple[str, str | bytes]]:
     return {(kind, target) for kind, target in named if target}
 
 
-HOLDS: Final = Table("data_holds", "tenant TEXT, name TEXT, row BLOB", LegalHolds, home="tenant")
+class _HoldMover(RowMover[HoldKey, LegalHold]):
+    def add(self, state: State, key: HoldKey, row: LegalHold) -> None:
+        HOLDS.of(state).put(key, row)
+
+    def delete(self, state: State, key: HoldKey) -> None:
+        HOLDS.of(state).remove(key)
+
+    def complete(self, state: State, arrival: Arrival) -> None:
+        HOLDS.of(state).follow_again(arrival.tenant)  # The cache may have seen outdated key rows.
+
+
+HOLDS: Final = Table(
+    "data_holds", "tenant TEXT, name TEXT, row BLOB", LegalHolds, home="tenant", mover=_HoldMover()
+)
 HELD_PAYLOADS: Final = Table(
     "held_payloads", "tenant TEXT, hold TEXT, hash BLOB, since REAL", HeldPayloads, home="tenant"
 )

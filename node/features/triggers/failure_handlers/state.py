@@ -9,7 +9,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Rows, Table
+from node.coordinator.interface.tables import (
+    AuditDescription,
+    Command,
+    InternalCommand,
+    RowMover,
+    Rows,
+    Table,
+)
 from node.feature_levels import LEVEL_0_23
 from node.language.versions.calls import FAILURE_HANDLER_INPUTS, SubWorkflowCall
 from thaiyyal.api.workflows.names import split_name
@@ -90,7 +97,7 @@ class _PendingRows(Rows[tuple[str, str], PendingFailure]):
 
 HANDLER_SETTINGS: Final = Table("failure_handlers", "tenant TEXT, row BLOB", _SettingsRows, home="tenant")
 PENDING_FAILURES: Final = Table(
-    "pending_failures", "tenant TEXT, id TEXT, row BLOB", _PendingRows, home="slice"
+    "pending_failures", "tenant TEXT, id TEXT, row BLOB", _PendingRows, home="slice", mover=RowMover("at")
 )
 
 

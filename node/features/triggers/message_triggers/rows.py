@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from node.coordinator.interface.members import PauseInfo
 from node.coordinator.interface.resources import PackageCatalog
 from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import Rows, Table
+from node.coordinator.interface.tables import RowLimit, RowMover, Rows, Table
 from node.features.triggers.message_triggers.ledger import PartitionLedger
 from node.features.triggers.rows import SCHEDULE_PROGRESS, Key, PerScheduleRows
 from node.json_fields import Timestamp
@@ -124,7 +124,11 @@ class PartitionRows(PerScheduleRows[PartitionKey, TriggerPartition]):
 
 
 TRIGGERS: Final = Table(
-    "schedule_triggers", "tenant TEXT, name TEXT, row BLOB", MessageTriggerRows, home="slice"
+    "schedule_triggers",
+    "tenant TEXT, name TEXT, row BLOB",
+    MessageTriggerRows,
+    home="slice",
+    mover=RowMover(limit=RowLimit("message triggers", lambda _: TRIGGERS_MAX)),
 )
 PARTITIONS: Final = Table(
     "schedule_partitions",
@@ -132,6 +136,7 @@ PARTITIONS: Final = Table(
     PartitionRows,
     home="slice",
     is_big=True,
+    mover=RowMover(limit=RowLimit("partitions of message triggers", lambda _: PARTITIONS_MAX)),
 )
 
 

@@ -20,8 +20,10 @@ from node.coordinator.interface.tables import (
     SLICES,
     AuditDescription,
     Command,
+    Conversion,
     InternalCommand,
     Refusal,
+    RowMover,
     Rows,
     Table,
     TimerKey,
@@ -121,8 +123,24 @@ class MigrationRows(Rows[MigrationKey, Migration]):
             self[key] = replace(self[key], outcome="the cluster was restored or recovered: migrate again")
 
 
+class _MigrationMover(RowMover[MigrationKey, Migration]):
+    def convert(self, row: Migration, conversion: Conversion) -> Migration:
+        return replace(row, up_to=conversion.number(row.up_to))
+
+
+class _ProgressMover(RowMover[tuple[str, str, int], MigrationProgress]):
+    def convert(self, row: MigrationProgress, conversion: Conversion) -> MigrationProgress:
+        held = {id: conversion.time(deadline) for id, deadline in row.held.items()}
+        return replace(row, after=conversion.number(row.after), held=held)
+
+
 MIGRATIONS: Final = Table(
-    "migrations", "tenant TEXT, id TEXT, row BLOB", MigrationRows, home="tenant", is_big=True
+    "migrations",
+    "tenant TEXT, id TEXT, row BLOB",
+    MigrationRows,
+    home="tenant",
+    is_big=True,
+    mover=_MigrationMover(),
 )
 PROGRESS: Final = Table(
     "migration_progress",
@@ -130,6 +148,7 @@ PROGRESS: Final = Table(
     Rows[tuple[str, str, int], MigrationProgress],
     home="slice",
     is_big=True,
+    mover=_ProgressMover(),
 )
 
 

@@ -10,7 +10,15 @@ from typing import Annotated, Final
 from msgspec import Struct
 
 from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import AuditDescription, Command, Refusal, Rows, Table
+from node.coordinator.interface.tables import (
+    AuditDescription,
+    Command,
+    Refusal,
+    RowLimit,
+    RowMover,
+    Rows,
+    Table,
+)
 from node.feature_levels import SIGNED_WORKFLOWS_LEVEL
 from node.json_fields import Doc, JsonName, Timestamp
 
@@ -44,7 +52,13 @@ class Signers(Rows[tuple[str, str], Signer]):
         return [(name, key) for name in names for key in self[tenant, name].keys]
 
 
-SIGNERS: Final = Table("signers", "tenant TEXT, name TEXT, row BLOB", Signers, home="tenant")
+SIGNERS: Final = Table(
+    "signers",
+    "tenant TEXT, name TEXT, row BLOB",
+    Signers,
+    home="tenant",
+    mover=RowMover(limit=RowLimit("signers.signers_max", lambda state: state.limits.signers.signers_max)),
+)
 
 
 class AddSigningKey(Command, frozen=True, tag=173):

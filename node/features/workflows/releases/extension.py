@@ -80,6 +80,10 @@ class PendingExecutionIndex(ExecutionIndex):
         if x.release:
             COUNTS.of(state).add_pending(x)
 
+    def remove_loaded(self, state: State, x: Execution) -> None:
+        if x.release:
+            COUNTS.of(state).drop_pending(x)
+
     def check_invariants(self, state: State) -> None:
         assert {(side, id) for side, waiting in COUNTS.of(state).pending.items() for id in waiting} == {
             ((x.tenant, x.workflow_id, x.release, x.workflow_version), x.id)

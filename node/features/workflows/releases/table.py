@@ -7,9 +7,10 @@ from typing import Final
 
 from msgspec import Struct
 
+from node.coordinator.interface.executions import oldest_first
 from node.coordinator.interface.resources import OutcomeTally
-from node.coordinator.interface.state import Execution
-from node.coordinator.interface.tables import Rows, Table
+from node.coordinator.interface.state import Execution, State
+from node.coordinator.interface.tables import Arrival, RowMover, Rows, Table, tenant_in_name
 
 release_steps_max: Final = 10
 """The maximum number of shares that a release steps through."""
@@ -70,9 +71,17 @@ class ReleaseCountRows(Rows[CountsKey, ReleaseCounts]):
             del self.pending[side]
 
 
+class _CountsMover(RowMover[CountsKey, ReleaseCounts]):
+    def complete(self, state: State, arrival: Arrival) -> None:
+        pending = COUNTS.of(state).pending
+        for side in [side for side in pending if side[0] == arrival.tenant]:
+            pending[side] = oldest_first(pending[side])
+
+
 COUNTS: Final = Table(
     "release_counts",
     "workflow TEXT, number INTEGER, slice INTEGER, row BLOB",
     ReleaseCountRows,
     home="slice",
+    mover=_CountsMover(key_owner=tenant_in_name),
 )

@@ -130,11 +130,11 @@ def test_a_full_quota_is_listed_for_its_tenant_and_the_cluster_admin_only(tenant
 
 def test_a_full_store_of_idempotency_keys_is_listed(tenant):
     state = tenant.node.parts.voter.coordinator.state
-    state.dedupe_counts[tenant.name] = state.limits.dedupe_keys_max
+    state.dedupe.counts[tenant.name] = state.limits.dedupe_keys_max
     try:
         assert [summary(each) for each in blockers(tenant, "tenant_quota")] == [(None, 0, True)]
     finally:
-        del state.dedupe_counts[tenant.name]
+        del state.dedupe.counts[tenant.name]
 
 
 def test_the_limits_of_the_cluster_are_listed_for_its_admin_only(tenant, monkeypatch):

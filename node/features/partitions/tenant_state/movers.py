@@ -1,0 +1,17 @@
+"""Lists the movers of all tables whose rows belong to tenants."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from node.coordinator.interface.executions import ExecutionMover
+from node.coordinator.interface.state import State
+from node.coordinator.interface.tables import RowMover, Table
+
+_EXECUTION_MOVER: Final = ExecutionMover()
+
+
+def movers_of(state: State) -> dict[str, RowMover[Any, Any]]:
+    """Return the movers by table name, including the one for live executions."""
+    tables = [table for table in state.tables if isinstance(table, Table)]
+    return {"executions": _EXECUTION_MOVER} | {table.name: table.mover for table in tables if table.mover}
