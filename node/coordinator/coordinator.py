@@ -356,8 +356,9 @@ class Coordinator:
         return self.replica.state
 
     def serves(self, tenant: str) -> bool:
-        """Return whether this partition serves the tenant. Background work must skip the rows of other tenants."""
-        return self.replica.state.tenant_homes.serves(tenant)
+        """Return whether background work may act on the tenant's rows. It must skip a tenant that is moving."""
+        homes = self.replica.state.tenant_homes
+        return homes.serves(tenant) and tenant not in homes.unconfirmed
 
     @property
     def payloads(self) -> PayloadTable:

@@ -64,8 +64,8 @@ class TenantHandover:
         self._scans: dict[str, list[str]] = {}  # The executions that have yet to be started, by tenant.
 
     def clear(self) -> None:
-        """Forget all pauses after a leadership change."""
-        self._paused.clear()
+        """Forget all pauses after a leadership change, except those that the state requires."""
+        self._paused = set(self._replica.state.tenant_homes.unconfirmed)
         self._scans.clear()
         self._reports.stopped_by_target.clear()
         self._update_filter()
@@ -115,7 +115,9 @@ class TenantHandover:
     def on_homes_changed(self, tenants: Iterable[str]) -> None:
         """Stop or start the work of tenants whose phase a batch has changed."""
         for tenant in tenants:
-            if self._replica.state.tenant_homes.serves(tenant):
+            if tenant in self._replica.state.tenant_homes.unconfirmed:
+                self.pause(tenant)
+            elif self._replica.state.tenant_homes.serves(tenant):
                 self._paused.discard(tenant)
                 self._start(tenant)
             else:

@@ -47,7 +47,7 @@ def change_home(t: Transition, tenant: str, home: TenantHome, running: Iterable[
             state.handed.remove(row)
             if row.outcome and home.is_served:
                 apply_outcome(t, decode_outcome(row.outcome))
-    if before.is_served != home.is_served:
+    if (before.is_served, before.is_unconfirmed) != (home.is_served, home.is_unconfirmed):
         t.fx.homes += (tenant,)
 
 

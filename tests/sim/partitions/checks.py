@@ -12,7 +12,6 @@ from node.coordinator.state.executions.execution import AttemptKey
 from node.features.partitions.directory.state import directory_of
 from node.features.partitions.moves.parts import IMPORTS
 from node.features.partitions.moves.state import (
-    UNCONFIRMED,
     CancelDeparture,
     MoveCommand,
     OpenTenant,
@@ -71,7 +70,7 @@ class Checks:
         home = partition.state.tenant_homes.get(TENANT)
         if home is None:
             return partition.name == DEFAULT_PARTITION
-        return home.is_served and UNCONFIRMED.of(partition.state).get(TENANT) not in self._recovered
+        return home.is_served and not (home.is_unconfirmed and home.epoch in self._recovered)
 
     def task_started(self, key: AttemptKey) -> None:
         if key[1] != WAIT:
@@ -95,7 +94,7 @@ class Checks:
             if self._serves(each) != (each.name == placement.partition):
                 return f"stuck: the directory has {placement}, and {each.name} has {state.tenant_homes}"
             rest = state.executions or state.handed or state.tenant_homes.fenced or IMPORTS.of(state)
-            if rest or UNCONFIRMED.of(state) or (state.dedupe and each.name != placement.partition):
+            if rest or state.tenant_homes.unconfirmed or (state.dedupe and each.name != placement.partition):
                 return f"leftover: {each.name} still has data of the tenant"
         if len(self._writes) != 2 * len(self.started):
             return "lost work: a write never ran"

@@ -24,7 +24,7 @@ from node.features import schema
 from node.features.partitions.handover.background import OutcomeRelay
 from node.features.partitions.moves.driver import MoveDriver, tenants_with_work
 from node.features.partitions.moves.parts import ImportSender, ImportTicket, Move, MovePart
-from node.features.partitions.moves.state import UNCONFIRMED, CloseTenant
+from node.features.partitions.moves.state import CloseTenant
 from node.language.messages import SegmentResult
 from tests.sim.partitions import rows
 from tests.sim.partitions.scheduler import Future
@@ -156,7 +156,7 @@ class Leader:
             self._schedule_work()
 
     def is_held(self) -> bool:
-        return self._is_paused or TENANT in UNCONFIRMED.of(self.state)
+        return self._is_paused or TENANT in self.state.tenant_homes.unconfirmed
 
     def _schedule_work(self) -> None:
         ready, timers = outstanding(self.state)

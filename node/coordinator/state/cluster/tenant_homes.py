@@ -30,6 +30,9 @@ class TenantHome(Struct, frozen=True, array_like=True):
     other: str = ""  # the other partition of that move
     is_purged: bool = False  # the data of a `released` or `refused` tenant has been deleted
     arrived_in: int = 0  # the epoch of the last arrival; `change_home` maintains it
+    is_unconfirmed: bool = (
+        False  # it has been opened here, but an operator could still recover it at the source
+    )
 
     @property
     def is_served(self) -> bool:
@@ -40,7 +43,7 @@ class TenantHome(Struct, frozen=True, array_like=True):
 class TenantHomes(Rows[str, TenantHome]):
     """The tenants that have taken part in a move. The partition serves a tenant that has no row."""
 
-    __slots__ = ("fenced", "unserved")
+    __slots__ = ("fenced", "unconfirmed", "unserved")
 
     def __init__(self) -> None:
         super().__init__()
@@ -48,6 +51,8 @@ class TenantHomes(Rows[str, TenantHome]):
         """The tenants that may have data here, but are not served. Nothing may act on that data."""
         self.unserved: set[str] = set()
         """The tenants in `fenced`, and those that have been purged."""
+        self.unconfirmed: set[str] = set()
+        """The served tenants whose tasks and background work must wait, because their source has not released them."""
 
     def __setitem__(self, tenant: str, home: TenantHome) -> None:
         super().__setitem__(tenant, home)
@@ -57,6 +62,7 @@ class TenantHomes(Rows[str, TenantHome]):
         super().__delitem__(tenant)
         self.fenced.discard(tenant)
         self.unserved.discard(tenant)
+        self.unconfirmed.discard(tenant)
 
     def load(self, rows: Iterable[tuple[str, TenantHome]]) -> None:
         super().load(rows)
@@ -66,6 +72,7 @@ class TenantHomes(Rows[str, TenantHome]):
     def _index(self, tenant: str, home: TenantHome) -> None:
         (self.unserved.discard if home.is_served else self.unserved.add)(tenant)
         (self.fenced.discard if home.is_served or home.is_purged else self.fenced.add)(tenant)
+        (self.unconfirmed.add if home.is_unconfirmed else self.unconfirmed.discard)(tenant)
 
     def serves(self, tenant: str) -> bool:
         """Return whether this partition serves the tenant."""

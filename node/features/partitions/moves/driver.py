@@ -219,7 +219,7 @@ class MoveDriver:
         env, tenant = self._env, self._tenant
         placement, home = env.directory.placement_of(tenant), env.state.tenant_homes.get(tenant)
         departure, incoming = DEPARTURES.of(env.state).get(tenant), IMPORTS.of(env.state).get(tenant)
-        arrival = c.UNCONFIRMED.of(env.state).get(tenant)
+        arrival = home.epoch if home is not None and home.is_unconfirmed else None
         if departure is not None and departure.phase in c.RUNNING_PHASES:
             await self._continue(departure)
         elif incoming is not None and _has_ended(placement, incoming.epoch):
@@ -313,7 +313,7 @@ def tenants_with_work(env: MoveEnvironment) -> set[str]:
         *env.state.tenant_homes.fenced,
         *(name for name, each in DEPARTURES.of(env.state).items() if each.phase in c.RUNNING_PHASES),
         *(name for name, each in env.directory.tenants.items() if each.source == env.partition),
-        *c.UNCONFIRMED.of(env.state),
+        *env.state.tenant_homes.unconfirmed,
     }
 
 

@@ -65,8 +65,6 @@ class MoveRecord(Struct, frozen=True, array_like=True):
 
 
 DEPARTURES: Final = Table("tenant_departures", "name TEXT, row BLOB", Rows[str, Departure], home="cluster")
-UNCONFIRMED: Final = Table("unconfirmed_arrivals", "name TEXT, row BLOB", Rows[str, int], home="cluster")
-"""The epoch of each opened tenant that an operator could still recover at its source. Its tasks are not dispatched."""
 MOVES: Final = Table("tenant_moves", "name TEXT, row BLOB", Rows[str, MoveRecord], home="cluster")
 
 
@@ -230,18 +228,18 @@ class OpenTenant(MoveCommand, frozen=True, tag=538):
         row = IMPORTS.of(t.state).get(self.tenant)
         if row is None or (row.epoch, row.applied) != (self.epoch, self.commands):
             raise self.outdated()
-        change_home(t, self.tenant, replace(t.state.tenant_homes[self.tenant], phase="open"), self.running)
+        home = replace(t.state.tenant_homes[self.tenant], phase="open", is_unconfirmed=True)
+        change_home(t, self.tenant, home, self.running)
         del IMPORTS.of(t.state)[self.tenant]
-        UNCONFIRMED.of(t.state)[self.tenant] = self.epoch
 
 
 class ConfirmArrival(MoveCommand, frozen=True, tag=544):
     """Record that the source has released the tenant, so that its tasks may run here."""
 
     def apply(self, t: Transition) -> None:
-        if UNCONFIRMED.of(t.state).get(self.tenant) == self.epoch:
-            del UNCONFIRMED.of(t.state)[self.tenant]
-            announce_change(t.state)
+        home = t.state.tenant_homes.get(self.tenant)
+        if home is not None and home.is_unconfirmed and home.epoch == self.epoch:
+            change_home(t, self.tenant, replace(home, is_unconfirmed=False))
 
 
 class RefuseTenant(MoveCommand, frozen=True, tag=539):
@@ -263,11 +261,9 @@ class DiscardTenant(MoveCommand, frozen=True, tag=540):
 
     def apply(self, t: Transition) -> None:
         home = t.state.tenant_homes.get(self.tenant)
-        if home is None or UNCONFIRMED.of(t.state).get(self.tenant) != self.epoch:
+        if home is None or not home.is_unconfirmed or home.epoch != self.epoch:
             raise self.outdated()
-        change_home(t, self.tenant, replace(home, phase="refused"))
-        del UNCONFIRMED.of(t.state)[self.tenant]
-        announce_change(t.state)
+        change_home(t, self.tenant, replace(home, phase="refused", is_unconfirmed=False))
 
 
 # ---- The partition `default` -------------------------------------------------------------------------------
