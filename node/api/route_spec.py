@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal
 
@@ -90,6 +90,8 @@ class RouteSpec:
     The default is `cluster` for open and tenantless routes and for cluster-wide permissions, and otherwise `tenant`.
     A route with `{tenant}` in its path always defaults to `tenant`.
     """
+    tenant_in_path: Callable[[Mapping[str, str]], str] | None = None
+    """Returns the tenant that the path parameters refer to, if the path has no `{tenant}`. The scope is `tenant`."""
     method: str = field(init=False)
     path: str = field(init=False)
     permission_name: str = field(init=False)
@@ -111,4 +113,5 @@ class RouteSpec:
                     and PERMISSION_REQUIREMENTS[self.permission].everywhere
                 )
             )
-            self.scope = "cluster" if is_shared and "{tenant}" not in self.path else "tenant"
+            names_tenant = "{tenant}" in self.path or self.tenant_in_path is not None
+            self.scope = "cluster" if is_shared and not names_tenant else "tenant"

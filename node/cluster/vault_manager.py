@@ -310,11 +310,17 @@ class VaultManager(VaultRows):
     async def ready_link_key(self) -> None:
         """Ensure that the key for signed links exists and is known here. Raises `KeyMissing` or `Unavailable`."""
         if self.link_key() is None:
-            with acting_as(None):  # not an action of the current caller
-                await self.catch_up(CLUSTER)
-                if self.link_key() is None:
-                    with contextlib.suppress(Conflict):  # another node was faster
-                        await self._put_link_key(b"")
+            await self.create_link_key()
+            if self.link_key() is None:
+                raise Unavailable("this partition has not received the cluster's key for signed links yet")
+
+    async def create_link_key(self) -> None:
+        """Create the key for signed links unless it exists. Only `default` does. Raises `Unavailable`."""
+        with acting_as(None):  # not an action of the current caller
+            await self.catch_up(CLUSTER)
+            if ("secret", _LINK_KEY) not in self._known(CLUSTER)[1]:
+                with contextlib.suppress(Conflict):  # another node was faster, or this is another partition
+                    await self._put_link_key(b"")
 
     async def new_link_key(self) -> None:
         """Replace the key, which invalidates all signed links. Raises `Conflict`, `KeyMissing` or `Unavailable`."""
@@ -394,7 +400,7 @@ class VaultManager(VaultRows):
                 try:
                     await self._put(VaultPutRequest(tenant, kind, name, again, row.value))  # type: ignore[arg-type]
                 except Conflict:
-                    continue  # concurrently rewritten with an equally new key
+                    continue  # concurrently rewritten with an equally new key, or a copy of a row in `default`
                 done += 1
         return done
 

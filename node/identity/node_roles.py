@@ -82,6 +82,9 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     # the files of a tenant that moves to another partition
     "call.payloads.spread": _VOTER,
     "call.partitions.balance": _VOTER,
+    "call.partitions.shared_rows": _VOTER,
+    "call.partitions.shared_row": _ANY,
+    "call.partitions.shared_update": _ANY,
     # latencies between regions
     "call.node.distances": _VOTER,
     # Client requests that any node's API forwards after authorizing them. Each query declares whether it is restricted

@@ -7,17 +7,20 @@ stays there.
 
 from __future__ import annotations
 
+import asyncio
 import random
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
+from node.caller import acting_as
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.partitions.local import LocalPartitions
 from node.cluster.rpc import wire
 from node.cluster.rpc.leader_client import LeaderClient
 from node.cluster.rpc.queries import A, Query, response_decoder, to_wire_form
-from node.errors import NotFound, OutcomeUnknown, Unavailable
+from node.errors import NotFound, OutcomeUnknown, ThaiyyalError, Unavailable
 from node.identity.node_roles import may_send, role_forbidden_error
 from node.sites import site_of
 from node.telemetry.logs import logged_partition
@@ -28,6 +31,10 @@ if TYPE_CHECKING:
 RELAY: Final = "partitions.relay"
 CLOSE_AUDIT_LOG: Final = "admin.close_audit_log"
 """Makes a partition finalize and archive its audit log. The response is a text that describes the end of the log."""
+UPDATE_SHARED_DATA: Final = "partitions.shared_update"
+UPDATE_S: Final = 2.0
+PAYLOADS_UPDATE_S: Final = 20.0
+"""The times that a change to the shared data waits for the other partitions, without and with payloads."""
 _RELAY_EXTRA_S: Final = 1.0
 _TIMEOUT_S_MAX: Final = 120.0
 
@@ -76,6 +83,21 @@ class PartitionCalls:
             raise Unavailable(error.message) from None
         result: A = response_decoder(type(query))(response)
         return result
+
+    async def update_shared_data(self, *, with_payloads: bool = False) -> None:
+        """Wait briefly until the other partitions have the shared data of `default`. Those that fail copy it later.
+
+        This covers either the tables that refer to payloads, or the others.
+        """
+        request, timeout_s = wire.encode(with_payloads), PAYLOADS_UPDATE_S if with_payloads else UPDATE_S
+
+        async def update(name: str) -> None:
+            context = self._partitions.contexts.get(name)
+            if context is None or context.watch.leader_id is not None:
+                with suppress(ThaiyyalError), acting_as(None):
+                    await self.call(name, UPDATE_SHARED_DATA, request, timeout_s=timeout_s)
+
+        await asyncio.gather(*map(update, self._partitions.directory.partitions))
 
     def serve_relays(self, default: NodeContext) -> None:
         """Pass on the requests of nodes that do not run a partition."""

@@ -21,6 +21,7 @@ from node.coordinator.state.tables import (
     OnDiskRows,
     PackedRows,
     Rows,
+    SharedRows,
     SingleRowTable,
     SqlReader,
     Table,

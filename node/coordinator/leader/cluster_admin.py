@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Callable
 from typing import Final
 
 from node.caller import Caller
@@ -47,6 +48,8 @@ class ClusterAdmin:
         self._cluster_clock = cluster_clock
         self._commands = commands
         self._rng = rng
+        self.level_max: Callable[[], int] = lambda: settings.feature_level
+        """Returns the feature level that must not be exceeded. For other partitions, it is that of `default`."""
 
     async def create_token(
         self, role: TokenRole, ttl_s: float, uses: int, note: str = ""
@@ -154,6 +157,7 @@ class ClusterAdmin:
         if state.level >= self._settings.feature_level:
             return False
         target = min(level_support(state.membership.members.values()).reachable, self._settings.feature_level)
+        target = min(target, self.level_max())
         if target <= state.level:
             return False
         before = state.level

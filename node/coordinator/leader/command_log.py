@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from node.caller import Caller, current_caller, resolve_actor
 from node.coordinator.leader.pending_call import PendingCall, refusal_error
@@ -15,9 +15,14 @@ from node.coordinator.run.tenant_fence import check_served
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.feature_levels import level_not_reached_error
 from node.coordinator.state.state import State
-from node.errors import ThaiyyalError, Unavailable
+from node.errors import Conflict, ThaiyyalError, Unavailable
 from node.feature_levels import EXTENDED_FIELDS_LEVEL
 from raft.errors import RaftError
+
+SHARED_DATA_TEXT: Final = (
+    "this setting belongs to the whole cluster, so only the partition `default` can change it: send the request "
+    "for the tenant `default` (`--tenant default`)"
+)
 
 
 class RaftLog(ProposalLog, Protocol):
@@ -43,6 +48,8 @@ class CommandLog:
         """The log that drives the replica, once it is attached."""
         self.is_closed = False
         """Whether the node is stopping."""
+        self.owns_shared_data = True
+        """Whether this is the log of the partition `default`."""
 
     async def propose(
         self,
@@ -57,6 +64,8 @@ class CommandLog:
         `caller` defaults to the caller of the current task.
         """
         check_level(self._replica.state, command.feature_level)
+        if not self.owns_shared_data and command.is_shared:
+            raise Conflict(SHARED_DATA_TEXT)
         caller = caller or current_caller()
         if homes := self._replica.state.tenant_homes:
             homes.check_caller(caller)

@@ -65,6 +65,11 @@ class Command(Struct, frozen=True, array_like=True):
     is_part_of_move: ClassVar[bool] = False
     """Whether the command copies, purges or hands over a tenant, and so may change one that is not served."""
 
+    @property
+    def is_shared(self) -> bool:
+        """Whether the command changes data of the whole cluster, which only the partition `default` accepts."""
+        return False
+
     def apply(self, at: Any) -> object:
         """Change the state and return the response.
 

@@ -378,13 +378,19 @@ DEFINITIONS: Final = _DefinitionTable(
     "hash BLOB, payload BLOB, control BLOB",
     Rows[bytes, StoredDefinition],
     home="cluster",
+    shared=False,
     at="definitions",
     is_big=True,
 )
 PAUSED_QUEUES: Final = Table(
-    "paused_queues", "name TEXT, row BLOB", Rows[str, PauseInfo], home="cluster", at="paused_queues"
+    "paused_queues",
+    "name TEXT, row BLOB",
+    Rows[str, PauseInfo],
+    home="cluster",
+    shared=True,
+    at="paused_queues",
 )
-LEVEL: Final = SingleRowTable("level", "level INTEGER", int, home="cluster", at="level")
+LEVEL: Final = SingleRowTable("level", "level INTEGER", int, home="cluster", shared=False, at="level")
 
 
 HOLDS_SLOT: Final = frozenset(

@@ -5,6 +5,9 @@
 A table's `home` says how it can be partitioned: `cluster`, `tenant`, or `slice` (by the hash of an execution id or a
 key). row_movers.py describes how a tenant's rows move to another partition.
 
+A table whose home is `cluster` must also set `shared`, which says whether the other partitions have a copy of the rows
+in `default`. A tenant table sets it if some of its rows belong to the cluster. See `SharedRows`.
+
 Table names, column names and row encodings are the format on disk and in snapshots. A version rejects rows of a table
 that it does not know. So a new table stays empty until all members support the feature level of the commands that write
 to it.
@@ -12,7 +15,7 @@ to it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, ItemsView, Iterable, Iterator, Sequence, ValuesView
+from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, Sequence, ValuesView
 from operator import attrgetter
 from sys import intern
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, Literal, TypeVar, cast, get_args
@@ -200,6 +203,44 @@ class TableOwner:
     tenant_homes: TenantHomes
 
 
+class SharedRows:
+    """Declares the rows of `default` that every other partition has a copy of, and how a copy is written.
+
+    Only `default` may change these rows, so each command that does must set `Command.is_shared`.
+    """
+
+    has_payloads: ClassVar[bool] = False
+    """Whether `payloads` is overridden. Such tables are copied separately, so that they never delay a revocation."""
+
+    def __init__(self, owner: str | None = None) -> None:
+        """Share the rows whose first key column is `owner`, or all rows."""
+        self._owner = owner
+
+    def select(self, table: Table[Any], state: Any) -> Mapping[Any, Any]:
+        """Return the shared rows by key. A busy leader calls this several times a second."""
+        rows: Rows[Any, Any] = table.of(state)
+        if self._owner is None:
+            return rows
+        if table.keys == 1:
+            return {self._owner: rows[self._owner]} if self._owner in rows else {}
+        return {key: row for key, row in rows.items() if key[0] == self._owner}
+
+    def payloads(self, row: Any) -> Sequence[bytes]:
+        """Return the cluster's payloads that a row refers to, without duplicates. They are copied before the row."""
+        return ()
+
+    def is_needed(self, state: Any, key: Any) -> bool:
+        """Return whether a partition must retain a row that `default` has deleted."""
+        return False
+
+    def write(self, table: Table[Any], state: Any, key: Any, row: Any) -> None:
+        """Store a copied row, or delete the existing one if `row` is None. This runs inside `apply`."""
+        if row is None:
+            del table.of(state)[key]
+        else:
+            table.of(state)[key] = row
+
+
 class SqliteTable:
     """The SQLite schema and statements of a table. The first `keys` columns are its primary key."""
 
@@ -213,12 +254,14 @@ class SqliteTable:
         is_copied: bool = True,
         is_big: bool = False,
         order: str = "",
+        shared: SharedRows | bool | None = None,
     ) -> None:
         """Build the SQL statements.
 
         - `is_copied`: Backups include the table.
         - `is_big`: Rows have many kilobytes, so SQLite should store them apart from the key index.
         - `order`: The order of the rows in memory. The default is key order.
+        - `shared`: True if all partitions have a copy of the rows in `default`, and False if each has its own rows.
         """
         named = [column.split(" ")[0] for column in columns.split(", ")]
         key = ", ".join(named[:keys])
@@ -227,6 +270,7 @@ class SqliteTable:
         self.keys = keys
         self.key_columns = tuple(named[:keys])
         self.is_copied = is_copied
+        self.shared = SharedRows() if shared is True else shared
         is_number = keys == 1 and columns.startswith(f"{key} INTEGER")
         primary = f"{columns.replace(',', ' NOT NULL,')} NOT NULL, PRIMARY KEY ({key})"
         self.schema = f"CREATE TABLE IF NOT EXISTS {name} ({primary})" + (

@@ -224,6 +224,7 @@ CHANGES: Final = Table(
     "revision INTEGER, operation TEXT, at REAL",
     KvOperationLog,
     home="cluster",
+    shared=False,
     mover=_OperationMover(key_owner=lambda operation: operation.partition("/")[0]),
 )
 

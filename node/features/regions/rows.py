@@ -178,9 +178,15 @@ class _HomeTable(Table[HomeRows]):
         return super().take(state)
 
 
-DRAINED: Final = Table("drained_regions", "name TEXT, row BLOB", DrainRows, home="cluster", is_copied=False)
-DRILLS: Final = Table("drills", "number INTEGER, row BLOB", DrillRows, home="cluster", is_copied=False)
-HOME: Final = _HomeTable("home_region", "one INTEGER, row BLOB", HomeRows, home="cluster", is_copied=False)
+DRAINED: Final = Table(
+    "drained_regions", "name TEXT, row BLOB", DrainRows, home="cluster", shared=False, is_copied=False
+)
+DRILLS: Final = Table(
+    "drills", "number INTEGER, row BLOB", DrillRows, home="cluster", shared=False, is_copied=False
+)
+HOME: Final = _HomeTable(
+    "home_region", "one INTEGER, row BLOB", HomeRows, home="cluster", shared=False, is_copied=False
+)
 
 
 class RegionTables:

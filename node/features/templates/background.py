@@ -9,6 +9,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Final, Self
 
 from node.cluster.background import BackgroundService, NodeContext
+from node.coordinator.interface.audit import CLUSTER
 from node.errors import ThaiyyalError
 from node.features.templates.queries import CatalogueListing
 from node.features.templates.state import CATALOGUES
@@ -75,7 +76,7 @@ class TemplateService(BackgroundService):
         rows = [
             CatalogueListing(*key, row)
             for key, row in CATALOGUES.of(leader.state).items()
-            if leader.serves(key[0])
+            if leader.serves(key[0]) and (key[0] != CLUSTER or not self.node.partition.number)
         ]
         due = due_for_refresh(rows, leader.cluster_clock.now())
         return next((each for each in due if not self.syncer.is_busy_for(each.owner)), None)

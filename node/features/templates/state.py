@@ -16,6 +16,7 @@ from node.coordinator.interface.tables import (
     RowLimit,
     RowMover,
     Rows,
+    SharedRows,
     Table,
 )
 from node.feature_levels import TEMPLATES_LEVEL
@@ -92,6 +93,22 @@ class Catalogues(Rows[Key, Catalogue]):
         return _payload_hashes(row.taken)
 
 
+class _ClusterCatalogues(SharedRows):
+    has_payloads = True
+
+    def payloads(self, row: Catalogue) -> list[bytes]:
+        return _payload_hashes(row.taken)
+
+
+class _CatalogueCommand(Command, frozen=True):
+    tenant_from = ("owner", "tenant")
+    owner: str
+
+    @property
+    def is_shared(self) -> bool:
+        return self.owner == CLUSTER
+
+
 CATALOGUES: Final = Table(
     "catalogues",
     "owner TEXT, name TEXT, row BLOB",
@@ -99,15 +116,14 @@ CATALOGUES: Final = Table(
     home="tenant",
     is_big=True,
     mover=RowMover(limit=RowLimit("all_catalogues_max", lambda _: all_catalogues_max)),
+    shared=_ClusterCatalogues(CLUSTER),
 )
 
 
-class AddCatalogue(Command, frozen=True, tag=400):
+class AddCatalogue(_CatalogueCommand, frozen=True, tag=400):
     """Adds a catalogue with its first edition."""
 
     feature_level = TEMPLATES_LEVEL
-    tenant_from = ("owner", "tenant")
-    owner: str
     name: str
     row: Catalogue
 
@@ -127,12 +143,10 @@ class AddCatalogue(Command, frozen=True, tag=400):
         return AuditDescription("addCatalogue", self.name, about, of_cluster=self.owner == CLUSTER)
 
 
-class RenewCatalogue(Command, frozen=True, tag=401):
+class RenewCatalogue(_CatalogueCommand, frozen=True, tag=401):
     """Replaces a catalogue's edition."""
 
     feature_level = TEMPLATES_LEVEL
-    tenant_from = ("owner", "tenant")
-    owner: str
     name: str
     revision: str
     taken: StoredEdition
@@ -153,12 +167,10 @@ class RenewCatalogue(Command, frozen=True, tag=401):
         )
 
 
-class RecordCatalogueCheck(Command, frozen=True, tag=402):
+class RecordCatalogueCheck(_CatalogueCommand, frozen=True, tag=402):
     """Records a check that found no new edition, because of `problem` or because nothing changed."""
 
     feature_level = TEMPLATES_LEVEL
-    tenant_from = ("owner", "tenant")
-    owner: str
     name: str
     revision: str
     problem: str
@@ -175,12 +187,10 @@ class RecordCatalogueCheck(Command, frozen=True, tag=402):
         return AuditDescription("refreshCatalogue", self.name, "unchanged", of_cluster=self.owner == CLUSTER)
 
 
-class RemoveCatalogue(Command, frozen=True, tag=403):
+class RemoveCatalogue(_CatalogueCommand, frozen=True, tag=403):
     """Removes a catalogue. Workflows that were created from its templates remain."""
 
     feature_level = TEMPLATES_LEVEL
-    tenant_from = ("owner", "tenant")
-    owner: str
     name: str
     revision: str
 

@@ -50,7 +50,10 @@ class Recordings:
     def step(self) -> None:
         self._log.step()
         fx = self._log.machine.fx
-        ids = {x.recording: x.id for x in (*self._log.state.executions.values(), *self._log.machine.finished.values())}
+        ids = {
+            x.recording: x.id
+            for x in (*self._log.state.executions.values(), *self._log.machine.finished.values())
+        }
         for recording, number, event in fx.moves:
             self._events[ids[recording]].append((1, number, event))
 

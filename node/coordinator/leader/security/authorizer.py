@@ -26,7 +26,7 @@ from node.authorization.evaluator import (
 )
 from node.authorization.permissions import Permission, permits, role_rank
 from node.authorization.policies import GRANTS_RULE, PolicyApprovalRequirement
-from node.caller import Caller, current_caller
+from node.caller import ANY_EPOCH, Caller, current_caller
 from node.coordinator.clock import Clock, ClusterClock
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import DRAFT_SUFFIX, INLINE_SUFFIX
@@ -110,6 +110,15 @@ class Authorizer:
         self._index = _RuleIndex(RbacTables(), None)
         self._used: set[GrantKey] = set()
         self.logins: Final = LoginCache()
+        self.has_expired_copy: Callable[[], bool] | None = None
+        """Returns whether the copy of the cluster's rules is too old to be trusted. It is None in `default`."""
+
+    def knows_rules_of(self, caller: Caller) -> bool:
+        """Return whether this replica has the rules of the caller's tenant, which may be moving to or from it."""
+        if caller.epoch == ANY_EPOCH:
+            return True
+        home = self._state().tenant_homes.get(caller.tenant)
+        return caller.epoch <= 0 if home is None else home.is_served and home.epoch >= caller.epoch
 
     def has_rules_or_grants(self, tenant: str) -> bool:
         """Return whether any rules or unexpired grants apply to the tenant. If none do, roles alone decide."""

@@ -30,6 +30,7 @@ from node.tenants import name_of
 class CreateToken(Command, frozen=True, tag=14):
     """Create a join token that admits up to `uses_max` nodes. `hash` is the hash of its secret."""
 
+    is_shared = True
     hash: bytes
     role: TokenRole
     expires_at: float  # cluster time
@@ -49,6 +50,7 @@ class CreateToken(Command, frozen=True, tag=14):
 class RevokeToken(Command, frozen=True, tag=15):
     """Revoke a join token."""
 
+    is_shared = True
     hash: bytes
 
     def apply(self, t: Transition) -> CommandResponse:
@@ -205,6 +207,7 @@ class RemoveMember(Command, frozen=True, tag=20):
 class SetTrust(Command, frozen=True, tag=120):
     """Apply the next step in a rotation of the CA or the gossip keys (node/coordinator/state/cluster/trust.py)."""
 
+    is_shared = True
     trust: Trust
 
     def apply(self, t: Transition) -> CommandResponse:
@@ -265,6 +268,7 @@ class DeleteNamedClient(Command, frozen=True, tag=22):
 class PauseQueue(Command, frozen=True, tag=37):
     """Pause or resume dispatching from a queue."""
 
+    is_shared = True
     queue: str
     on: bool
     by: str

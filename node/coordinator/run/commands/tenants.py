@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.audit.audit_records import ReportedCall
+from node.coordinator.state.audit.audit_records import CLUSTER, ReportedCall
 from node.coordinator.state.auth.access import NO_QUOTA, Quota
 from node.coordinator.state.auth.principals import PRINCIPALS, Principal
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
@@ -23,6 +23,10 @@ class PutVaultRow(Command, frozen=True, tag=70):
     name: str
     value: bytes
     instead_of: bytes | None = None
+
+    @property
+    def is_shared(self) -> bool:
+        return self.tenant == CLUSTER
 
     def apply(self, t: Transition) -> CommandResponse:
         name = self.tenant, self.kind, self.name

@@ -63,5 +63,5 @@ class AuditChain(Struct):
 
 
 AUDIT_HEAD: Final = SingleRowTable(
-    "audit_head", "number INTEGER, hash BLOB", AuditChain, home="cluster", at="audit"
+    "audit_head", "number INTEGER, hash BLOB", AuditChain, home="cluster", shared=False, at="audit"
 )

@@ -110,7 +110,7 @@ class AccessTables:
 
 
 API_TOKENS: Final = Table(
-    "api_tokens", "id TEXT, row BLOB", Rows[str, ApiToken], home="cluster", at="access.tokens"
+    "api_tokens", "id TEXT, row BLOB", Rows[str, ApiToken], home="cluster", shared=True, at="access.tokens"
 )
 
 

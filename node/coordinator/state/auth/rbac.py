@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from node.coordinator.state.auth.principals import Principals
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.row_movers import RowMover
-from node.coordinator.state.tables import Rows, Table
+from node.coordinator.state.tables import Rows, SharedRows, Table
 
 if TYPE_CHECKING:
     from node.coordinator.state.state import State
@@ -87,16 +87,20 @@ class RbacTables:
             raise Refusal(
                 "conflict", "the rules were changed in the meantime: review them, and submit yours again"
             )
+        written = PolicyText(text, revision + 1, now, by)
+        self.store_rules(tenant, written if text else None)
+        return written
+
+    def store_rules(self, tenant: str, row: PolicyText | None) -> None:
+        """Replace or delete a tenant's policy, whatever its revision."""
         self.changes += 1
         self.text_changes += 1
         for key in [key for key, grant in self.grants.items() if grant.rules and tenant in (key[0], ALL)]:
             del self.grants[key]  # it refers to rules by name, and the names may now mean other rules
-        written = PolicyText(text, revision + 1, now, by)
-        if text:
-            self.texts[tenant] = written
-        elif known is not None:
-            del self.texts[tenant]
-        return written
+        if row is None:
+            self.texts.drop(tenant)
+        else:
+            self.texts[tenant] = row
 
     def grant(
         self, tenant: str, id: str, grant: TemporaryGrant, now: float, limits: RightsLimits
@@ -142,6 +146,11 @@ class _RightsMover(RowMover[object, object]):
         state.rights.text_changes += 1
 
 
+class _ClusterRules(SharedRows):
+    def write(self, table: Table[Any], state: State, key: str, row: PolicyText | None) -> None:
+        state.rights.store_rules(key, row)
+
+
 RULE_TEXTS: Final = Table(
     "access_rules",
     "tenant TEXT, row BLOB",
@@ -149,6 +158,7 @@ RULE_TEXTS: Final = Table(
     home="tenant",
     at="rights.texts",
     mover=_RightsMover(),
+    shared=_ClusterRules(ALL),
 )
 GRANTS: Final = Table(
     "access_grants",

@@ -391,6 +391,7 @@ MEMBERS: Final = Table(
     "id TEXT, row BLOB",
     Rows[str, ClusterMember],
     home="cluster",
+    shared=True,
     at="membership.members",
     is_copied=False,
 )
@@ -399,6 +400,7 @@ TOKENS: Final = Table(
     "hash BLOB, row BLOB",
     Rows[bytes, StoredJoinToken],
     home="cluster",
+    shared=False,
     at="membership.tokens",
     is_copied=False,
 )
@@ -407,11 +409,12 @@ REMOVED: Final = Table(
     "id TEXT, at REAL",
     Rows[str, float],
     home="cluster",
+    shared=False,
     at="membership.removed",
     is_copied=False,
 )
 TRUST: Final = SingleRowTable(
-    "trust", "row BLOB", Trust, home="cluster", at="membership.trust", is_copied=False
+    "trust", "row BLOB", Trust, home="cluster", shared=False, at="membership.trust", is_copied=False
 )
 """The four tables above describe the cluster and not its work. Copies omit them, as a copy starts a new cluster."""
 

@@ -152,8 +152,14 @@ def moved_text(tenant: str) -> str:
 
 
 TENANT_HOMES: Final = Table(
-    "tenant_homes", "name TEXT, row BLOB", TenantHomes, home="cluster", at="tenant_homes"
+    "tenant_homes", "name TEXT, row BLOB", TenantHomes, home="cluster", shared=False, at="tenant_homes"
 )
 HANDED_ATTEMPTS: Final = Table(
-    "handed_attempts", "attempt TEXT, row BLOB", HandedAttempts, home="cluster", at="handed", is_big=True
+    "handed_attempts",
+    "attempt TEXT, row BLOB",
+    HandedAttempts,
+    home="cluster",
+    shared=False,
+    at="handed",
+    is_big=True,
 )

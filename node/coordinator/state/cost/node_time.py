@@ -101,8 +101,9 @@ NODE_TIME: Final = Table(
     "day INTEGER, labels TEXT, row BLOB",
     Rows[NodeTimeKey, Quantities],
     home="cluster",
+    shared=False,
     at="node_time.rows",
 )
 COUNTED_AT: Final = SingleRowTable(
-    "node_time_counted", "at REAL", float, home="cluster", at="node_time.counted_at"
+    "node_time_counted", "at REAL", float, home="cluster", shared=False, at="node_time.counted_at"
 )

@@ -277,5 +277,5 @@ DEAD_LETTERS: Final = Table(
     ),
 )
 TOTALS: Final = SingleRowTable(
-    "dead_letter_totals", "row BLOB", DeadLetterTotals, home="cluster", at="deadletters.totals"
+    "dead_letter_totals", "row BLOB", DeadLetterTotals, home="cluster", shared=False, at="deadletters.totals"
 )

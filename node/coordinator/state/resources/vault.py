@@ -16,13 +16,14 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 from msgspec import Struct
 
+from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.row_movers import RowLimit, RowMover
-from node.coordinator.state.tables import Rows, Table
+from node.coordinator.state.tables import Rows, SharedRows, Table
 
 if TYPE_CHECKING:
     from node.coordinator.state.state import State
@@ -194,6 +195,19 @@ class _VaultMover(RowMover[RowName, VaultRow]):
         state.vault.has_class_keys = bool(state.vault.class_keys())
 
 
+class _ClusterRows(SharedRows):
+    """Shares the cluster's key for signed links, so that a link stays valid when its tenant moves."""
+
+    def select(self, table: Table[Any], state: State) -> dict[RowName, VaultRow]:
+        return {(CLUSTER, *name): row for name, row in state.vault.of_tenant(CLUSTER).items()}
+
+    def write(self, table: Table[Any], state: State, key: RowName, row: VaultRow | None) -> None:
+        if row is None:
+            state.vault.delete(key)
+        else:
+            state.vault.put_unchecked(key, row)
+
+
 VAULT: Final = Table(
     "vault",
     "tenant TEXT, kind TEXT, name TEXT, row BLOB",
@@ -201,4 +215,5 @@ VAULT: Final = Table(
     home="tenant",
     at="vault.rows",
     mover=_VaultMover(limit=RowLimit("vault.rows_max", lambda state: state.limits.vault.rows_max)),
+    shared=_ClusterRows(),
 )

@@ -14,7 +14,7 @@ from typing import Final, Self
 
 from node.authorization.evaluator import AuthorizationDecision, PolicyResource
 from node.authorization.permissions import Permission
-from node.caller import Caller
+from node.caller import Caller, current_caller
 from node.cluster.access_freshness import is_irrevocable
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.read_context import allows_local_reads
@@ -56,13 +56,17 @@ class CallAuthorizationService(BackgroundService):
         self._is_standby = is_standby
         self._is_current = is_current
         self._loop = asyncio.get_running_loop()
-        self._has_policies_cache: dict[tuple[str, bool], tuple[bool, float]] = {}
+        self._has_policies_cache: dict[tuple[str, bool, bool], tuple[bool, float]] = {}
         self._verdicts: dict[
             tuple[object, Permission, PolicyResource, bool], tuple[AuthorizationDecision, float]
         ] = {}
 
     def _may_use_replica(self, caller: Caller) -> bool:
-        return not self._is_standby() and (self._is_current() or is_irrevocable(caller))
+        rights = self._rights
+        if rights is None or self._is_standby() or not rights.knows_rules_of(caller):
+            return False
+        has_expired = rights.has_expired_copy is not None and rights.has_expired_copy()
+        return (self._is_current() and not has_expired) or is_irrevocable(caller)
 
     def are_given(self, caller: Caller) -> bool | None:
         """Return whether the caller's tenant has policies or grants, or None if the leader must be asked."""
@@ -71,7 +75,7 @@ class CallAuthorizationService(BackgroundService):
         # The leader may be too old to understand the query.
         if UNANNOUNCED_LEVEL < self._level() < ACCESS_POLICIES_LEVEL:
             return False
-        cached = self._has_policies_cache.get((caller.tenant, allows_local_reads()))
+        cached = self._has_policies_cache.get((caller.tenant, allows_local_reads(), is_irrevocable(caller)))
         return cached[0] if cached is not None and cached[1] > self._loop.time() else None
 
     async def learn(self, tenant: str) -> bool:
@@ -79,7 +83,9 @@ class CallAuthorizationService(BackgroundService):
         given = await self._call_leader(HasPoliciesOrGrants(tenant))
         if len(self._has_policies_cache) >= _CACHED_MAX:
             self._has_policies_cache.clear()
-        self._has_policies_cache[tenant, allows_local_reads()] = given, self._loop.time() + CACHE_TTL_S
+        # The leader responds to an irrevocable caller even if its copy of the cluster's rules has expired.
+        key = tenant, allows_local_reads(), is_irrevocable(current_caller())
+        self._has_policies_cache[key] = given, self._loop.time() + CACHE_TTL_S
         return given
 
     def is_known_to_permit(self, caller: Caller, permission: str, thing: tuple[str, str]) -> bool:

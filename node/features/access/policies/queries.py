@@ -31,6 +31,8 @@ from node.authorization.policies import (
     parse_policies,
 )
 from node.caller import RECOVERY, Caller, current_caller
+from node.cluster.access_freshness import is_irrevocable
+from node.cluster.partitions.access_copies import EXPIRED_TEXT
 from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.interface.access import ALL, ALL_TENANTS, PolicyText, TemporaryGrant
 from node.coordinator.interface.approvals import login_of, names_of
@@ -58,6 +60,9 @@ class HasPoliciesOrGrants(Query[bool], frozen=True, tag=1):
     tenant: str
 
     async def execute(self, leader: Coordinator) -> bool:
+        has_expired = leader.authorizer.has_expired_copy
+        if has_expired is not None and has_expired() and not is_irrevocable(current_caller()):
+            raise Unavailable(EXPIRED_TEXT)
         return leader.authorizer.has_rules_or_grants(self.tenant)
 
 

@@ -17,6 +17,10 @@ class PutPolicies(Command, frozen=True, tag=140):
     revision: int
     by: str
 
+    @property
+    def is_shared(self) -> bool:
+        return self.tenant == ALL
+
     def apply(self, context: ApplyContext) -> PolicyText:
         return context.state.rights.put_rules(self.tenant, self.text, self.revision, context.now, self.by)
 

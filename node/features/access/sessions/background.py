@@ -10,12 +10,14 @@ from __future__ import annotations
 import hashlib
 import secrets
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, Self, TypeVar, cast
 
 from node import clocks
 from node.api.auth.authentication import SESSION_PREFIX, Unauthenticated
 from node.api.auth.rate_limits import CallerRateLimiter
 from node.cluster.background import BackgroundService, NodeContext
+from node.cluster.partitions.access_copies import AccessCopies
 from node.cluster.read_context import allows_local_reads
 from node.cluster.rpc.queries import LeaderCaller, Query
 from node.coordinator.interface.state import State
@@ -29,7 +31,7 @@ from node.features.access.sessions.queries import (
     IsJwtRevoked,
     RenewSessionRequest,
 )
-from node.features.access.sessions.state import SESSIONS, ConsoleSession, ConsoleSessions
+from node.features.access.sessions.state import REVOKED_JWTS, SESSIONS, ConsoleSession, ConsoleSessions
 from node.features.access.sessions.state import EndSession as EndSessionCommand
 
 T = TypeVar("T")
@@ -50,7 +52,7 @@ class SessionService(BackgroundService):
     @classmethod
     def of(cls, node: NodeContext) -> Self:
         """Create the service of a node."""
-        return cls(node.call_leader, node.level, node.watch.has_current_access_data)
+        return cls(node.call_leader, node.level, node.watch.has_current_access_data, AccessCopies(node))
 
     @staticmethod
     def recovery_commands(state: State) -> list[Command]:
@@ -58,8 +60,13 @@ class SessionService(BackgroundService):
         return [EndSessionCommand(digest) for digest in sorted(SESSIONS.of(state))]
 
     def __init__(
-        self, call_leader: LeaderCaller, level: Callable[[], int], has_replica: Callable[[], bool]
+        self,
+        call_leader: LeaderCaller,
+        level: Callable[[], int],
+        has_replica: Callable[[], bool],
+        copies: AccessCopies | None = None,
     ) -> None:
+        self._copies = copies or AccessCopies()
         self._call_leader = call_leader
         self._level = level
         self._has_replica = has_replica
@@ -138,12 +145,24 @@ class SessionService(BackgroundService):
             return cast(T, cached[0])
         if is_limited:
             self._rates.take("this node", _LOOKUPS_PER_S_MAX, limit="session_lookups_per_s_max")
-        found = await self._call_leader(query)
+        found = cast(T, await self._read(query))
         if len(self._cached) >= _CACHED_MAX:
             self._cached.clear()
         if found is not None:  # A replica of this region may not have a new session yet.
             self._cached[key] = found, now + CACHE_S
         return found
+
+    async def _read(self, query: Query[Any]) -> object:
+        """Run a lookup in `default`, or in the copy of another partition."""
+        from_default = partial(self._call_leader, query)
+        if isinstance(query, IsJwtRevoked):
+            return bool(
+                await self._copies.read(
+                    REVOKED_JWTS.name, query.digest, float, from_default, may_be_new=False
+                )
+            )
+        assert isinstance(query, FindSession), "there is no other lookup"
+        return await self._copies.read(SESSIONS.name, query.digest, ConsoleSession, from_default)
 
     def _forget(self, query: Query[Any]) -> None:
         for is_local_read in (False, True):

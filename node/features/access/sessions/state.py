@@ -66,13 +66,18 @@ class ConsoleSessions(Rows[str, ConsoleSession]):
         return session
 
 
-SESSIONS: Final = Table("sessions", "digest TEXT, row BLOB", ConsoleSessions, home="cluster", is_copied=False)
-REVOKED_JWTS: Final = Table("revoked_jwts", "digest TEXT, expires_at REAL", Rows[str, float], home="cluster")
+SESSIONS: Final = Table(
+    "sessions", "digest TEXT, row BLOB", ConsoleSessions, home="cluster", shared=True, is_copied=False
+)
+REVOKED_JWTS: Final = Table(
+    "revoked_jwts", "digest TEXT, expires_at REAL", Rows[str, float], home="cluster", shared=True
+)
 
 
 class CreateSession(Command, frozen=True, tag=491):
     """Start a session for the holder of an API token."""
 
+    is_shared = True
     feature_level = LEVEL_0_23
     digest: str
     token_id: str
@@ -87,6 +92,7 @@ class CreateSession(Command, frozen=True, tag=491):
 class RenewSession(InternalCommand, frozen=True, tag=492):
     """Restart the idle timeout of a session."""
 
+    is_shared = True
     feature_level = LEVEL_0_23
     digest: str
 
@@ -97,6 +103,7 @@ class RenewSession(InternalCommand, frozen=True, tag=492):
 class EndSession(Command, frozen=True, tag=493):
     """End a session. With `jwt_ttl_s`, the digest is that of a JWT, which is rejected for so many seconds."""
 
+    is_shared = True
     feature_level = LEVEL_0_23
     digest: str
     jwt_ttl_s: float = 0.0

@@ -3,7 +3,8 @@
 A voter uses its own replica while that is known to be recent (node/cluster/access_freshness.py). Every other node asks
 the leader and caches the response for `cache_ttl_s`, so it can accept a revoked token for that long. A voter also asks
 about tokens that its replica does not have, because they may be new. In a multi-region cluster, a replica in the node's
-region responds instead of the leader for region-local reads and while the region is partitioned.
+region responds instead of the leader for region-local reads and while the region is partitioned. The copy in
+another partition responds if `default` is far away or unavailable (node/cluster/partitions/access_copies.py).
 
 The leader authorizes management requests against their original caller.
 """
@@ -29,11 +30,13 @@ from node.caller import Caller, acting_as, current_caller
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.membership.facts import UnaryRpc
+from node.cluster.partitions.access_copies import AccessCopies
 from node.cluster.read_context import allows_local_reads
 from node.cluster.rpc.leader_client import LeaderClient
 from node.cluster.rpc.wire import decoded
 from node.coordinator.interface.access import (
     ALL_TENANTS,
+    API_TOKENS,
     QUOTA_SCHEDULING_FIELDS,
     ApiToken,
     Quota,
@@ -103,7 +106,7 @@ class ApiAccess(BackgroundService):
         registry = AccessRegistry(node.coordinator) if node.coordinator is not None else None
         if registry is not None:
             node.replica_reads["access.find"] = partial(_find_locally, registry)
-        return cls(calls=node.calls, watch=node.watch, registry=registry)
+        return cls(calls=node.calls, watch=node.watch, registry=registry, copies=AccessCopies(node))
 
     def __init__(
         self,
@@ -111,6 +114,7 @@ class ApiAccess(BackgroundService):
         calls: UnaryRpc,
         watch: LeaderWatch,
         registry: AccessRegistry | None,
+        copies: AccessCopies | None = None,
         settings: AccessServiceSettings | None = None,
         clock: Callable[[], float] = clocks.elapsed,
         rng: random.Random | None = None,
@@ -118,6 +122,7 @@ class ApiAccess(BackgroundService):
         """Create the service. `registry` is None on nodes without a replica."""
         self._registry = registry
         self._watch = watch
+        self._copies = copies or AccessCopies()
         self._settings = settings or AccessServiceSettings()
         self._clock = clock
         self._leader_client = LeaderClient(calls, watch, clock=clock, rng=rng)
@@ -145,7 +150,8 @@ class ApiAccess(BackgroundService):
             return cached[0]
         self._count_lookup(now)
         with acting_as(None):
-            found = await self._find(id, is_local_read=is_local_read)
+            from_default = partial(self._find, id, is_local_read=is_local_read)
+            found: ApiToken | None = await self._copies.read(API_TOKENS.name, id, ApiToken, from_default)
         self._cache[id, is_local_read] = (found, now + self._settings.cache_ttl_s)
         self._cache.move_to_end((id, is_local_read))
         if len(self._cache) > self._settings.cached_max:

@@ -13,6 +13,7 @@ from node.feature_levels import LEVEL_0_23
 class ConfirmApiToken(Command, frozen=True, tag=481):
     """Makes a suspended API token valid again."""
 
+    is_shared = True
     feature_level = LEVEL_0_23
     id: str
 
@@ -47,6 +48,7 @@ class ConfirmGrant(Command, frozen=True, tag=482):
 class CreateApiToken(Command, frozen=True, tag=100):
     """Store a new API token."""
 
+    is_shared = True
     token: ApiToken
 
     def apply(self, context: ApplyContext) -> CommandResponse:
@@ -62,6 +64,7 @@ class CreateApiToken(Command, frozen=True, tag=100):
 class RevokeApiToken(Command, frozen=True, tag=101):
     """Revoke an API token."""
 
+    is_shared = True
     id: str
 
     def apply(self, context: ApplyContext) -> CommandResponse:
@@ -75,6 +78,7 @@ class RevokeApiToken(Command, frozen=True, tag=101):
 class ApiTokensUsed(InternalCommand, frozen=True, tag=102):
     """Record the API tokens that were used since the previous such command."""
 
+    is_shared = True
     ids: list[str]
 
     def apply(self, context: ApplyContext) -> CommandResponse:

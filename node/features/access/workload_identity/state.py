@@ -71,7 +71,9 @@ class WorkloadIssuerRows(Rows[str, WorkloadIssuerState]):
             self[_ROW_KEY] = self[_ROW_KEY].without_keys()
 
 
-WORKLOAD_ISSUER: Final = Table("step_names", "name TEXT, row BLOB", WorkloadIssuerRows, home="cluster")
+WORKLOAD_ISSUER: Final = Table(
+    "step_names", "name TEXT, row BLOB", WorkloadIssuerRows, home="cluster", shared=True
+)
 _EMPTY: Final = WorkloadIssuerState()
 
 
@@ -83,6 +85,7 @@ def get_issuer_state(state: State) -> WorkloadIssuerState:
 class SetWorkloadIssuerState(InternalCommand, frozen=True, tag=166):
     """Apply a step of `rotation.py`. The command is refused unless it was computed from the current revision."""
 
+    is_shared = True
     feature_level = WORKLOAD_IDENTITY_LEVEL
     names: WorkloadIssuerState
 
@@ -95,6 +98,7 @@ class SetWorkloadIssuerState(InternalCommand, frozen=True, tag=166):
 class RotateWorkloadKeys(Command, frozen=True, tag=167):
     """Request a new key. With `at_once`, also withdraw all existing keys."""
 
+    is_shared = True
     feature_level = WORKLOAD_IDENTITY_LEVEL
     at_once: bool
 
@@ -114,6 +118,7 @@ class RotateWorkloadKeys(Command, frozen=True, tag=167):
 class SetWorkloadIssuer(Command, frozen=True, tag=168):
     """Set the issuer URL that a voter was started with. `node` becomes `WorkloadIssuerState.issuer_node`."""
 
+    is_shared = True
     feature_level = WORKLOAD_IDENTITY_LEVEL
     issuer: str
     node: str

@@ -52,7 +52,7 @@ class AuditEventRecorder(BackgroundService):
             try:
                 await self._report_settings()
                 if node.coordinator is not None and node.coordinator.is_leading:
-                    await record_expired_tokens(node.coordinator, node.node_id)
+                    await record_expired_tokens(node.coordinator, node)
             except ThaiyyalError as error:
                 log.debug(
                     "could not record events in the audit log; will retry",
@@ -74,11 +74,15 @@ class AuditEventRecorder(BackgroundService):
         self._has_reported = True
 
 
-async def record_expired_tokens(leader: Coordinator, node_id: str) -> None:
+async def record_expired_tokens(leader: Coordinator, context: NodeContext) -> None:
     """Write one audit record for each newly expired token, visible to the admins of the token's tenant."""
     recorded, now = EXPIRED_TOKENS.of(leader.state), leader.cluster_clock.now()
     tokens = leader.state.access.tokens.values()
     for token in [token for token in tokens if token.expires_at <= now and token.id not in recorded]:
-        node = Caller(f"node:{node_id}", CLUSTER if token.tenant == ALL_TENANTS else token.tenant, "", "node")
+        if context.partitions.directory.placement_of(token.tenant).partition != context.partition.name:
+            continue
+        node = Caller(
+            f"node:{context.node_id}", CLUSTER if token.tenant == ALL_TENANTS else token.tenant, "", "node"
+        )
         about = f"ended {datetime.fromtimestamp(token.expires_at, UTC):%F %T} UTC"
         await leader.commands.propose(ExpireApiToken(token.id, about), caller=node)

@@ -27,10 +27,10 @@ class RecordedTokenExpiry(Struct, frozen=True, array_like=True):
 
 
 NODE_SETTINGS: Final = Table(
-    "node_settings", "node TEXT, row BLOB", Rows[str, RecordedNodeSettings], home="cluster"
+    "node_settings", "node TEXT, row BLOB", Rows[str, RecordedNodeSettings], home="cluster", shared=False
 )
 EXPIRED_TOKENS: Final = Table(
-    "expired_tokens", "id TEXT, row BLOB", Rows[str, RecordedTokenExpiry], home="cluster"
+    "expired_tokens", "id TEXT, row BLOB", Rows[str, RecordedTokenExpiry], home="cluster", shared=False
 )
 
 

@@ -51,17 +51,20 @@ class StoredTimestamp(Struct, array_like=True, frozen=True):
 
 
 ARCHIVES: Final = Table(
-    "audit_archives", "number INTEGER, row BLOB", Rows[int, ArchiveProgress], home="cluster"
+    "audit_archives", "number INTEGER, row BLOB", Rows[int, ArchiveProgress], home="cluster", shared=False
 )
 EXTERNAL_SERVICES: Final = Table(
-    "audit_outside", "outlet TEXT, row BLOB", Rows[str, ExternalServiceStatus], home="cluster"
+    "audit_outside", "outlet TEXT, row BLOB", Rows[str, ExternalServiceStatus], home="cluster", shared=False
 )
-STAMPS: Final = Table("audit_stamps", "segment INTEGER, row BLOB", Rows[int, StoredTimestamp], home="cluster")
+STAMPS: Final = Table(
+    "audit_stamps", "segment INTEGER, row BLOB", Rows[int, StoredTimestamp], home="cluster", shared=False
+)
 AUTHORITIES: Final = Table(
     "audit_authorities",
     "cluster TEXT, fingerprint TEXT, row BLOB",
     Rows[tuple[str, str], StoredAuthority],
     home="cluster",
+    shared=False,
 )
 
 

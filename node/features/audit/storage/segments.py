@@ -133,4 +133,6 @@ def follows(before: AuditSegment, segment: AuditSegment) -> bool:
     return (segment.number, segment.first, segment.previous) == expected and segment.count > 0
 
 
-SEGMENTS: Final = Table("audit_segments", "number INTEGER, row BLOB", AuditSegments, home="cluster")
+SEGMENTS: Final = Table(
+    "audit_segments", "number INTEGER, row BLOB", AuditSegments, home="cluster", shared=False
+)

@@ -55,7 +55,7 @@ class PriceList(Struct, array_like=True, frozen=True):
 
 
 PRICES: Final = Table(
-    "cost_prices", "one INTEGER, row BLOB", Rows[int, PriceList], home="cluster", is_big=True
+    "cost_prices", "one INTEGER, row BLOB", Rows[int, PriceList], home="cluster", shared=True, is_big=True
 )
 
 

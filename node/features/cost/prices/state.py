@@ -13,6 +13,7 @@ __all__ = ["PRICES", "SetPrices"]
 class SetPrices(Command, frozen=True, tag=381):
     """Replaces the price list. Repeating the command changes nothing."""
 
+    is_shared = True
     feature_level = COST_LEVEL
     prices: Prices
     by: str

@@ -61,6 +61,7 @@ class PackageDependent(NamedTuple):
 class AddPackage(Command, frozen=True, tag=330):
     """Adds a package version, or more wheels for one. `replaces` is its current revision, or "" if it is new."""
 
+    is_shared = True
     feature_level = PACKAGES_LEVEL
     row: StoredPackage
     replaces: str
@@ -105,6 +106,7 @@ class AddPackage(Command, frozen=True, tag=330):
 class RemovePackage(Command, frozen=True, tag=331):
     """Removes an unused package version and the plans that were compiled with it."""
 
+    is_shared = True
     feature_level = PACKAGES_LEVEL
     pin: str
 

@@ -30,9 +30,11 @@ placed_tenants_max: Final = 100_000
 deleted_partitions_max: Final = 1_000
 """Maximum deleted partitions that are remembered, so that a node that was down deletes their files."""
 
-PARTITIONS: Final = Table("partitions", "number INTEGER, row BLOB", Rows[int, Partition], home="cluster")
+PARTITIONS: Final = Table(
+    "partitions", "number INTEGER, row BLOB", Rows[int, Partition], home="cluster", shared=False
+)
 PLACEMENTS: Final = Table(
-    "tenant_placements", "name TEXT, row BLOB", Rows[str, TenantPlacement], home="cluster"
+    "tenant_placements", "name TEXT, row BLOB", Rows[str, TenantPlacement], home="cluster", shared=False
 )
 
 

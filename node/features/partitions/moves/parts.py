@@ -40,7 +40,9 @@ class Import(Struct, frozen=True, array_like=True):
     result: bytes = b""  # of the last command, for its duplicates
 
 
-IMPORTS: Final = Table("tenant_imports", "name TEXT, row BLOB", Rows[str, Import], home="cluster")
+IMPORTS: Final = Table(
+    "tenant_imports", "name TEXT, row BLOB", Rows[str, Import], home="cluster", shared=False
+)
 
 
 class ImportTicket(Struct, frozen=True, array_like=True):

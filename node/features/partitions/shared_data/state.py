@@ -2,34 +2,76 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from node.coordinator.interface.members import ClusterMember
-from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import InternalCommand
+from node.coordinator.interface.state import ApplyContext, State
+from node.coordinator.interface.tables import InternalCommand, Refusal, Rows, Table
 from node.feature_levels import LEVEL_0_23
-from node.features.partitions.shared_data.tables import key_of, table_named
+from node.features.partitions.shared_data.tables import shared_tables
+
+_READER_GRACE_S: Final = 60.0  # lets running requests finish reading a replaced payload
+
+
+class _Confirmations(Rows[int, float]):
+    """One row, with the Unix time at which `default` last confirmed this partition's copy."""
+
+    __slots__ = ()
+
+    def reset_after_recovery(self, now: float) -> None:
+        """Distrust the copy, which may lack revocations."""
+        self.drop(1)
+
+
+CONFIRMED: Final = Table(
+    "shared_data_confirmed",
+    "one INTEGER, at REAL",
+    _Confirmations,
+    home="cluster",
+    shared=False,
+    is_copied=False,
+)
+
+
+def confirmed_at(state: State) -> float:
+    """Return the Unix time of the last recorded confirmation, or 0."""
+    return CONFIRMED.of(state).get(1, 0.0)
+
+
+class ConfirmSharedData(InternalCommand, frozen=True, tag=522):
+    """Record that the tables without payloads have every change that `default` made before the Unix time `wall`."""
+
+    feature_level = LEVEL_0_23
+    wall: float
+
+    def apply(self, at: ApplyContext) -> None:
+        CONFIRMED.of(at.state)[1] = self.wall
 
 
 class CopySharedRows(InternalCommand, frozen=True, tag=520):
-    """Write and delete rows of a shared table. Rows and keys are given as their stored columns."""
+    """Write and delete rows of a shared table. A row is given as its stored columns, and a deletion as its key."""
 
     feature_level = LEVEL_0_23
     table: str
-    put: list[tuple[Any, ...]]
-    deleted: list[tuple[Any, ...]]
+    rows: list[tuple[Any, ...]]
 
     def apply(self, at: ApplyContext) -> None:
-        table = table_named(at.state, self.table)
-        if table is None:
+        state = at.state
+        if (shared := shared_tables(state).get(self.table)) is None:
             return
-        rows = table.of(at.state)
-        for columns in self.deleted:
-            rows.drop(key_of(table, columns))
-        for columns in self.put:
-            rows[key_of(table, columns)] = table.unpack(columns[table.keys :])
+        for key, row in map(shared.unpack, self.rows):
+            before = shared.table.of(state).get(key)
+            if row is None and (before is None or shared.sharing.is_needed(state, key)):
+                continue
+            payloads = () if row is None else shared.sharing.payloads(row)
+            if not all((found := state.payloads.rows.get(each)) and found.stored for each in payloads):
+                raise Refusal("payload_unknown", f"a payload of the table {self.table} has expired")
+            state.payloads.load_references(payloads)
+            if before is not None:
+                state.payloads.release(shared.sharing.payloads(before), at.now + _READER_GRACE_S)
+            shared.sharing.write(shared.table, state, key, row)
 
 
 class CopyMembers(InternalCommand, frozen=True, tag=521):

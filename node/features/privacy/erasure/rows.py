@@ -232,4 +232,4 @@ ERASURES: Final = Table(
     home="tenant",
     mover=_ErasureMover("at"),
 )
-SCRUBS: Final = Table("scrubs", "one INTEGER, row BLOB", ScrubTable, home="cluster")
+SCRUBS: Final = Table("scrubs", "one INTEGER, row BLOB", ScrubTable, home="cluster", shared=False)
