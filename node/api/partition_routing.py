@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from msgspec.structs import replace
 
 from node.api.route_spec import RouteSpec
-from node.authorization.permissions import PERMISSION_REQUIREMENTS, Permission
+from node.authorization.permissions import Permission
 from node.caller import ANY_EPOCH, Caller
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.partitions.local import LocalPartitions
@@ -51,23 +51,41 @@ class PartitionRouter:
     ) -> Destination:
         """Return the destination of a call. Raises `OutsideRegion`, `NotFound` or `Unavailable`.
 
-        The access rules of a tenant are stored in its partition, which therefore also authorizes the tenant's calls to
-        routes that `default` handles.
+        The rules, grants and change requests of a tenant are stored in its partition, which therefore also authorizes
+        the tenant's calls to routes that another partition handles.
         """
         directory = self.partitions.directory
-        named = headers.get(PARTITION_HEADER) if route.scope == "partition" else None
         if route.scope == "tenant":
-            tenant = parameters.get("tenant", caller.tenant)
-            placement = directory.placement_of(tenant)
-            handler = await self.server_of(placement.partition)
-            epoch = placement.epoch if tenant == caller.tenant else ANY_EPOCH
+            named = route.tenant_in_path(parameters) if route.tenant_in_path else parameters.get("tenant")
+            handler = await self.server_of(directory.placement_of(named or caller.tenant).partition)
         else:
-            handler, epoch = await self.server_of(named or DEFAULT_PARTITION), ANY_EPOCH
-        if _needs_no_tenant_rules(route):
-            authorizer = self.default
-        else:
-            authorizer = await self.server_of(directory.placement_of(caller.tenant).partition)
-        return Destination(authorizer, handler, replace(caller, epoch=epoch))
+            named = headers.get(PARTITION_HEADER) if route.scope == "partition" else None
+            handler = await self.server_of(named or DEFAULT_PARTITION)
+        if route.permission is Permission.OPEN or (
+            route.permission is Permission.LOOK and route.scope != "tenant"
+        ):
+            is_own = route.scope == "tenant" and named in (None, caller.tenant)
+            if not is_own:  # No rule of the caller's tenant applies.
+                return Destination(handler, handler, replace(caller, epoch=ANY_EPOCH))
+        placement = directory.placement_of(caller.tenant)
+        authorizer = await self.server_of(placement.partition)
+        return Destination(authorizer, handler, replace(caller, epoch=placement.epoch))
+
+    @property
+    def is_partitioned(self) -> bool:
+        """Whether calls need `locate`."""
+        directory = self.partitions.directory
+        return bool(directory.partitions or directory.tenants)
+
+    def home_of(self, tenant: str) -> ApiServer:
+        """Return the server of a tenant's partition, or that of `default` if this node does not run it."""
+        return self.servers.get(self.partitions.directory.placement_of(tenant).partition, self.default)
+
+    async def update_shared_data(self, *, with_payloads: bool = False) -> None:
+        """Wait briefly until the other partitions have a change to the shared data."""
+        default = self.partitions.contexts.get(DEFAULT_PARTITION)
+        if default is not None and self.partitions.directory.partitions:
+            await default.partition_calls.update_shared_data(with_payloads=with_payloads)
 
     async def server_of(self, name: str) -> ApiServer:
         """Return the server of a partition, waiting for it to start. Raises the errors of `locate`."""
@@ -107,12 +125,3 @@ class PartitionRouter:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(backoff_s(tries, 0.02, 0.25)):
                 await self.partitions.changed.wait()
-
-
-def _needs_no_tenant_rules(route: RouteSpec) -> bool:
-    permission = route.permission
-    return (
-        PERMISSION_REQUIREMENTS[permission].everywhere
-        or permission is Permission.OPEN
-        or (permission is Permission.LOOK and route.scope != "tenant")
-    )

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import copy
+import dataclasses
 import logging
 import os
 import re
@@ -24,6 +25,7 @@ from typing import Any, Final, Protocol, TypeVar, cast, runtime_checkable
 from urllib.parse import parse_qsl
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from node.api.audit.activity import CallerActivityRecorder
 from node.api.audit.call_reports import audit_report_of, is_read_only_route
@@ -52,18 +54,21 @@ from node.api.responses.problems import ApiError, invalid_query
 from node.api.responses.replies import AnyReply, DisconnectedReply, Reply, StreamReply, add_headers
 from node.api.router import STRONG_QUERY, Route, Router
 from node.api.shared.key_addresses import KeyAddressedParameters
+from node.api.shared.queries import CheckLeader
 from node.authorization.evaluator import INLINE_WORKFLOW, PolicyResource
 from node.authorization.permissions import Permission, describe_missing_permission, permits
-from node.caller import Caller, acting_as, current_caller, set_caller
+from node.caller import ANY_EPOCH, Caller, acting_as, current_caller, set_caller
 from node.cluster.payloads.masking import recorded_reads
 from node.cluster.read_context import RegionalRequest, current_regional_request
 from node.cluster.rpc.queries import A, Mutation, Query
+from node.coordinator.state.audit.audit_records import DONE, ReportedCall
 from node.errors import (
     AgreementNeeded,
     Conflict,
     Forbidden,
     NotFound,
     ThaiyyalError,
+    Unavailable,
     WrongPartition,
     without_frames,
 )
@@ -83,6 +88,8 @@ STREAM_REAUTHORIZE_S: Final = 10.0
 
 Together with `heartbeat_s` and a worker's cache, this ends a revoked stream within 30 s.
 """
+_OUTAGE_S: Final = 3.0
+"""The time without a leader after which a failed change of shared settings is explained by that."""
 HSTS: Final = {"Strict-Transport-Security": "max-age=31536000; includeSubDomains"}
 HANDSHAKE_TIMEOUT_S: Final = 10.0
 """The time limit for a TLS handshake, which needs only one round trip. A slower one wastes a connection."""
@@ -104,6 +111,37 @@ class Call:
     def node(self) -> ApiDependencies:
         """The services of the node that handles the call."""
         return self.server.node
+
+    @property
+    def home(self) -> ApiServer:
+        """The server of the partition that has the rules, grants and audit log of the caller's tenant."""
+        return self.server.routing.home_of(self.caller.tenant)
+
+    async def in_partition(self, name: str) -> Call:
+        """Continue the call in a partition, and return it. Raises `OutsideRegion`, `Unavailable` or `Conflict`.
+
+        A change request is claimed in its own partition first, so that its call is executed at most once.
+        """
+        server = await self.server.routing.server_of(name)
+        if server is self.server:
+            return self
+        if self.caller.carries and self.server.change_requests is not None:
+            with acting_as(None):  # An outage must not use up the approval.
+                await server.node.call_leader(CheckLeader())
+            with acting_as(self.caller):
+                await self.server.change_requests.claim()
+        caller = replace(self.caller, carries=0, epoch=ANY_EPOCH)
+        set_caller(caller)
+        return Call(self.request, self.route, self.parameters, server, caller, self.credentials)
+
+    async def for_tenant(self, tenant: str) -> Call:
+        """Continue the call in the partition of a tenant. See `in_partition`."""
+        return await self.in_partition(self.node.partitions.directory.placement_of(tenant).partition)
+
+    def audit_at_home(self, target: str) -> None:
+        """Record a successful change in the audit log of the caller's tenant, if another partition has made it."""
+        if self.home is not self.server:
+            self.home.node.report_call(ReportedCall(self.caller.as_logged(), self.route.name, target, DONE))
 
     async def call_leader(self, request: Query[A] | Mutation[A], *, stale: bool = False) -> A:
         """Send a query or mutation to the leader, and return its result."""
@@ -136,7 +174,7 @@ class Call:
 
     async def check(self, permission: Permission, thing: PolicyResource) -> None:
         """Check a permission in addition to that of the route. Raises `Forbidden` or `AgreementNeeded`."""
-        policies = self.node.policies
+        policies = self.home.node.policies
         if policies is None or not self.caller.asks:
             if not permits(self.caller, permission):
                 raise Forbidden(describe_missing_permission(self.caller, permission))
@@ -197,6 +235,10 @@ class ChangeRequestHandler(Protocol):
         """
         ...
 
+    async def claim(self) -> None:
+        """Mark the current caller's change request as executed. Raises `Conflict` if another attempt has done so."""
+        ...
+
     def is_news(self, login: AuthenticatedIdentity) -> bool:
         """Return whether an SSO login must go to `pass_on`. A requester or approver may have lost a permission."""
         ...
@@ -230,8 +272,8 @@ class ApiServer:
         self._settings = settings = node.settings
         self._common_headers = HSTS if node.access.hsts else {}
         self._origins = OriginPolicy(settings.public_urls)
-        self._use(node, change_requests)
         self.routing = PartitionRouter(node.partitions, self, node.region)
+        self._use(node, change_requests)
         self._server: HttpServer | None = None
         self._listener: TcpListener | None = None
         self._id_prefix = os.urandom(4).hex()
@@ -248,14 +290,14 @@ class ApiServer:
         self.change_requests = change_requests
         self._activity = CallerActivityRecorder(node.report_call)
         self.guard = RequestGuard(
-            node, self.rate_limiter, self._activity, self._origins, self._report_sso_login
+            node, self.routing, self.rate_limiter, self._origins, self._record_login, self._report_sso_login
         )
         self._singletons: dict[type, Any] = {}
 
     def add_partition(self, node: ApiDependencies, change_requests: ChangeRequestHandler | None) -> None:
         """Serve another partition through this server's socket, routes and limits."""
         server = copy.copy(self)
-        server._use(node, change_requests)
+        server._use(dataclasses.replace(node, authenticator=self.node.authenticator), change_requests)
         if change_requests is not None:
             change_requests.open(server)
         self.routing.servers[node.partition.name] = server
@@ -416,9 +458,9 @@ class ApiServer:
                         visit.freshness = (
                             None  # reads for authorization do not affect the response's freshness
                         )
-                    reply = await route.handler(
-                        Call(request, route, parameters, handler, caller, credentials)
-                    )
+                    call = Call(request, route, parameters, authorizer, caller, credentials)
+                    is_plain = authorizer is handler and route.scope == "tenant"
+                    reply = await (route.handler(call) if is_plain else handler._handle(call))
                     break
                 except WrongPartition as error:
                     await routing.wait_to_retry(error, tries, time.monotonic() - started)
@@ -457,6 +499,8 @@ class ApiServer:
             if route is not None and not awaits_approval
             else None
         )
+        if report is not None and route is not None and route.permission is not Permission.OPEN:
+            handler = self.routing.home_of(report.caller.tenant)
         if report is not None and route is not None and route.is_counted and reply.status < 400:
             handler._activity.record_read(report)
         elif report is not None:
@@ -464,6 +508,30 @@ class ApiServer:
         if trace is not None and route is not None:
             self._end_trace(request, trace, route, parameters, reply.status, time.monotonic() - started)
         return reply
+
+    async def _handle(self, call: Call) -> AnyReply:
+        """Run the handler of a call that this or another partition has authorized."""
+        route, routing = call.route, self.routing
+        if not routing.is_partitioned:
+            return await route.handler(call)
+        is_change = not (route.permission is Permission.OPEN or route.is_dry_run or is_read_only_route(route))
+        is_shared_change = is_change and route.scope == "cluster"
+        try:
+            reply = await route.handler(await call.in_partition(self.node.partition.name))
+        except Unavailable as error:
+            if is_shared_change and self.node.watch.leaderless_s() > _OUTAGE_S:
+                error.message = f"shared settings can change only in the partition `default`: {error.message}"
+            raise
+        if is_shared_change and reply.status < 400:
+            await routing.update_shared_data()
+        return reply
+
+    async def admit(self, request: ApiRequest, route: Route, headers: Mapping[str, str]) -> Call:
+        """Admit a request with other headers to a route without parameters. Raises the errors of `RequestGuard`."""
+        caller, credentials = await self.routing.default.guard.identify(request, route, headers)
+        _, server, caller = await self.routing.locate(route, {}, headers, caller)
+        set_caller(caller)
+        return Call(request, route, {}, server, await server.guard.authorize(caller, route, {}), credentials)
 
     def _route_of(self, request: ApiRequest) -> tuple[Route, Mapping[str, str]]:
         """Find a request's route, or raise `ApiError`. Cross-origin writes and websockets are rejected too."""
@@ -479,8 +547,13 @@ class ApiServer:
         return route, parameters
 
     def _report_sso_login(self, login: AuthenticatedIdentity) -> None:
-        if self.change_requests is not None and self.change_requests.is_news(login):
-            self.run(self.change_requests.pass_on(login), name="api.login_seen")
+        """Report a login to every partition, because the user may have lost a role in any of them."""
+        for server in self.routing.servers.values():
+            if server.change_requests is not None and server.change_requests.is_news(login):
+                self.run(server.change_requests.pass_on(login), name="api.login_seen")
+
+    def _record_login(self, caller: Caller) -> None:
+        self.routing.home_of(caller.tenant)._activity.record_login(caller, time.monotonic())
 
     async def _create_change_request(
         self, request: ApiRequest, route: Route | None, parameters: Mapping[str, str], error: AgreementNeeded
@@ -500,9 +573,10 @@ class ApiServer:
         """Execute a captured call. See `CallReplayer.repeat`."""
 
         async def execute() -> AnyReply:
-            set_caller(caller)
-            call.caller = await self.guard.authorize(caller, call.route, call.parameters)
-            reply = await call.route.handler(call)
+            call.server, handler, routed = await self.routing.locate(call.route, call.parameters, {}, caller)
+            set_caller(routed)
+            call.caller = await call.server.guard.authorize(routed, call.route, call.parameters)
+            reply = await handler._handle(call)
             if reply.status < 400 and (
                 report := audit_report_of(call.request, call.route, call.parameters, reply)
             ):
@@ -523,7 +597,9 @@ class ApiServer:
         """Return the current state of a captured call's target. See `CallReplayer.before`."""
         with acting_as(caller), suppress(NotFound, ApiError):
             call = self._replayed_call(captured, caller)
-            return await call.route.before(call) if call.route.before is not None else None
+            if call.route.before is not None:
+                handler = (await self.routing.locate(call.route, call.parameters, {}, caller)).handler
+                return await call.route.before(await call.in_partition(handler.node.partition.name))
         return None
 
     def _replayed_call(self, captured: CapturedCall, caller: Caller) -> Call:

@@ -65,6 +65,7 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.packages.follow": _VOTER,
     "call.packages.machine": _VOTER,
     "call.packages.machines": _VOTER,
+    "call.packages.release": _ANY,
     # sent by the node that handles a join, which can be any node
     "call.join.admit": _ANY,
     "call.join.admit_witness": _ANY,
@@ -120,6 +121,7 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.connections.test_here": _VOTER,
     "call.vault.rows": _ANY,
     "call.vault.tenants": _ANY,
+    "call.vault.overview": _ANY,
     "call.vault.put": _ANY,
     "call.vault.delete": _ANY,
     "call.access.find": _ANY,

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Mapping
 from typing import Final
 
 from msgspec.structs import replace
 
-from node.api.audit.activity import CallerActivityRecorder
 from node.api.auth.authentication import (
     AuthenticatedIdentity,
     NoRoleAssigned,
@@ -20,6 +18,7 @@ from node.api.auth.origins import OriginPolicy
 from node.api.auth.policy_checks import caller_for_route, enforce_policy, resource_of_route
 from node.api.auth.rate_limits import CallerRateLimiter
 from node.api.dependencies import ApiDependencies
+from node.api.partition_routing import PartitionRouter
 from node.api.requests.privacy_headers import MASKS_HEADER, REASON_HEADER, apply_privacy_headers
 from node.api.requests.request import ApiRequest
 from node.api.route_spec import CHECKED_ON_LOOKUP, RouteSpec
@@ -53,36 +52,27 @@ class RequestGuard:
     def __init__(
         self,
         node: ApiDependencies,
+        routing: PartitionRouter,
         rate_limiter: CallerRateLimiter,
-        activity: CallerActivityRecorder,
         origins: OriginPolicy,
+        record_login: Callable[[Caller], None],
         report_sso_login: Callable[[AuthenticatedIdentity], None],
     ) -> None:
         self._node = node
         self._authenticator = node.authenticator
         self._rate_limiter = rate_limiter
-        self._activity = activity
+        self._routing = routing
+        self._record_login = record_login
         self._origins = origins
         self._report_sso_login = report_sso_login
-
-    async def admit(
-        self,
-        request: ApiRequest,
-        route: RouteSpec,
-        parameters: Mapping[str, str],
-        headers: Mapping[str, str] | None = None,
-    ) -> tuple[Caller, RequestCredentials | None]:
-        """Admit a request to a route, and return the caller and its credentials.
-
-        `headers` overrides the request's own headers. Raises `Unauthenticated`, `Forbidden` or `Overloaded`.
-        """
-        caller, credentials = await self.identify(request, route, headers)
-        return await self.authorize(caller, route, parameters), credentials
 
     async def identify(
         self, request: ApiRequest, route: RouteSpec, headers: Mapping[str, str] | None = None
     ) -> tuple[Caller, RequestCredentials | None]:
-        """Authenticate and rate-limit a request, without authorizing it. Raises the errors of `admit`."""
+        """Authenticate and rate-limit a request, and return the caller and its credentials.
+
+        `headers` overrides the request's own headers. Raises `Unauthenticated`, `Forbidden` or `Overloaded`.
+        """
         address = request.remote or ""
         if route.permission is Permission.OPEN:
             caller = Caller("anonymous", DEFAULT_TENANT, "", "none", address, request.request_id)
@@ -123,7 +113,7 @@ class RequestGuard:
         except Forbidden:  # set the caller, so that the audit log names who was denied
             set_caller(Caller(identity.subject, "", "", identity.method, address, request.request_id))
             raise
-        self._activity.record_login(caller, time.monotonic())
+        self._record_login(caller)
         if REASON_HEADER in headers or MASKS_HEADER in headers:
             caller = apply_privacy_headers(caller, headers)
         set_caller(caller)
@@ -134,7 +124,7 @@ class RequestGuard:
         return caller, credentials
 
     async def charge_extra_request(self, credentials: RequestCredentials | None) -> None:
-        """Charge a further mutation in one request to the caller's rate limit. Raises the errors of `admit`."""
+        """Charge a further mutation in one request to the caller's rate limit. Raises like `identify`."""
         if (
             credentials is not None
             and (identity := await self._authenticator.authenticate(credentials)).requests_per_s_max
@@ -187,15 +177,17 @@ class RequestGuard:
         try:
             caller = caller_of(await self._authenticator.authenticate(credentials), credentials)
             caller = apply_privacy_headers(caller, headers)
+            authorizer, handler, caller = await self._routing.locate(route, parameters, headers, caller)
             set_caller(caller)
-            caller = await self.authorize(caller, route, parameters)
+            caller = await authorizer.guard.authorize(caller, route, parameters)
             if caller.asks and route.resource == CHECKED_ON_LOOKUP and route.names_execution:
                 with masked_reads():
-                    await self._node.engine.get(
-                        await resolve_execution_id(self._node.call_leader, parameters["id"])
+                    await handler.node.engine.get(
+                        await resolve_execution_id(handler.node.call_leader, parameters["id"])
                     )
         except (Unauthenticated, Forbidden, NotFound):
             return False
         except ThaiyyalError:
-            return self._node.watch.leaderless_s() + LAG_S_MAX < CUT_OFF_S_MAX
+            watches = self._node.watch, self._routing.default.node.watch
+            return max(watch.leaderless_s() for watch in watches) + LAG_S_MAX < CUT_OFF_S_MAX
         return True

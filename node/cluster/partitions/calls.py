@@ -9,18 +9,20 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from node.caller import acting_as
+from node.caller import ANY_EPOCH, acting_as, current_caller
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.partitions.local import LocalPartitions
 from node.cluster.rpc import wire
 from node.cluster.rpc.leader_client import LeaderClient
 from node.cluster.rpc.queries import A, Query, response_decoder, to_wire_form
-from node.errors import NotFound, OutcomeUnknown, ThaiyyalError, Unavailable
+from node.errors import NotFound, NotLeader, OutcomeUnknown, ThaiyyalError, Unavailable
 from node.identity.node_roles import may_send, role_forbidden_error
 from node.sites import site_of
 from node.telemetry.logs import logged_partition
@@ -83,6 +85,23 @@ class PartitionCalls:
             raise Unavailable(error.message) from None
         result: A = response_decoder(type(query))(response)
         return result
+
+    async def call_each(
+        self, partitions: Sequence[str], method: str, payload: bytes, *, timeout_s: float
+    ) -> list[bytes]:
+        """Call several partitions for a cluster-wide request. Raises the first error, after all calls have ended."""
+        caller = current_caller()
+        with acting_as(caller and replace(caller, epoch=ANY_EPOCH, carries=0)):
+            calls = [self.call(name, method, payload, timeout_s=timeout_s) for name in partitions]
+            results = await asyncio.gather(*calls, return_exceptions=True)
+        responses = []
+        for name, result in zip(partitions, results, strict=True):
+            if isinstance(result, Unavailable | NotLeader | OutcomeUnknown):
+                raise Unavailable(f"the partition {name} did not respond: {result.message}")
+            if isinstance(result, BaseException):
+                raise result
+            responses.append(result)
+        return responses
 
     async def update_shared_data(self, *, with_payloads: bool = False) -> None:
         """Wait briefly until the other partitions have the shared data of `default`. Those that fail copy it later.

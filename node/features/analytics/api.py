@@ -123,7 +123,13 @@ async def get_workflows(call: Call) -> AnalyticsWorkflows:
     return AnalyticsWorkflows(found.value, found.freshness)
 
 
-@Route("GET /v1/analytics/status", "getAnalyticsStatus", Permission.CLUSTER, problems=(400, 503))
+@Route(
+    "GET /v1/analytics/status",
+    "getAnalyticsStatus",
+    Permission.CLUSTER,
+    scope="partition",
+    problems=(400, 503),
+)
 async def get_status(call: Call) -> Annotated[list[VoterStatus], Envelope("AnalyticsStatus", "voters")]:
     """Get the status of each voter's tables: freshness, size, gaps and quarantined files."""
     call.query()

@@ -198,12 +198,11 @@ class _SocketSession:
         request.request_id = server.new_request_id()
         set_caller(None)
         try:
-            caller, shown = await server.guard.admit(request, route, {}, self._headers)
+            return await server.admit(request, route, self._headers or {})
         except (Unauthenticated, Forbidden, ApiError) as error:
             if report := audit_report_of(request, route, {}, error_reply(error, request.request_id)):
-                server.node.report_call(report)
+                server.routing.home_of(report.caller.tenant).node.report_call(report)
             raise _CloseSocket(4403, error.message) from None
-        return Call(request, route, {}, server, caller, shown)
 
     async def _handle_message(self, sent: _ClientMessage, tasks: asyncio.TaskGroup) -> None:
         if sent.type == "connection_init":
@@ -257,7 +256,7 @@ class _SocketSession:
         except ThaiyyalError as error:
             request_id = self._request.request_id if call is None else call.caller.request_id
             if report := audit_report_of(self._request, self._route, {}, error_reply(error, request_id)):
-                self._server.node.report_call(report)
+                self._server.routing.home_of(report.caller.tenant).node.report_call(report)
             await self._refuse(id, error, request_id)
         except _CloseSocket:
             raise

@@ -15,6 +15,7 @@ from node.cluster.vault_manager import SECRET_BYTES_MAX, EncryptionOverview, Sec
 from node.errors import Conflict
 from node.feature_levels import LINKED_SECRETS_LEVEL, UNANNOUNCED_LEVEL
 from node.features.secrets.locations import parse_secret_location, place_chars_max
+from node.features.secrets.partitions import with_other_partitions
 from node.features.secrets.queries import LinkSecretMutation, UnlinkSecretMutation
 from node.json_fields import Count, Envelope, Flattened
 
@@ -139,14 +140,20 @@ def _check_level(call: Call) -> None:
 )
 async def encryption(call: Call) -> Encryption:
     """List the master keys by id, and how much is encrypted under each."""
-    return Encryption(await call.node.vault.overview())
+    return await _encryption(call)
 
 
 @Route("POST /v1/encryption/rewrap", "rewrapKeys", Permission.CLUSTER_ADMIN, tag="cluster", problems=(503,))
 async def rewrap(call: Call) -> Encryption:
     """Re-encrypt data keys and secrets under the current master key. If interrupted, call it again to continue."""
     rewrapped = await call.node.vault.rewrap()
-    return Encryption(await call.node.vault.overview(), rewrapped)
+    await call.server.routing.update_shared_data()
+    overview, elsewhere = await with_other_partitions(call, await call.node.vault.overview(), rewraps=True)
+    return Encryption(overview, rewrapped + elsewhere)
+
+
+async def _encryption(call: Call) -> Encryption:
+    return Encryption((await with_other_partitions(call, await call.node.vault.overview()))[0])
 
 
 @Route(
@@ -159,8 +166,9 @@ async def rewrap(call: Call) -> Encryption:
 )
 async def new_data_key(call: Call, body: RotateBody) -> Encryption:
     """Create a new data key for a tenant. It encrypts all values from now on."""
-    await call.node.vault.new_data_key(body.tenant or callers_tenant())
-    return Encryption(await call.node.vault.overview())
+    tenant = body.tenant or callers_tenant()
+    await (await call.for_tenant(tenant)).node.vault.new_data_key(tenant)
+    return await _encryption(call)
 
 
 @Route(
@@ -169,4 +177,4 @@ async def new_data_key(call: Call, body: RotateBody) -> Encryption:
 async def new_link_key(call: Call) -> Encryption:
     """Rotate the key for signed links. All existing signed links stop working."""
     await call.node.vault.new_link_key()
-    return Encryption(await call.node.vault.overview())
+    return await _encryption(call)

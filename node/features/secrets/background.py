@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Any, Final, Protocol, Self
 
 from node import clocks
@@ -14,6 +15,7 @@ from node.errors import ThaiyyalError
 from node.features.secrets.fetcher import SecretFetcher
 from node.features.secrets.locations import SecretLocation, parse_secret_location
 from node.features.secrets.outages import StoreOutageTracker
+from node.features.secrets.partitions import OVERVIEW, serve_overview
 from node.features.secrets.store import (
     SecretDenied,
     SecretMissing,
@@ -64,6 +66,7 @@ class LinkedSecrets(BackgroundService):
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
+        node.calls.serve(OVERVIEW, partial(serve_overview, node.vault))
         return cls(
             node.access_broker,
             node.vault,

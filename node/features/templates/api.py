@@ -245,11 +245,12 @@ async def add_catalogue(call: Call, body: CatalogueBody) -> CatalogueView:
 
     source = parse_catalogue_source(body, call.caller.tenant)
     if body.cluster:
-        await call.check(Permission.CLUSTER_ADMIN, evaluator.CLUSTER)
+        await _check_may_change_for_cluster(call)
     owner = CLUSTER if body.cluster else call.caller.tenant
     await _service_for_fetching(call).syncer.add(
         owner, body.name, source, body.folder, by=call.caller.subject
     )
+    await _update_partitions(call, owner)
     return await _catalogue_details(call, body.name)
 
 
@@ -277,6 +278,7 @@ async def refresh_catalogue(call: Call, body: CatalogueRefreshBody) -> Catalogue
     if source.kind != "folder" and body.folder:
         raise invalid_value("folder", f"{listed.name} is fetched from {source.address}: omit the folder")
     await _service_for_fetching(call).syncer.refresh(listed, body.folder, sender=call.caller.tenant)
+    await _update_partitions(call, listed.owner)
     return await _catalogue_details(call, listed.name)
 
 
@@ -293,6 +295,7 @@ async def remove_catalogue(call: Call) -> None:
     call.query()
     listed = await _modifiable_catalogue(call)
     await call.call_leader(RemoveCatalogueMutation(listed.owner, listed.name, listed.row.revision))
+    await _update_partitions(call, listed.owner)
 
 
 @Route(
@@ -356,8 +359,23 @@ async def _modifiable_catalogue(call: Call) -> CatalogueListing:
     if listed is None:
         raise catalogue_not_found(name)
     if listed.owner == CLUSTER:
-        await call.check(Permission.CLUSTER_ADMIN, evaluator.CLUSTER)
+        await _check_may_change_for_cluster(call)
     return listed
+
+
+async def _check_may_change_for_cluster(call: Call) -> None:
+    """Raise unless the caller may change a cluster-wide catalogue, which is fetched with their tenant's connections."""
+    await call.check(Permission.CLUSTER_ADMIN, evaluator.CLUSTER)
+    if call.node.partition.number:
+        raise Conflict(
+            f"the tenant {call.caller.tenant} is in the partition {call.node.partition.name}, which cannot change a "
+            "cluster-wide catalogue: send the request for the tenant `default` (`--tenant default`)"
+        )
+
+
+async def _update_partitions(call: Call, owner: str) -> None:
+    if owner == CLUSTER:
+        await call.server.routing.update_shared_data(with_payloads=True)
 
 
 async def _catalogue_details(call: Call, name: str) -> CatalogueView:

@@ -61,10 +61,13 @@ from node.worker import agent
 
 # Importing this module makes urlopen send the node's local credential.
 from tests.support.nodes import login as login
+from tests.support.nodes.partitions import create_partition, move_tenant
 from tests.transcripts import note_command
 from tests.waiting import ANALYTICS_WAIT_S, DEADLINE_S, eventually, until
 from thaiyyal.client import Client, RetrySettings, SyncClient
 
+PARTITION_VARIABLE: Final = "THAIYYAL_TEST_PARTITION"
+"""If this environment variable is set, each new tenant lives in a second partition."""
 _DAY_S: Final = 86_400.0
 _current_node: ContextVar[EmbeddedNode | None] = ContextVar("current_node", default=None)
 
@@ -152,6 +155,11 @@ class Tenant(Endpoint):
     name: str
     address: str
     token: str
+
+    @property
+    def api(self) -> ApiServer:
+        """The server of the tenant's partition."""
+        return self.node.api.routing.home_of(self.name)
 
 
 class EmbeddedNode(Endpoint):
@@ -252,7 +260,15 @@ class EmbeddedNode(Endpoint):
         name = f"tenant-{secrets.token_hex(6)}"
         assert self.parts.tokens is not None
         _, token = self.call(self.parts.tokens.create, name="test", tenant=name, role="admin", ttl_s=_DAY_S)
+        if os.environ.get(PARTITION_VARIABLE):
+            self.place_in_partition(name)
         return Tenant(self, name, self.address, token)
+
+    def place_in_partition(self, tenant: str) -> None:
+        """Move a tenant to the partition `second`, which is created on first use."""
+        if "second" not in self.parts.partitions.directory.partitions:
+            create_partition(self, "second", voters=1)
+        move_tenant(self, tenant, "second")
 
     def check_health(self) -> None:
         """Raise PeerFailed if a fault has occurred that would end a node process."""

@@ -57,6 +57,8 @@ async def create_session(call: Call) -> NewSession:
     elif not credential.startswith(LOCAL_PREFIX):
         raise Conflict("only an API token or the local credential can start a session; send one of them")
     text, session = await call.node.service(SessionService).create(parsed[0] if parsed else "")
+    if parsed:
+        call.audit_at_home("")
     return NewSession(text, session.expires_at)
 
 
@@ -98,6 +100,7 @@ async def end_session(call: Call) -> None:
         await service.revoke_jwt(credential, left_s + LEEWAY_S + _CLOCK_SKEW_S)
     else:
         raise Conflict("this request has no session token or JWT; to end an API token, use `access revoke`")
+    call.audit_at_home("")
 
 
 async def _credential(call: Call) -> str:

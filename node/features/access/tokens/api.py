@@ -18,6 +18,7 @@ from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
+from node.api.shared.partitions import query_partitions
 from node.api.shared.queries import ListPermissions
 from node.authorization.permissions import ROLES, Permission, list_permissions
 from node.caller import person_of
@@ -31,7 +32,12 @@ from node.errors import NotFound, Problem
 from node.feature_levels import COST_LEVEL, GRAPHQL_LEVEL
 from node.features.access.tokens.background import ApiAccess
 from node.features.access.tokens.leader import needs_cost_level
-from node.features.access.tokens.queries import ConfirmApiTokenRequest, ConfirmGrantRequest
+from node.features.access.tokens.queries import (
+    ConfirmApiTokenRequest,
+    ConfirmGrantRequest,
+    GetGrantableRole,
+    ListQuotas,
+)
 from node.features.access.tokens.responses import (
     ApiTokens,
     NewApiToken,
@@ -85,7 +91,7 @@ class QuotaBody(Struct, frozen=True, forbid_unknown_fields=True):
     share: _Share | UnsetType | None = UNSET
 
 
-@Route("GET /v1/whoami", "whoAmI", Permission.LOOK, scope="cluster", is_region_local=True)
+@Route("GET /v1/whoami", "whoAmI", Permission.LOOK, is_region_local=True)
 async def whoami(call: Call) -> WhoAmI:
     """Get the caller's identity and permissions.
 
@@ -133,6 +139,8 @@ async def create_token(call: Call, body: ApiTokenBody) -> NewApiToken:
     """
     if body.documents_only:  # An older leader would create a token with the role's full permissions.
         call.check_level(GRAPHQL_LEVEL, "tokens for trusted documents")
+    # Only the tenant's own partition knows the caller's temporary grants.
+    grantable = await call.home.node.call_leader(GetGrantableRole()) if call.home is not call.server else None
     token, text = await call.node.service(ApiAccess).create(
         name=body.name,
         tenant=body.tenant or call.caller.tenant,
@@ -140,7 +148,9 @@ async def create_token(call: Call, body: ApiTokenBody) -> NewApiToken:
         ttl_s=body.ttl_s,
         requests_per_s_max=body.requests_per_s_max,
         documents_only=body.documents_only,
+        grantable=grantable,
     )
+    call.audit_at_home(token.id)
     return from_fields(NewApiToken, token, text=text)
 
 
@@ -207,6 +217,7 @@ async def revoke_token(call: Call) -> None:
     The revocation is durable when the response arrives. Nodes without a replica enforce it a few seconds later.
     """
     await call.node.service(ApiAccess).revoke(call.parameters["id"][:100])
+    call.audit_at_home(call.parameters["id"])
 
 
 @Route(
@@ -224,6 +235,7 @@ async def confirm_token(call: Call) -> None:
     if call.request.body_exists:
         await call.body()
     await call.call_leader(ConfirmApiTokenRequest(call.parameters["id"][:100]))
+    call.audit_at_home(call.parameters["id"])
 
 
 @Route("POST /v1/access/grants/{id}/confirm", "confirmGrant", Permission.ACCESS, problems=UPDATE_PROBLEMS)
@@ -241,8 +253,17 @@ async def confirm_grant(call: Call) -> None:
 async def list_quotas(call: Call) -> Quotas:
     """List the tenants that have their own quotas."""
     call.query()
-    found = await call.node.service(ApiAccess).quotas()
-    return [from_fields(QuotaResponse, quota, tenant=tenant) for tenant, quota in found.items()]
+    directory = call.node.partitions.directory
+    if directory.partitions:
+        found = {
+            tenant: quota
+            for name, quotas in (await query_partitions(call, ListQuotas())).complete().items()
+            for tenant, quota in quotas.items()
+            if directory.placement_of(tenant).partition == name  # Both partitions have it during a move.
+        }
+    else:  # An older leader does not know the query.
+        found = await call.node.service(ApiAccess).quotas()
+    return [from_fields(QuotaResponse, quota, tenant=tenant) for tenant, quota in sorted(found.items())]
 
 
 async def _quota_before(call: Call) -> object:

@@ -51,7 +51,7 @@ from node.errors import (
     ThaiyyalError,
     Unavailable,
 )
-from node.features.access.tokens.leader import AccessRegistry, may_see
+from node.features.access.tokens.leader import AccessRegistry, GrantableRole, may_see
 
 log = logging.getLogger(__name__)
 
@@ -79,9 +79,10 @@ class _Find(Struct, frozen=True):
     id: str
 
 
-class _Create(Struct, frozen=True):
+class _Create(Struct, frozen=True, omit_defaults=True):
     token: ApiToken
     ttl_s: float
+    grantable: GrantableRole | None = None
 
 
 class _Used(Struct, frozen=True):
@@ -220,6 +221,7 @@ class ApiAccess(BackgroundService):
         requests_per_s_max: float = 0.0,
         policy_bypass_s: float = 0.0,
         documents_only: bool = False,
+        grantable: GrantableRole | None = None,
     ) -> tuple[ApiToken, str]:
         """Create a token and return it with its secret, which is not stored.
 
@@ -244,7 +246,7 @@ class ApiAccess(BackgroundService):
             above_until=policy_bypass_s,  # The leader adds the current time.
             documents_only=documents_only,
         )
-        return await self._call_leader("create", _Create(token, ttl_s), ApiToken), secret.text
+        return await self._call_leader("create", _Create(token, ttl_s, grantable), ApiToken), secret.text
 
     async def tokens(self) -> list[ApiToken]:
         """Return the tokens of the caller's tenant, or all tokens for an admin of all tenants."""
@@ -306,7 +308,7 @@ class ApiAccess(BackgroundService):
 
         async def create(request: _Create) -> ApiToken:
             _check_may_create(current_caller(), request.token)
-            return await registry.create(request.token, request.ttl_s)
+            return await registry.create(request.token, request.ttl_s, request.grantable)
 
         async def tokens(_: _Find) -> list[ApiToken]:
             caller = current_caller()

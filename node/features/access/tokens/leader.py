@@ -25,6 +25,16 @@ if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
 
 
+GrantableRole = tuple[str, float]
+"""The highest role that a caller may give to a token, and the seconds for which the caller still has it."""
+
+
+def grantable_role(leader: Coordinator, caller: Caller) -> GrantableRole:
+    """Return the caller's highest role under the rules and grants in this partition."""
+    role, until = leader.authorizer.highest_grantable_role(caller)
+    return role, until - leader.cluster_clock.now()
+
+
 class AccessRegistry:
     """The API tokens and quotas of one replica. Changing and listing them works only on the leader."""
 
@@ -40,12 +50,15 @@ class AccessRegistry:
         """Look up a token in the local replica, even on a follower."""
         return self._coordinator.replica.state.access.tokens.get(id)
 
-    async def create(self, token: ApiToken, ttl_s: float) -> ApiToken:
-        """Durably create a token. Raises `Forbidden` if its role exceeds the caller's."""
+    async def create(self, token: ApiToken, ttl_s: float, grantable: GrantableRole | None = None) -> ApiToken:
+        """Durably create a token. Raises `Forbidden` if its role exceeds the caller's.
+
+        `grantable` comes from the partition of the caller's tenant, if that is another one.
+        """
         if token.documents_only:
             self._coordinator.commands.check_level(GRAPHQL_LEVEL)
         now = self._coordinator.cluster_clock.now()
-        ttl_s = min(ttl_s, self._latest_expiry(current_caller(), token.role) - now)
+        ttl_s = min(ttl_s, self._longest_life_s(current_caller(), token.role, grantable))
         above_until = now + token.above_until if token.above_until else 0.0
         by = self._coordinator.authorizer.token_of(token.created_by)
         through = (
@@ -58,20 +71,20 @@ class AccessRegistry:
         created: ApiToken = await self._coordinator.commands.propose(command, size=len(token.name) + 200)
         return created
 
-    def _latest_expiry(self, caller: Caller | None, role: str) -> float:
-        """Return the latest allowed expiry. A token must not outlive the temporary grant under which it is created."""
+    def _longest_life_s(self, caller: Caller | None, role: str, grantable: GrantableRole | None) -> float:
+        """Return the longest allowed lifetime. A token must not outlive the grant under which it is created."""
         if caller is None:
             return math.inf
-        own, until = self._coordinator.authorizer.highest_grantable_role(caller)
+        own, left_s = grantable or grantable_role(self._coordinator, caller)
         if role_rank(role) > role_rank(own):
             text = (
                 f"a rule lets {caller.subject} create tokens, but not with the role {role}, which is above "
                 f"their own ({own or 'no role'})"
             )
             raise Forbidden(text)
-        if role == ROLES[-1] and until < math.inf:  # An admin token could create permanent access.
+        if role == ROLES[-1] and left_s < math.inf:  # An admin token could create permanent access.
             raise Forbidden(f"{caller.subject} is only a temporary admin, and cannot create an admin token")
-        return until
+        return left_s
 
     async def tokens(self) -> list[ApiToken]:
         """Return all tokens, oldest first."""

@@ -7,13 +7,38 @@ from typing import TYPE_CHECKING
 
 from node.authorization.permissions import ROLES
 from node.caller import current_caller
-from node.cluster.rpc.queries import Mutation
+from node.cluster.rpc.queries import Mutation, Query
+from node.coordinator.interface.access import Quota
 from node.errors import Forbidden, NotFound
 from node.features.access.tokens import state as commands
-from node.features.access.tokens.leader import may_see
+from node.features.access.tokens.leader import GrantableRole, grantable_role, may_see
 
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
+
+
+class GetGrantableRole(Query[GrantableRole], frozen=True, tag=1):
+    """Returns the highest role that the caller may give to a token."""
+
+    method = "engine.tokens"
+    allowed_callers = "any node"
+
+    async def execute(self, leader: Coordinator) -> GrantableRole:
+        caller = current_caller()
+        if caller is None:
+            raise NotFound("access rules do not apply to the node itself")
+        leader.state.tenant_homes.check_tenant(caller.tenant)
+        return grantable_role(leader, caller)
+
+
+class ListQuotas(Query[dict[str, Quota]], frozen=True, tag=2):
+    """Returns the quotas in one partition, by tenant."""
+
+    method = "engine.tokens"
+    allowed_callers = "any node"
+
+    async def execute(self, leader: Coordinator) -> dict[str, Quota]:
+        return dict(leader.state.access.quotas)
 
 
 class ConfirmApiTokenRequest(Mutation[None], frozen=True, tag=481):

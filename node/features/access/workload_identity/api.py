@@ -88,7 +88,9 @@ async def get_authorities(call: Call) -> AnyReply:
     return Reply(text.encode(), content_type="application/x-pem-file")
 
 
-@Route("GET /v1/access/identity", "getIdentity", Permission.LOOK, problems=(400, 409, 422, 503))
+@Route(
+    "GET /v1/access/identity", "getIdentity", Permission.LOOK, scope="cluster", problems=(400, 409, 422, 503)
+)
 async def get_identity(
     call: Call,
     *,

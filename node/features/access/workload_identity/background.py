@@ -154,10 +154,12 @@ class WorkloadIdentityService(BackgroundService):
         return known
 
     def _known(self) -> PublishedWorkloadKeys | None:
-        """Return the newer of the leader's last response and the local replica's state, if it has an active key."""
+        """Return the newest of the leader's last response and the states of the local replicas, if it has an active key."""
         known, node = self._last, self._node
-        if node.coordinator is not None:
-            issuer_state = get_issuer_state(node.coordinator.state)
+        for coordinator in filter(
+            None, [each.coordinator for each in (node, *node.partitions.contexts.values())]
+        ):
+            issuer_state = get_issuer_state(coordinator.state)
             if known is None or issuer_state.revision > known.names.revision:
                 known = PublishedWorkloadKeys(issuer_state, node.names.notice_s, node.names.key_life_s)
         return known if known is not None and known.names.now is not None else None

@@ -3,6 +3,9 @@
 A new key is on the disks of a majority before the Raft log refers to it, so the next leader has it or can fetch it.
 Keys are sent only between voters, over mutual TLS. A witness receives no keys. It counts toward the majority only if
 too few other voters respond, for example after the loss of a region.
+
+Only `default` creates and rotates keys. The voters of the other partitions fetch the keys that their copy of the issuer
+state names, so that their leaders can sign while `default` is unavailable.
 """
 
 from __future__ import annotations
@@ -15,18 +18,27 @@ from msgspec.structs import replace
 
 from node.beat import until_beat
 from node.cluster.background import NodeContext
+from node.cluster.partitions.calls import UPDATE_SHARED_DATA
+from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.coordinator.interface.leader import Coordinator
+from node.coordinator.interface.tables import encode
 from node.errors import Forbidden, NotFound, NotLeader, RequestInvalid, ThaiyyalError, Unavailable
 from node.feature_levels import WORKLOAD_IDENTITY_LEVEL
 from node.features.access.workload_identity.keyring import WorkloadKeyring
 from node.features.access.workload_identity.private_keys import WorkloadPrivateKeys
-from node.features.access.workload_identity.queries import FETCH_KEYS, STORE_KEYS, ReportWorkloadIssuer
+from node.features.access.workload_identity.queries import (
+    FETCH_KEYS,
+    PUBLISHED,
+    STORE_KEYS,
+    ReportWorkloadIssuer,
+)
 from node.features.access.workload_identity.rotation import needs_new_key, next_step, with_key
 from node.features.access.workload_identity.state import (
     SetWorkloadIssuerState,
     WorkloadIssuerState,
     get_issuer_state,
 )
+from node.sites import site_of
 
 log = logging.getLogger(__name__)
 
@@ -55,7 +67,7 @@ class WorkloadKeyManager:
         self._wake = asyncio.Event()
         self._reconciled = asyncio.Event()
         self._is_needed = False
-        self._is_issuer_reported = False
+        self._is_issuer_reported = bool(node.partition.number)
         self._problem = ""
         self._new: WorkloadPrivateKeys | None = None  # Generated here, and not yet published.
         self._new_for = 0  # The revision that `_new` was generated for.
@@ -141,11 +153,21 @@ class WorkloadKeyManager:
             for id in required
             if await self._keyring.get(id) is None and await self._is_lost_after_fetch(id)
         ]
-        if self._coordinator.is_leading:
+        if self._node.partition.number:
+            await self._request_first_key()
+        elif self._coordinator.is_leading:
             await self._advance_rotation(lost)
         self._missed_since = {id: at for id, at in self._missed_since.items() if id in required}
         self._problem = "the voters that store them are unreachable" if self._missed_since else ""
         await self._delete_unused()
+
+    async def _request_first_key(self) -> None:
+        """Make `default` create a key if a step waits for one."""
+        is_needed, self._is_needed = self._is_needed, False
+        if is_needed and self._issuer_state.now is None:
+            calls, name = self._node.partition_calls, self._node.partition.name
+            await calls.call(DEFAULT_PARTITION, PUBLISHED, b"", timeout_s=_WAIT_S)
+            await calls.call(name, UPDATE_SHARED_DATA, encode(False), timeout_s=_WAIT_S)
 
     def _voters(self) -> list[str]:
         """Return the voters that may hold keys, leader first. Removed members are excluded even if they can
@@ -171,12 +193,14 @@ class WorkloadKeyManager:
         fails.
         """
         is_certain = True
-        for voter in self._voters():
-            if voter == self._node.node_id:
-                continue
+        sources = [(self._node, voter) for voter in self._voters() if voter != self._node.node_id]
+        default = self._node.partitions.contexts.get(DEFAULT_PARTITION)
+        if self._node.partition.number and default is not None and default.watch.leader_id is not None:
+            sources.insert(0, (default, default.watch.leader_id))
+        for node, voter in sources:
             try:
                 keys = await _parse_keys(
-                    await self._node.calls.call(voter, FETCH_KEYS, id.encode(), timeout_s=_CALL_S)
+                    await node.calls.call(voter, FETCH_KEYS, id.encode(), timeout_s=_CALL_S)
                 )
             except ThaiyyalError as error:
                 is_certain = is_certain and isinstance(error, NotFound)
@@ -303,10 +327,16 @@ class WorkloadKeyManager:
         await self._store(await _parse_keys(payload))
         return b""
 
+    def _may_vote_in_other_partition(self, id: str) -> bool:
+        member = self._coordinator.state.membership.members.get(id)
+        if member is None or self._node.partition.number or not self._node.partitions.directory.partitions:
+            return False
+        return member.role == "voter" and not site_of(member.labels).is_witness
+
     async def _on_fetch(self, caller: str, payload: bytes) -> bytes:
         """Return the private keys whose ID is in `payload`, if the caller is a voter and not a witness."""
         await self._coordinator.commands.read_barrier()
-        if caller not in self._voters():
+        if caller not in self._voters() and not self._may_vote_in_other_partition(caller):
             raise Forbidden(
                 f"{caller} cannot receive workload identity keys, because it is not a voter or is a witness"
             )

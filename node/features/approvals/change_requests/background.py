@@ -39,6 +39,7 @@ from node.features.approvals.change_requests.queries import (
     EndChangeRequestMutation,
     GetApprovedChangeRequest,
     GetChangeRequestStatus,
+    HandOverChangeRequestMutation,
     ListUnexecutedChangeRequests,
     ReportLogin,
     RequireMoreApprovalsMutation,
@@ -206,6 +207,10 @@ class ChangeRequestService(BackgroundService):
             extra={"event": "decisions.done", "number": number},
         )
         return f"done ({reply.status})"
+
+    async def claim(self) -> None:
+        """Mark the current caller's change request as executed, before another partition handles its call."""
+        await self._call_leader(HandOverChangeRequestMutation())
 
     async def current_state(self, view: ChangeRequestView) -> object:
         """Return the state that the call would replace. This skips access rules, which the leader has

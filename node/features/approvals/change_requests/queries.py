@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from node.authorization.evaluator import CLUSTER
 from node.authorization.permissions import Permission
-from node.caller import Caller
+from node.caller import NO_EPOCH, Caller
 from node.cluster.classified_data import classified_data
 from node.cluster.rpc.queries import Mutation, OnceDigest, Query
 from node.coordinator.interface.access import (
@@ -40,6 +40,7 @@ from node.features.approvals.change_requests.state import (
     AddChangeApproval,
     CloseChangeRequest,
     ExpediteChangeRequest,
+    HandOverChangeRequest,
     RefreshRequestLogin,
     RequireMoreApprovals,
     StoreChangeRequest,
@@ -123,7 +124,7 @@ class SubmitChangeRequest(Mutation[ChangeRequestView], frozen=True, tag=154):
             self.target,
             self.content_type,
             self.body,
-            replace(caller, request_id=""),
+            replace(caller, request_id="", epoch=NO_EPOCH),
             self.thing,
             "",
             required,
@@ -316,6 +317,15 @@ class EndChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, tag=156
         command = CloseChangeRequest(caller.tenant, self.number, self.status, outcome, _audit_summary(view))
         request: ChangeRequest = await leader.commands.propose(command, size=len(outcome))
         return view_of(leader, self.number, request)
+
+
+class HandOverChangeRequestMutation(Mutation[None], frozen=True, tag=523):
+    """Claims the caller's change request for a call that another partition handles. Raises Conflict."""
+
+    allowed_callers = "any node"
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        await leader.commands.propose(HandOverChangeRequest(require_caller().carries))
 
 
 class GetApprovedChangeRequest(Query[ChangeRequestView], frozen=True, tag=3):

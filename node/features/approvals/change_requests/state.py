@@ -22,7 +22,7 @@ from node.coordinator.interface.commands import add_urgent_grant, revoke_urgent_
 from node.coordinator.interface.rules import Transition
 from node.coordinator.interface.state import CommandResponse
 from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
-from node.feature_levels import CHANGE_REQUESTS_LEVEL, DATA_SUBJECTS_LEVEL
+from node.feature_levels import CHANGE_REQUESTS_LEVEL, DATA_SUBJECTS_LEVEL, LEVEL_0_23
 from node.language.messages import NewDataKey
 from node.values.classified_format import encode_classes, key_scope_of
 from node.values.key_row_format import KeyRow
@@ -245,3 +245,16 @@ class StoreChangeResponse(InternalCommand, frozen=True, tag=161):
 _AUDIT_ACTIONS: Final = {"refused": "refuseDecision", "withdrawn": "withdrawDecision", "void": "voidDecision"}
 _ALLOWED_FROM: Final = {"void": (AGREED,), "withdrawn": (WAITING, AGREED)}
 """The statuses from which each final status can be reached. The default is `WAITING`."""
+
+
+class HandOverChangeRequest(Command, frozen=True, tag=523):
+    """Record that another partition executes the call of a change request. The claim before it is the only change."""
+
+    feature_level = LEVEL_0_23
+    number: int
+
+    def apply(self, t: Transition) -> None:
+        """Do nothing."""
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("executeChangeRequest", f"rq-{self.number}", "in another partition")

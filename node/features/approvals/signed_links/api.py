@@ -26,7 +26,15 @@ from node.authorization.permissions import Permission
 from node.caller import LINK, Caller, acting_as, set_caller
 from node.coordinator.interface.audit import CLUSTER
 from node.coordinator.interface.leader import ApprovalRequestView
-from node.errors import Conflict, NotFound, Overloaded, RequestInvalid, ThaiyyalError
+from node.errors import (
+    Conflict,
+    NotFound,
+    OutsideRegion,
+    Overloaded,
+    RequestInvalid,
+    ThaiyyalError,
+    WrongPartition,
+)
 from node.feature_levels import LEVEL_0_23
 from node.features.approvals.signed_links import approval_page, pages
 from node.features.approvals.signed_links.queries import (
@@ -34,6 +42,7 @@ from node.features.approvals.signed_links.queries import (
     GetSignalLinkTarget,
     SignedLinkTarget,
 )
+from node.features.approvals.signed_links.routing import in_partition_of_link
 from node.language import codec
 from node.language.v2.steps.approval_decisions import DECISION_FORMAT_HINT
 from node.language.values import Value
@@ -64,6 +73,7 @@ _PATH: Final = f"{PATH}/{{id}}/{{signal}}/{{token}}"
 async def show_link(call: Call) -> AnyReply:
     """Show the page of a signed link, with an approval form or a button. A GET changes nothing."""
     try:
+        call = await in_partition_of_link(call)
         claims = await _verify_link(call)
         if claims.path is not None:
             call.server.rate_limiter.take(
@@ -78,6 +88,8 @@ async def show_link(call: Call) -> AnyReply:
         target = await _link_target(call, claims)
         if target.takes == "nothing":
             raise _gone()
+    except (WrongPartition, OutsideRegion):
+        raise
     except ThaiyyalError as error:
         return _error_reply(call, error)
     if target.takes == "login":
@@ -99,6 +111,7 @@ async def send_by_link(call: Call) -> approval_page.LinkTaken | AnyReply:
     once. The link of an approval accepts one response, as JSON or as a form.
     """
     try:
+        call = await in_partition_of_link(call)
         claims = await _verify_link(call)
         call.server.rate_limiter.take(
             f"links of {call.parameters['id']}", SENT_PER_S_MAX, limit="sent_per_s_max"
@@ -111,6 +124,8 @@ async def send_by_link(call: Call) -> approval_page.LinkTaken | AnyReply:
                 else approval_page.not_open_yet_reply(call)
             )
         await _send(call, claims)
+    except (WrongPartition, OutsideRegion):
+        raise
     except ThaiyyalError as error:
         return _error_reply(call, error)
     if pages.is_for_browser(call):

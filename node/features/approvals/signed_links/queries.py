@@ -15,6 +15,7 @@ from node.coordinator.interface.approvals import (
     waiting_for,
 )
 from node.coordinator.interface.state import Execution, scope_at
+from node.errors import NotFound
 
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
@@ -31,6 +32,20 @@ class SignedLinkTarget(Struct, frozen=True, array_like=True):
     tenant: str
     takes: AcceptedInput
     is_marked: bool = False
+
+
+class FindLinkTenant(Query[str], frozen=True):
+    """Returns the tenant of an execution that this partition stores, or ""."""
+
+    method = "engine.link_tenant"
+    allowed_callers = "any node"
+    execution_id: str
+
+    async def execute(self, leader: Coordinator) -> str:
+        try:
+            return (await leader.executions.live_or_ended(self.execution_id))[0].tenant
+        except NotFound:
+            return ""
 
 
 class GetSignalLinkTarget(Query[SignedLinkTarget], frozen=True):

@@ -20,6 +20,7 @@ from node.api.router import Route
 from node.api.server import Call
 from node.authorization import evaluator
 from node.authorization.permissions import Permission, permits
+from node.cluster.rpc.queries import A, Mutation, Query
 from node.coordinator.interface.audit import CLUSTER
 from node.errors import Conflict
 from node.feature_levels import AUDIT_LOG_LEVEL, UNANNOUNCED_LEVEL
@@ -86,13 +87,13 @@ async def list_streams(call: Call, *, of: _Of = None) -> AuditStreams:
     An admin of all tenants sees all streams.
     """
     owner = _owner(call, of)
-    return [] if _is_level_too_low(call) else await call.call_leader(ListAuditStreams(owner or None))
+    return [] if _is_level_too_low(call) else await _call_leader(call, of, ListAuditStreams(owner or None))
 
 
 @Route("GET /v1/audit/streams/{name}", "getAuditStream", Permission.AUDIT, problems=(400, 404, 409, 503))
 async def get_stream(call: Call, *, of: _Of = None) -> StreamView:
     """Get an audit stream, including its backlog and undelivered records."""
-    return await call.call_leader(GetAuditStream(*_key(call, of)))
+    return await _call_leader(call, of, GetAuditStream(*_key(call, of)))
 
 
 @Route(
@@ -111,7 +112,7 @@ async def put_stream(call: Call, *, of: _Of = None) -> StreamView:
     owner, name = await _writable_key(call, of)
     body = await call.read(StreamBody)
     spec = _validated_spec(body, owner, owner or call.caller.tenant, by_operator=_is_operator(call))
-    return await call.call_leader(PutAuditStreamRequest(owner, name, spec, body.since))
+    return await _call_leader(call, of, PutAuditStreamRequest(owner, name, spec, body.since))
 
 
 @Route(
@@ -123,7 +124,7 @@ async def put_stream(call: Call, *, of: _Of = None) -> StreamView:
 )
 async def pause_stream(call: Call, *, of: _Of = None) -> StreamView:
     """Pause an audit stream, keeping its position."""
-    return await call.call_leader(PauseAuditStreamRequest(*await _writable_key(call, of), True))
+    return await _call_leader(call, of, PauseAuditStreamRequest(*await _writable_key(call, of), True))
 
 
 @Route(
@@ -135,7 +136,7 @@ async def pause_stream(call: Call, *, of: _Of = None) -> StreamView:
 )
 async def resume_stream(call: Call, *, of: _Of = None) -> StreamView:
     """Resume an audit stream from its position."""
-    return await call.call_leader(PauseAuditStreamRequest(*await _writable_key(call, of), False))
+    return await _call_leader(call, of, PauseAuditStreamRequest(*await _writable_key(call, of), False))
 
 
 @Route(
@@ -147,7 +148,12 @@ async def resume_stream(call: Call, *, of: _Of = None) -> StreamView:
 )
 async def delete_stream(call: Call, *, of: _Of = None) -> None:
     """Delete an audit stream and its position."""
-    await call.call_leader(DeleteAuditStreamRequest(*await _writable_key(call, of)))
+    await _call_leader(call, of, DeleteAuditStreamRequest(*await _writable_key(call, of)))
+
+
+async def _call_leader(call: Call, of: str | None, request: Query[A] | Mutation[A]) -> A:
+    """Send a request to the partition of the tenant `of`. Each partition has its own cluster-wide streams."""
+    return await (await call.for_tenant(of) if of else call).call_leader(request)
 
 
 def _is_operator(call: Call) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from typing import Annotated, Any, Final, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -14,6 +15,7 @@ from node.api.requests.query_parameters import BooleanFlag, Cursor, Limit
 from node.api.responses.problems import invalid_value
 from node.api.router import Route
 from node.api.server import Call
+from node.api.shared.partitions import query_partitions
 from node.authorization.permissions import Permission
 from node.coordinator.interface.usage import DAY_S
 from node.errors import Forbidden, NotFound
@@ -117,6 +119,10 @@ class BudgetResponse(Struct, frozen=True, kw_only=True):
     notices: Annotated[list[BudgetNotice], Doc("The notifications of the current period.")]
 
 
+def _tenant_of(parameters: Mapping[str, str]) -> str:
+    return budget_key(parameters["id"])[0]
+
+
 @Route("GET /v1/cost/budgets", "listBudgets", Permission.READ, problems=(400, 409, 503), resource="Some")
 async def list_budgets(
     call: Call,
@@ -140,13 +146,26 @@ async def list_budgets(
         text = f"{caller.subject} has a role only in tenant {caller.tenant}"
         raise Forbidden(f"{text}; reading the budgets of other tenants requires a role for all tenants")
     call.check_level(COST_LEVEL, "budgets")
-    found = await call.call_leader(ListBudgets(selected, budget_key((cursor or "")[:500]), limit + 1))
-    items = [_response(found, each) for each in found.standings[:limit]]
-    return Page(items, items[-1].id if len(found.standings) > limit else None)
+    query = ListBudgets(selected, budget_key((cursor or "")[:500]), limit + 1)
+    placement_of = call.node.partitions.directory.placement_of
+    found = [
+        (each, snapshot)
+        for name, snapshot in (await query_partitions(call, query, tenant=selected)).complete().items()
+        for each in snapshot.standings
+        if selected or placement_of(each.key[0]).partition == name  # Both partitions have it during a move.
+    ]
+    found.sort(key=lambda pair: pair[0].key)
+    items = [_response(snapshot, each) for each, snapshot in found[:limit]]
+    return Page(items, items[-1].id if len(found) > limit else None)
 
 
 @Route(
-    "GET /v1/cost/budgets/{id}", "getBudget", Permission.READ, problems=(400, 404, 409, 503), resource="Some"
+    "GET /v1/cost/budgets/{id}",
+    "getBudget",
+    Permission.READ,
+    tenant_in_path=_tenant_of,
+    problems=(400, 404, 409, 503),
+    resource="Some",
 )
 async def get_budget(call: Call) -> BudgetResponse:
     """Get a budget by ID, such as `shop:month`, `shop:day`, or `shop:month:order` for one workflow."""
@@ -173,6 +192,7 @@ async def _previous_values_of_changed_fields(call: Call) -> object:
     Permission.CLUSTER_ADMIN,
     problems=tuple(sorted({*UPDATE_PROBLEMS, 404, 409})),
     row="budgets id",
+    tenant_in_path=_tenant_of,
     before=_previous_values_of_changed_fields,
 )
 async def put_budget(call: Call, body: BudgetBody) -> BudgetResponse:
@@ -203,6 +223,7 @@ async def put_budget(call: Call, body: BudgetBody) -> BudgetResponse:
     Permission.CLUSTER_ADMIN,
     problems=(400, 404, 409, 429, 503, 507),
     row="budgets id",
+    tenant_in_path=_tenant_of,
     before=_previous_terms,
 )
 async def delete_budget(call: Call) -> None:

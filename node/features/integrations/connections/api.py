@@ -271,6 +271,7 @@ async def test(call: Call, body: ConnectionBody) -> ConnectionTest:
     "POST /v1/connections/{name}/allowed",
     "allowConnection",
     Permission.CLUSTER_ADMIN,
+    scope="tenant",
     problems=VALIDATED_UPDATE_PROBLEMS,
     row="connections name",
 )

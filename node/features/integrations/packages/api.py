@@ -30,6 +30,7 @@ from node.features.integrations.packages.queries import (
     GetPackageStatus,
     RemovePackageMutation,
 )
+from node.features.integrations.packages.removal import release_in_other_partitions
 from node.features.integrations.packages.responses import (
     Machine,
     Machines,
@@ -143,7 +144,9 @@ async def remove_package(
     pins = await _matching_pins(call)
     if len(pins) > 1:
         raise Conflict(f"several versions are installed; specify one: {', '.join(pins[:10])}")
+    await release_in_other_partitions(call.node.service(PackageService).node, pins[0], drop_versions)
     await call.call_leader(RemovePackageMutation(pins[0], drop_versions))
+    await call.server.routing.update_shared_data(with_payloads=True)
 
 
 @Route(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from functools import partial
 from typing import Final, Self
 
 import msgspec
@@ -16,6 +17,7 @@ from node.features.integrations.packages.distribution import FOLLOW, PackageDist
 from node.features.integrations.packages.environments import PackageEnvironments
 from node.features.integrations.packages.folders import PackageFolders
 from node.features.integrations.packages.machines import ClusterMachines, MachineKind, own_machine
+from node.features.integrations.packages.removal import RELEASE, serve_release
 from node.sites import site_of
 
 MACHINE: Final = "packages.machine"
@@ -46,6 +48,7 @@ class PackageService(BackgroundService):
         node.calls.serve(FOLLOW, self._on_sync)
         node.calls.serve(MACHINE, self._on_machine)
         node.calls.serve(MACHINES, self._on_machines)
+        node.calls.serve(RELEASE, partial(serve_release, node))
 
     async def run(self) -> None:
         """Remove leftover environments, and distribute packages whenever this node is the leader."""

@@ -76,6 +76,7 @@ async def install_package(call: Call, service: PackageService, body: PackageBody
         with contextlib.suppress(ThaiyyalError):
             await service.environments.sync()  # removes the environment of the test load
         raise
+    await call.server.routing.update_shared_data(with_payloads=True)
     return described.pin, existing is None
 
 

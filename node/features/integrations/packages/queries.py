@@ -112,7 +112,7 @@ class RemovePackageMutation(Mutation[None], frozen=True, tag=331):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         if self.drops_versions:
-            await _drop_versions(leader, self.pin)
+            await drop_versions(leader, self.pin)
         try:
             await leader.commands.propose(state.RemovePackage(self.pin))
         except NotFound:
@@ -120,7 +120,7 @@ class RemovePackageMutation(Mutation[None], frozen=True, tag=331):
                 raise
 
 
-async def _drop_versions(leader: Coordinator, pin: str) -> None:
+async def drop_versions(leader: Coordinator, pin: str, *, is_dry_run: bool = False) -> None:
     """Drop the old workflow versions that use the package. Raises `Conflict` if anything else needs it."""
     to_drop = versions_with(leader.state, pin)
     callers = await leader.callers.callers_by_number(to_drop)
@@ -131,7 +131,7 @@ async def _drop_versions(leader: Coordinator, pin: str) -> None:
             f"{pin} is needed by workflow {each.call.workflow_id}@{each.call.pin}{tenant_suffix(tenant)}, which "
             f"{each.who} refers to by version number: delete or stop that first"
         )
-    for key in to_drop:
+    for key in () if is_dry_run else to_drop:
         await leader.commands.propose(state.DropVersionsWith(pin, key))
 
 

@@ -10,6 +10,7 @@ from typing import Final
 
 from node.api.responses.problems import ApiError
 from node.api.server import Call
+from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.daemon_threads import run_in_daemon_thread
 from node.errors import StorageFull
 from node.features.integrations.packages.api import PackageBody, WheelSent, store_wheel
@@ -42,6 +43,7 @@ async def install(
 
     `source` is a requirement or the path of a wheel. With `folders`, no package index is contacted.
     """
+    call = await call.in_partition(DEFAULT_PARTITION)
     service = call.node.service(PackageService)
     machines = [machine for machine, _ in (await service.machines()).kinds]
     await call.node.catalog.refresh()

@@ -69,6 +69,7 @@ async def use_template(call: Call, body: TemplateUseBody) -> AnyReply:
     "POST /v1/templates/{catalogue}/{name}/install",
     "installTemplateCode",
     Permission.CLUSTER_ADMIN,
+    scope="tenant",
     problems=_PROBLEMS,
     row="catalogues catalogue",
     is_node_local=True,
