@@ -54,6 +54,16 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
 
 
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """With THAIYYAL_TEST_PARTITION, run only the tests whose tenant it places in a second partition."""
+    if os.environ.get("THAIYYAL_TEST_PARTITION"):
+        items[:] = [
+            item
+            for item in items
+            if "tenant" in getattr(item, "fixturenames", ()) and not item.get_closest_marker("default_partition")
+        ]
+
+
 def pytest_runtest_setup(item: pytest.Item) -> None:
     if item.get_closest_marker("slow") and not os.environ.get("THAIYYAL_SOAK"):
         pytest.skip("slow: `make soak` or THAIYYAL_SOAK=1 runs it")

@@ -139,8 +139,9 @@ async def create_token(call: Call, body: ApiTokenBody) -> NewApiToken:
     """
     if body.documents_only:  # An older leader would create a token with the role's full permissions.
         call.check_level(GRAPHQL_LEVEL, "tokens for trusted documents")
-    # Only the tenant's own partition knows the caller's temporary grants.
-    grantable = await call.home.node.call_leader(GetGrantableRole()) if call.home is not call.server else None
+    grantable = None
+    if call.home is not call.server:  # Only the tenant's own partition knows the caller's temporary grants.
+        grantable = await call.home.node.call_leader(GetGrantableRole())
     token, text = await call.node.service(ApiAccess).create(
         name=body.name,
         tenant=body.tenant or call.caller.tenant,

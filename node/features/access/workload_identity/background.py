@@ -154,7 +154,7 @@ class WorkloadIdentityService(BackgroundService):
         return known
 
     def _known(self) -> PublishedWorkloadKeys | None:
-        """Return the newest of the leader's last response and the states of the local replicas, if it has an active key."""
+        """Return the newest state from the leader or a local replica, if it has an active key."""
         known, node = self._last, self._node
         for coordinator in filter(
             None, [each.coordinator for each in (node, *node.partitions.contexts.values())]
