@@ -60,7 +60,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         items[:] = [
             item
             for item in items
-            if "tenant" in getattr(item, "fixturenames", ()) and not item.get_closest_marker("default_partition")
+            if "tenant" in getattr(item, "fixturenames", ())
+            and not item.get_closest_marker("default_partition")
         ]
 
 

@@ -31,7 +31,7 @@ from node.coordinator.interface.access import (
 from node.errors import NotFound, Problem
 from node.feature_levels import COST_LEVEL, GRAPHQL_LEVEL
 from node.features.access.tokens.background import ApiAccess
-from node.features.access.tokens.leader import needs_cost_level
+from node.features.access.tokens.leader import GrantableRole, needs_cost_level
 from node.features.access.tokens.queries import (
     ConfirmApiTokenRequest,
     ConfirmGrantRequest,
@@ -139,7 +139,7 @@ async def create_token(call: Call, body: ApiTokenBody) -> NewApiToken:
     """
     if body.documents_only:  # An older leader would create a token with the role's full permissions.
         call.check_level(GRAPHQL_LEVEL, "tokens for trusted documents")
-    grantable = None
+    grantable: GrantableRole | None = None
     if call.home is not call.server:  # Only the tenant's own partition knows the caller's temporary grants.
         grantable = await call.home.node.call_leader(GetGrantableRole())
     token, text = await call.node.service(ApiAccess).create(
