@@ -54,7 +54,6 @@ from node.api.responses.problems import ApiError, invalid_query
 from node.api.responses.replies import AnyReply, DisconnectedReply, Reply, StreamReply, add_headers
 from node.api.router import STRONG_QUERY, Route, Router
 from node.api.shared.key_addresses import KeyAddressedParameters
-from node.api.shared.queries import CheckLeader
 from node.authorization.evaluator import INLINE_WORKFLOW, PolicyResource
 from node.authorization.permissions import Permission, describe_missing_permission, permits
 from node.caller import ANY_EPOCH, Caller, acting_as, current_caller, set_caller
@@ -126,10 +125,8 @@ class Call:
         if server is self.server:
             return self
         if self.caller.carries and self.server.change_requests is not None:
-            with acting_as(None):  # An outage must not use up the approval.
-                await server.node.call_leader(CheckLeader())
             with acting_as(self.caller):
-                await self.server.change_requests.claim()
+                await self.server.change_requests.claim(self, server)
         caller = replace(self.caller, carries=0, epoch=ANY_EPOCH)
         set_caller(caller)
         return Call(self.request, self.route, self.parameters, server, caller, self.credentials)
@@ -235,8 +232,8 @@ class ChangeRequestHandler(Protocol):
         """
         ...
 
-    async def claim(self) -> None:
-        """Mark the current caller's change request as executed. Raises `Conflict` if another attempt has done so."""
+    async def claim(self, call: Call, handler: ApiServer) -> None:
+        """Mark a call's change request as executed, before another partition handles it. Raises `Conflict`."""
         ...
 
     def is_news(self, login: AuthenticatedIdentity) -> bool:

@@ -234,13 +234,3 @@ class GetHistory(Query[list[ExecutionEvent]], frozen=True):
 
     async def execute(self, leader: Coordinator) -> list[ExecutionEvent]:
         return await leader.executions.history(self.execution_id, after=self.after, limit=self.limit)
-
-
-class CheckLeader(Query[None], frozen=True):
-    """Succeeds if the partition has a leader with a majority."""
-
-    method = "engine.check_leader"
-    allowed_callers = "any node"
-
-    async def execute(self, leader: Coordinator) -> None:
-        """Do nothing, because the read barrier has already passed."""

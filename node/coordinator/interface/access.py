@@ -20,4 +20,11 @@ from node.coordinator.state.auth.change_requests import (
     RequiredApproval,
 )
 from node.coordinator.state.auth.rbac import ALL, GRANTS, PolicyText, TemporaryGrant
-from node.coordinator.state.auth.target_versions import EXECUTIONS, moves_since, version_of, void_reason
+from node.coordinator.state.auth.target_versions import (
+    EXECUTIONS,
+    changed_text,
+    moves_since,
+    row_version,
+    version_of,
+    void_reason,
+)

@@ -100,6 +100,7 @@ class ChangeRequest(Struct, array_like=True, frozen=True):
     urgent_until: float = 0.0  # similar calls are allowed from its execution until this time
     # The original body if `body` is masked, encrypted with the request's own key row.
     encrypted_body: bytes = msgspec.field(default=b"", name="sealed")
+    remote_version: str | None = None  # of `row`, if another partition handles the call
 
     @property
     def is_open(self) -> bool:

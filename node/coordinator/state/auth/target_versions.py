@@ -52,23 +52,30 @@ def version_of(state: State, tenant: str, request: ChangeRequest) -> str:
         workflow = state.workflows.get(key_of(tenant, workflow_id))
         if workflow is not None:
             parts.append(_workflow(workflow))
+    return " ".join(filter(None, [*parts, row_version(state, tenant, table, name)]))
+
+
+def row_version(state: State, tenant: str, table: str, name: str) -> str:
+    """Return the current version of a row, or "" if there is no such row or `table` is empty."""
     if table in (RULES, CLUSTER_RULES):
         rules = state.rights.texts.get(tenant if table == RULES else ALL)
-        parts += [str(rules.revision)] if rules is not None else []
-    elif table:
-        row = (
-            _VERSION_READERS[table](state, tenant, name)
-            if table in _VERSION_READERS
-            else _feature_row(state, tenant, table, name)
-        )
-        parts += [sha256(encode(row)).hexdigest()] if row is not None else []
-    return " ".join(parts)
+        return str(rules.revision) if rules is not None else ""
+    if table in _VERSION_READERS:
+        row = _VERSION_READERS[table](state, tenant, name)
+    else:
+        row = _feature_row(state, tenant, table, name) if table else None
+    return sha256(encode(row)).hexdigest() if row is not None else ""
 
 
 def void_reason(state: State, tenant: str, request: ChangeRequest) -> str:
     """Return why the request is void if its target has changed, or "" if it has not."""
     if version_of(state, tenant, request) == request.version:
         return ""
+    return changed_text(request)
+
+
+def changed_text(request: ChangeRequest) -> str:
+    """Return the message for a request whose target has changed."""
     return f"{request.thing} ({request.target}) has changed since this was asked for: ask for it again"
 
 

@@ -24,7 +24,7 @@ from node.api.change_requests.business_keys import without_business_keys
 from node.api.change_requests.capture import CallReplayer, CapturedCall, capture_call
 from node.api.requests.idempotency import idempotency_key_chars_max
 from node.api.responses.replies import AnyReply
-from node.api.server import Call
+from node.api.server import ApiServer, Call
 from node.api.shared.execution_ids import resolve_execution_id
 from node.beat import until_beat
 from node.caller import DRY_RUN, Caller, acting_as
@@ -39,6 +39,7 @@ from node.features.approvals.change_requests.queries import (
     EndChangeRequestMutation,
     GetApprovedChangeRequest,
     GetChangeRequestStatus,
+    GetRowVersion,
     HandOverChangeRequestMutation,
     ListUnexecutedChangeRequests,
     ReportLogin,
@@ -113,6 +114,8 @@ class ChangeRequestService(BackgroundService):
             shown = stored_call._replace(body=await _shown_body(call, stored_call.body), headers=headers)
         fingerprint = shown.fingerprint()
         body, fingerprint, encrypted_body, keys = await protect_call(call, shown, fingerprint)
+        handler = (await call.server.routing.locate(route, call.parameters, {}, call.caller)).handler
+        remote_version = await _row_version(call, handler) if handler is not call.server else None
         view = await self._call_leader(
             SubmitChangeRequest(
                 shown.operation,
@@ -129,6 +132,7 @@ class ChangeRequestService(BackgroundService):
                 fingerprint if is_sent_again else "",
                 encrypted_body,
                 keys,
+                remote_version,
             )
         )
         if is_sent_again and view.status == AGREED:
@@ -208,9 +212,9 @@ class ChangeRequestService(BackgroundService):
         )
         return f"done ({reply.status})"
 
-    async def claim(self) -> None:
-        """Mark the current caller's change request as executed, before another partition handles its call."""
-        await self._call_leader(HandOverChangeRequestMutation())
+    async def claim(self, call: Call, handler: ApiServer) -> None:
+        """Mark a call's change request as executed. If the other partition is down, the approval is not used up."""
+        await self._call_leader(HandOverChangeRequestMutation(await _row_version(call, handler)))
 
     async def current_state(self, view: ChangeRequestView) -> object:
         """Return the state that the call would replace. This skips access rules, which the leader has
@@ -308,6 +312,14 @@ class ChangeRequestService(BackgroundService):
                 login,
                 self._loop.time() + POLL_S,
             )
+
+
+async def _row_version(call: Call, handler: ApiServer) -> str:
+    """Return the version of the call's target in the partition that handles the call."""
+    table, _, parameter = call.route.row.partition(" ")
+    query = GetRowVersion(call.caller.tenant, table, call.parameters[parameter] if parameter else "")
+    with acting_as(None):
+        return await handler.node.call_leader(query)
 
 
 async def _erase_ended_keys(leader: Coordinator) -> None:

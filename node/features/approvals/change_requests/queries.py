@@ -19,7 +19,9 @@ from node.coordinator.interface.access import (
     WAITING,
     ChangeRequest,
     RequiredApproval,
+    changed_text,
     moves_since,
+    row_version,
     version_of,
     void_reason,
 )
@@ -104,6 +106,7 @@ class SubmitChangeRequest(Mutation[ChangeRequestView], frozen=True, tag=154):
     again: str = ""
     encrypted_body: Plain = msgspec.field(default=b"", name="sealed")  # see `classified_bodies.py`
     keys: Plain = b""  # encoded: (the body's key row, the key rows that its values go to)
+    remote_version: str | None = None  # see `ChangeRequest`
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ChangeRequestView:
         caller = require_caller()
@@ -135,6 +138,7 @@ class SubmitChangeRequest(Mutation[ChangeRequestView], frozen=True, tag=154):
             row=self.row,
             is_sent_again=bool(self.again),
             encrypted_body=self.encrypted_body,
+            remote_version=self.remote_version,
         )
         request = replace(request, version=version_of(leader.state, caller.tenant, request))
         key = None
@@ -323,9 +327,27 @@ class HandOverChangeRequestMutation(Mutation[None], frozen=True, tag=523):
     """Claims the caller's change request for a call that another partition handles. Raises Conflict."""
 
     allowed_callers = "any node"
+    remote_version: str  # the current version of the target, in that partition
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        await leader.commands.propose(HandOverChangeRequest(require_caller().carries))
+        caller = require_caller()
+        request = leader.state.requests.get((caller.tenant, caller.carries))
+        if request is not None and request.remote_version not in (None, self.remote_version):
+            raise Conflict(changed_text(request))
+        await leader.commands.propose(HandOverChangeRequest(caller.carries))
+
+
+class GetRowVersion(Query[str], frozen=True, tag=8):
+    """Returns the version of a row, for a change request that another partition stores."""
+
+    method = "engine.decisions"
+    allowed_callers = "any node"
+    owner: str
+    table: str
+    name: str
+
+    async def execute(self, leader: Coordinator) -> str:
+        return row_version(leader.state, self.owner, self.table, self.name)
 
 
 class GetApprovedChangeRequest(Query[ChangeRequestView], frozen=True, tag=3):
