@@ -87,8 +87,6 @@ STREAM_REAUTHORIZE_S: Final = 10.0
 
 Together with `heartbeat_s` and a worker's cache, this ends a revoked stream within 30 s.
 """
-_OUTAGE_S: Final = 3.0
-"""The time without a leader after which a failed change of shared settings is explained by that."""
 HSTS: Final = {"Strict-Transport-Security": "max-age=31536000; includeSubDomains"}
 HANDSHAKE_TIMEOUT_S: Final = 10.0
 """The time limit for a TLS handshake, which needs only one round trip. A slower one wastes a connection."""
@@ -516,8 +514,8 @@ class ApiServer:
         try:
             reply = await route.handler(await call.in_partition(self.node.partition.name))
         except Unavailable as error:
-            if is_shared_change and self.node.watch.leaderless_s() > _OUTAGE_S:
-                error.message = f"shared settings can change only in the partition `default`: {error.message}"
+            if is_shared_change:
+                error.message = f"the shared settings, which the partition `default` stores, cannot change now: {error.message}"
             raise
         if is_shared_change and reply.status < 400:
             await routing.update_shared_data()
