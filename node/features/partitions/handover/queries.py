@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from node.cluster.rpc import wire
 from node.cluster.rpc.queries import Query
 from node.coordinator.interface.handover import AttemptOutcome, StopOrder
 from node.coordinator.interface.state import AttemptKey
 from node.errors import Conflict
 from node.features.partitions.handover.state import ApplyRelayedOutcomes
+from node.values.fields import Plain
 
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
@@ -20,8 +22,7 @@ class RelayOutcomes(Query[list[tuple[AttemptKey, StopOrder]]], frozen=True):
     method = "engine.relay_outcomes"
     tenant: str
     epoch: int
-    outcomes: list[AttemptOutcome]
-    size: int  # of the outcomes, in bytes
+    outcomes: list[Plain]  # encoded commands, whose values are already encrypted
 
     async def execute(self, leader: Coordinator) -> list[tuple[AttemptKey, StopOrder]]:
         home = leader.state.tenant_homes.get(self.tenant)
@@ -30,8 +31,10 @@ class RelayOutcomes(Query[list[tuple[AttemptKey, StopOrder]]], frozen=True):
         if home.arrived_in > self.epoch or not home.is_served:
             return []  # It has moved on, which it does only after all outcomes have arrived.
         if self.outcomes:
-            command = ApplyRelayedOutcomes(self.tenant, self.epoch, self.outcomes)
-            await leader.commands.propose(command, size=self.size)
+            command = ApplyRelayedOutcomes(
+                self.tenant, self.epoch, [wire.decoded(each, AttemptOutcome) for each in self.outcomes]
+            )
+            await leader.commands.propose(command, size=sum(map(len, self.outcomes)))
         handover = leader.leader.handover
         keys = leader.state.handed.by_tenant.get(self.tenant, ())
         return [(key, order) for key in keys if (order := handover.stop_order(key)) is not None]
