@@ -515,7 +515,9 @@ class ApiServer:
             reply = await route.handler(await call.in_partition(self.node.partition.name))
         except Unavailable as error:
             if is_shared_change:
-                error.message = f"the shared settings, which the partition `default` stores, cannot change now: {error.message}"
+                error.message = (
+                    f"the shared settings in the partition `default` cannot change now: {error.message}"
+                )
             raise
         if is_shared_change and reply.status < 400:
             await routing.update_shared_data()

@@ -22,4 +22,6 @@ class MovedHistory(Struct, frozen=True, array_like=True):
     purged_in: int = 0  # the epoch of the last purge
 
 
-MOVED_HISTORY: Final = Table("moved_history", "name TEXT, row BLOB", Rows[str, MovedHistory], home="cluster")
+MOVED_HISTORY: Final = Table(
+    "moved_history", "name TEXT, row BLOB", Rows[str, MovedHistory], home="cluster", shared=False
+)

@@ -64,8 +64,12 @@ class MoveRecord(Struct, frozen=True, array_like=True):
     report: Departure | None = None  # the source's last report on the current attempt
 
 
-DEPARTURES: Final = Table("tenant_departures", "name TEXT, row BLOB", Rows[str, Departure], home="cluster")
-MOVES: Final = Table("tenant_moves", "name TEXT, row BLOB", Rows[str, MoveRecord], home="cluster")
+DEPARTURES: Final = Table(
+    "tenant_departures", "name TEXT, row BLOB", Rows[str, Departure], home="cluster", shared=False
+)
+MOVES: Final = Table(
+    "tenant_moves", "name TEXT, row BLOB", Rows[str, MoveRecord], home="cluster", shared=False
+)
 
 
 class MoveCommand(Command, frozen=True):
