@@ -40,6 +40,8 @@ class Node:
     started_s: float
     others: tuple[int, ...] = ()
     """API ports of the other nodes of the cluster."""
+    processes: tuple[NodeProcess, ...] = ()
+    """The nodes, in the order of `pids`."""
 
     def groups(self) -> dict[str, list[int]]:
         """Return the pids grouped by role, for a `CpuMeter`."""
@@ -114,6 +116,8 @@ async def running_nodes(
     *,
     nodes: int,
     workers: int = 0,
+    voters: int = 0,
+    regions: Sequence[str] = (),
     data_parent: Path | None,
     slots: str = "auto",
     ask: str = "leader",
@@ -123,7 +127,7 @@ async def running_nodes(
     """Start a fresh cluster of `nodes` voters followed by `workers` workers, and wait until it has formed.
 
     `ask` selects whether the load goes to the leader or a follower. `options` are extra options for `start`, and `tree`
-    is the checkout whose code runs.
+    is the checkout whose code runs. With `voters`, only that many of the nodes vote. `regions` has each node's region.
     """
     directory = Path(tempfile.mkdtemp(prefix="thaiyyal-bench-", dir=data_parent))
     started = monotonic()
@@ -132,13 +136,15 @@ async def running_nodes(
         for number in range(nodes + workers):
             more = ["--slots", slots, *options, "--role", "voter" if number < nodes else "worker"]
             if nodes > 1:
-                more += ["--voters", str(nodes)]
+                more += ["--voters", str(voters or nodes)]
+            if regions:
+                more += ["--region", regions[number]]
             if running:
                 token = await running[0].json(post("/v1/cluster/tokens", b"{}"))
                 more += ["--join", f"127.0.0.1:{running[0].cluster_port}", "--token", token["text"]]
             running.append(NodeProcess(directory, f"node{number}", more, tree))
             await running[-1].wait_ready()
-        leads = await wait_formed(running[:nodes])
+        leads = await wait_formed(running[:nodes], voters=voters)
         first = leads if ask == "leader" or nodes == 1 else (leads + 1) % nodes
         order = running[first:nodes] + running[:first] + running[nodes:]
         yield Node(
@@ -147,6 +153,7 @@ async def running_nodes(
             tuple(node.process.pid for node in order),
             monotonic() - started,
             tuple(node.api_port for node in order[1:]),
+            tuple(order),
         )
         for node in running:
             if node.process.poll() is not None:
@@ -158,12 +165,12 @@ async def running_nodes(
         shutil.rmtree(directory, ignore_errors=True)
 
 
-async def wait_formed(running: list[NodeProcess], wait_s: float = FORM_S_MAX) -> int:
-    """Wait until all nodes are voters, and return the index of the leader."""
+async def wait_formed(running: list[NodeProcess], wait_s: float = FORM_S_MAX, *, voters: int = 0) -> int:
+    """Wait until `voters` nodes vote, by default all, and return the index of the leader."""
     deadline = monotonic() + wait_s
     while True:
         view = await running[0].json(get("/v1/cluster"))
-        if view["voters_live"] == len(running):
+        if view["voters_live"] == (voters or len(running)):
             break
         if monotonic() > deadline:
             raise NodeFailed(f"the cluster has not formed after {wait_s:g} s: {view['next']}")

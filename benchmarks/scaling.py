@@ -1,0 +1,196 @@
+"""Compares the CPU time of one leader with that of three partitions that share the same total load.
+
+    python -m benchmarks.scaling                   nine nodes, three for each partition (five minutes)
+    python -m benchmarks.scaling --nodes 3         three nodes, each of which leads one partition and follows two
+    python -m benchmarks.scaling --batch 50 --rate 3000
+
+Topology: one cluster on loopback has the partitions p0, p1 and p2, with three voters and one tenant each. `default` is
+idle. With nine nodes, each partition is confined to its own three nodes by `--within`, so a leader's process does
+nothing else. With three nodes, a leader's process also does the work of two followers.
+
+Load: one-task executions are started at a fixed total rate, and each request waits for its results. A request goes to
+the node that leads its tenant's partition. Rounds alternate between sending all requests to p0, and a third to each.
+
+Counted: user and system CPU time for each execution, as the median of the rounds. A *leader* is the whole node process,
+including its API and threads, without its child processes. *All processes* are all nodes and their child processes,
+such as runners and analytics ingesters. The load client is not counted.
+
+Nodes combine the requests that arrive together, so the cost of an execution falls as a partition's rate rises. The
+result therefore depends on `--rate` and `--batch`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import itertools
+import json
+from collections.abc import Sequence
+from statistics import median
+from time import perf_counter
+from typing import Final, NamedTuple
+
+import uvloop
+
+from benchmarks.harness.load_client import Connection, UnexpectedResponse, get, post, with_credentials
+from benchmarks.harness.node_under_test import Node, running_nodes
+from benchmarks.harness.partitions import call, create_partition, poll, wait_for_voters, with_header
+from benchmarks.harness.report import CpuMeter, machine, print_table
+from benchmarks.harness.tree_meter import TreeMeter
+from benchmarks.harness.workloads import batch_body, one_task, registration, start_body
+
+NAMES: Final = ("p0", "p1", "p2")
+CONNECTIONS: Final = 128
+"""The maximum number of requests in flight to one leader."""
+_WORKLOAD: Final = one_task(2)
+
+
+class Target(NamedTuple):
+    """The node that leads one partition, and the request for that partition's tenant."""
+
+    pid: int
+    port: int
+    request: bytes
+
+
+class Cost(NamedTuple):
+    """The CPU time in µs for each execution of the total load."""
+
+    leader: float  # the busiest one
+    nodes: float
+    processes: float
+
+
+async def prepare(cluster: Node, batch: int) -> list[Target]:
+    """Create the partitions and their tenants, and put their leaders on different nodes."""
+    ports = (cluster.port, *cluster.others)
+    nodes = [await call(port, get("/v1/status")) | {"port": port} for port in ports]
+    targets = []
+    for number, name in enumerate(NAMES):
+        own = [node for node in nodes if node.get("region") == name]
+        node = own[-1] if own else nodes[number]
+        port, leader_id = node["port"], node["node_id"]
+        await create_partition(port, name, **({"within": [name]} if own else {}))
+        if await wait_for_voters(port, name, 3) != leader_id:
+            transfer = post("/v1/cluster/leadership", json.dumps({"to": leader_id}).encode())
+            await call(port, with_header(transfer, "Partition", name))
+        await call(port, post(f"/v1/tenants/{name}/move", json.dumps({"to": name}).encode()))
+        await poll(port, get(f"/v1/tenants/{name}"), lambda tenant: tenant["partition"] != "default")
+        await call(port, with_header(post("/v1/workflows", registration(_WORKLOAD)), "Tenant", name))
+        if batch == 1:
+            request = post("/v1/executions", start_body(_WORKLOAD, wait_s=30))
+        else:
+            request = post("/v1/executions:batch", batch_body(_WORKLOAD, batch, wait_s=30))
+        request = with_credentials("127.0.0.1", port, with_header(request, "Tenant", name))
+        targets.append(Target(node["pid"], port, request))
+    return targets
+
+
+async def check_leaders(targets: Sequence[Target]) -> None:
+    """Raise `UnexpectedResponse` if a leadership has moved, which invalidates the measurement."""
+    for name, target in zip(NAMES, targets, strict=True):
+        status = await call(target.port, with_header(get("/v1/status"), "Partition", name))
+        if status["raft"]["role"] != "leader":
+            raise UnexpectedResponse(f"the leader of {name} has changed; run again on an idle machine")
+
+
+async def send_at_rate(targets: Sequence[Target], *, rate: float, batch: int, seconds: float) -> int:
+    """Send evenly spaced requests to the targets in turn, and return the number of completed executions."""
+    loop = asyncio.get_running_loop()
+    idle: list[asyncio.Queue[Connection]] = [asyncio.Queue() for _ in targets]
+    wrong: list[bytes] = []
+
+    async def connect(port: int, queue: asyncio.Queue[Connection]) -> None:
+        def on_response(connection: Connection, status: int, body: bytes) -> None:
+            if body.count(_WORKLOAD.holds) != batch:
+                wrong.append(body[:500])
+            queue.put_nowait(connection)
+
+        for _ in range(CONNECTIONS):
+            queue.put_nowait(
+                (await loop.create_connection(lambda: Connection(on_response), "127.0.0.1", port))[1]
+            )
+
+    for target, queue in zip(targets, idle, strict=True):
+        await connect(target.port, queue)
+    requests, started = int(rate * seconds / batch), perf_counter()
+    for number, (target, queue) in zip(range(requests), itertools.cycle(zip(targets, idle, strict=True))):
+        if (early_s := started + number * batch / rate - perf_counter()) > 0:
+            await asyncio.sleep(early_s)
+        (await queue.get()).send(target.request)
+    for queue in idle:
+        for _ in range(CONNECTIONS):
+            (await queue.get()).close()
+    if wrong:
+        raise UnexpectedResponse(wrong[0].decode(errors="replace"))
+    if perf_counter() - started > 1.1 * seconds + 1:
+        print(
+            f"The cluster reached only {requests * batch / (perf_counter() - started):,.0f}/s. Lower --rate."
+        )
+    return requests * batch
+
+
+async def cost_of(cluster: Node, targets: Sequence[Target], chosen: argparse.Namespace) -> Cost:
+    """Measure one round."""
+    groups = {str(pid): [pid] for pid in cluster.pids}
+    nodes, tree, started = CpuMeter(groups), TreeMeter({"all": cluster.pids}), perf_counter()
+    executions = await send_at_rate(targets, rate=chosen.rate, batch=chosen.batch, seconds=chosen.seconds)
+    seconds = perf_counter() - started
+    percent, to_us = nodes.figures(seconds)["cpu_percent"], seconds / 100 / executions * 1e6
+    leader = max(percent[str(target.pid)] for target in targets)
+    return Cost(leader * to_us, sum(percent.values()) * to_us, tree.cpu_percent()["all"] * to_us)
+
+
+async def measure(chosen: argparse.Namespace) -> tuple[Cost, Cost]:
+    """Return the cost with one loaded partition, and with three."""
+    regions = NAMES * 3 if chosen.nodes == 9 else ()
+    async with running_nodes(
+        nodes=chosen.nodes, voters=3, regions=regions, data_parent=None, slots="1"
+    ) as cluster:
+        targets = await prepare(cluster, chosen.batch)
+        await send_at_rate(targets, rate=chosen.rate, batch=chosen.batch, seconds=chosen.warm_up)
+        one, three = [], []
+        for _ in range(chosen.rounds):
+            one.append(await cost_of(cluster, targets[:1], chosen))
+            three.append(await cost_of(cluster, targets, chosen))
+            await check_leaders(targets)
+    return Cost(*map(median, zip(*one, strict=True))), Cost(*map(median, zip(*three, strict=True)))
+
+
+def project(three: Cost, partitions: int) -> dict[str, int]:
+    """Project the throughput of equally loaded partitions whose leaders each use one core, and the cores it needs.
+
+    The projection assumes that an execution costs what it did in this run, and that the partitions share nothing.
+    """
+    per_second = partitions * 1e6 / (three.leader * len(NAMES))
+    return {"executions_per_s": round(per_second), "cores": round(per_second * three.processes / 1e6)}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--nodes", type=int, choices=[3, 9], default=9)
+    parser.add_argument("--rate", type=float, default=600.0, help="executions per second, in total")
+    parser.add_argument("--batch", type=int, default=1, help="executions in one request")
+    parser.add_argument("--seconds", type=float, default=20.0, help="of one round")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--warm-up", type=float, default=75.0, help="seconds; the ingesters start after 60")
+    chosen = parser.parse_args()
+    facts = machine()
+    one, three = uvloop.run(measure(chosen))
+    ratios = Cost(*(after / before for before, after in zip(one, three, strict=True)))
+    rows = [("one partition", one), ("three partitions", three), ("ratio", ratios)]
+    print_table(
+        f"CPU µs for each execution, at {chosen.rate:g}/s in batches of {chosen.batch}, on {chosen.nodes} nodes",
+        [*((name, cost._asdict()) for name, cost in rows), ("machine", facts)],
+    )
+    if chosen.nodes == 9:
+        sizes = (1, 3, 8, 32)
+        print_table(
+            "projection, not measured", [(f"partitions: {size}", project(three, size)) for size in sizes]
+        )
+
+
+if __name__ == "__main__":
+    main()
