@@ -127,7 +127,7 @@ async def running_nodes(
     """Start a fresh cluster of `nodes` voters followed by `workers` workers, and wait until it has formed.
 
     `ask` selects whether the load goes to the leader or a follower. `options` are extra options for `start`, and `tree`
-    is the checkout whose code runs. With `voters`, only that many of the nodes vote. `regions` has each node's region.
+    is the checkout whose code runs. `voters` is the value of `--voters`. `regions` has each node's region.
     """
     directory = Path(tempfile.mkdtemp(prefix="thaiyyal-bench-", dir=data_parent))
     started = monotonic()
@@ -166,11 +166,11 @@ async def running_nodes(
 
 
 async def wait_formed(running: list[NodeProcess], wait_s: float = FORM_S_MAX, *, voters: int = 0) -> int:
-    """Wait until `voters` nodes vote, by default all, and return the index of the leader."""
+    """Wait until at least `voters` nodes vote, by default all, and return the index of the leader."""
     deadline = monotonic() + wait_s
     while True:
         view = await running[0].json(get("/v1/cluster"))
-        if view["voters_live"] == (voters or len(running)):
+        if view["voters_live"] >= (voters or len(running)):
             break
         if monotonic() > deadline:
             raise NodeFailed(f"the cluster has not formed after {wait_s:g} s: {view['next']}")
