@@ -40,8 +40,8 @@ from benchmarks.harness.tree_meter import TreeMeter
 from benchmarks.harness.workloads import batch_body, one_task, registration, start_body
 
 NAMES: Final = ("p0", "p1", "p2")
-CONNECTIONS: Final = 128
-"""The maximum number of requests in flight to one leader."""
+CONNECTIONS: Final = 48
+"""The maximum number of requests in flight to one leader. It is below `clients_waiting_min`."""
 _WORKLOAD: Final = one_task(2)
 
 
