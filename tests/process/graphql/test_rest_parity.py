@@ -46,6 +46,7 @@ from tests.waiting import eventually
 WITHOUT_ROUTE = {"changesCursor", "node", "_entities", "_service"}
 NOT_EXECUTED = {"leaveCluster", "removeMember", "transferLeadership", "replaceTrust"}
 NOT_EXECUTED |= {"drainRegion", "drillRegion", "endDrill", "installIntegration", "installTemplateCode"}
+NOT_EXECUTED |= {"moveTenant", "abandonMove", "recoverTenant"}
 """Mutations that need a multi-node cluster or a package index, or would shut down this cluster."""
 TENANT_INDEPENDENT = {"openApi", "workflowSchema"}
 """Queries with large results that are the same for all tenants. Each role sends them in only one tenant."""
@@ -108,7 +109,7 @@ def queries(story: TenantScenario) -> list[tuple[str, Json]]:
         drafts encryption erasures executions grants health holds joinTokens loginWays machines members metrics openApi
         openIdConfiguration packages queues quotas reach readiness sbom schedules scrub secrets signingKeys
         integrations spiffeBundle status stepsCa tokenKeys usage values webhooks whoAmI workflowSchema workflows
-        failureHandler
+        failureHandler tenants
         autoscaleWork breakpoints budgets costNodeSizes costSizes prices catalogues workflowsFromTemplates regions"""
     report = {"standard": "soc2", "from": day(-2), "to": day(-1)}
     days = {"since": day(-1), "until": day(2)}
@@ -201,6 +202,7 @@ def queries(story: TenantScenario) -> list[tuple[str, Json]]:
         ("template", {"catalogue": "-", "name": "orders-to-sheet"}),
         ("templates", {"catalogue": "team"}),
         ("templates", {"q": "rows spreadsheet", "system": "postgres", "ready": False}),
+        ("tenant", {"name": story.tenant}),
         ("trial", {"id": ids["trial"]}),
         ("tryMigration", {"id": "waits", "from": 2, "to": 1}),
         ("validateWorkflow", {"workflow": {"language": 2, "nodes": [{"id": "a", "type": "none"}]}}),

@@ -19,8 +19,8 @@ def cluster(tmp_path_factory):
     """The voters run no steps, so killing one leaves no write in doubt."""
     directory = tmp_path_factory.mktemp("moves")
     options, env = ("--load", "tests.process.partitions.gated_moves"), {"MOVE_GATES": str(directory)}
-    with running_cluster(directory, voters=3, options=(*options, "--slots", "0"), env=env) as cluster:
-        cluster.add("w0", options=("--slots", "8"))
+    with running_cluster(directory, voters=3, options=(*options, "--queues", "unused"), env=env) as cluster:
+        cluster.add("w0", options=("--slots", "8", "--queues", "default"))
         cluster.wait_formed(voters=3, up=4)
         for name in ("eu", "us"):
             create_partition(cluster.nodes["w0"], name, voters=3)
@@ -119,8 +119,8 @@ def wait_healthy(cluster):
 
 
 def audited(cluster, partition, tenant):
-    records = request(cluster.nodes["w0"], "GET", f"/v1/audit?cluster=1&partition={partition}&limit=500")[1]
-    return {each["action"] for each in records["records"] if each["target"] == tenant}
+    records = request(cluster.nodes["w0"], "GET", f"/v1/audit?partition={partition}&target={tenant}")[1]
+    return {each["action"] for each in records["records"]}
 
 
 def test_a_tenant_moves_there_and_back_under_load_and_no_request_fails(cluster):

@@ -56,6 +56,8 @@ class Checks:
             assert len(serving) <= 1, f"two homes: {serving} serve the tenant"
 
     def _count(self, command: MoveCommand) -> None:
+        error = getattr(command, "error", "")  # The driver catches exceptions, and abandons the move.
+        assert not error.startswith("internal error"), f"exception: {error}"
         if isinstance(command, OpenTenant):
             self.totals.update(opened=1, handed_attempts=len(command.running))
         elif isinstance(command, CancelDeparture):

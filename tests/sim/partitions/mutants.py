@@ -20,8 +20,9 @@ from node.features.partitions.moves import driver
 from node.features.partitions.moves.driver import MoveAttempt, MoveDriver
 from node.features.partitions.moves.parts import IMPORTS, ImportCommand
 from node.features.partitions.moves.state import Departure, OpenTenant
+from node.features.partitions.tenant_state import part
+from node.features.partitions.tenant_state.part import RowsPart
 from tests.sim.partitions.partition import Leader
-from tests.sim.partitions.rows import RowsPart
 from tests.sim.partitions.world import simulate
 
 
@@ -29,6 +30,7 @@ class Mutant(NamedTuple):
     """A deliberate bug: an attribute, and a function that takes its value and returns the replacement."""
 
     name: str
+    check: str  # the name of a check in checks.py that must fail
     owner: Any
     attribute: str
     mutate: Callable[[Any], Any]
@@ -82,11 +84,16 @@ def _admits_any_epoch(real: Any) -> Any:
 
 
 def _only_live_keys(real: Any) -> Any:
-    def keys(self: RowsPart) -> Any:
-        live = self.move.leader.state.executions
-        return {key: record for key, record in real(self).items() if record.execution_id in live}
+    def read(self: RowsPart, keys: list[Any]) -> Any:
+        state = self.move.leader.state
+        ended = {
+            ("dedupe", key) for key, row in state.dedupe.items() if row.execution_id not in state.executions
+        }
+        batch = real(self, [key for key in keys if key not in ended])
+        batch.count = len(keys)
+        return batch
 
-    return keys
+    return read
 
 
 def _lower_bound(real: Any) -> Any:
@@ -97,18 +104,53 @@ def _lower_bound(real: Any) -> Any:
 
 
 MUTANTS = [
-    Mutant("1: the rest is not sent after Close", MoveAttempt, "_finish", _returning(None)),
-    Mutant("1: Open counts twice", OpenTenant, "apply", _opens_again),
-    Mutant("2: the source resumes after a timeout", MoveDriver, "_has_opened", _resumes_after_timeout),
-    Mutant("2: the source deletes its rows before Open", MoveDriver, "_has_opened", _returning(True)),
-    Mutant("3: data of an older epoch is accepted", ImportCommand, "apply", _imports_any_epoch),
-    Mutant("3: a request of an older epoch is accepted", TenantHomes, "check_caller", _admits_any_epoch),
-    Mutant("4: the keys of finished executions stay behind", RowsPart, "keys", _only_live_keys),
-    Mutant("5: the target hands out running attempts", driver, "handed_keys", lambda real: lambda *_: []),
-    Mutant("6: timers are not converted", ImportCommand, "clock_offset_s", lambda real: lambda *_: 0.0),
-    Mutant("6: the conversion ignores the network's delay", MoveAttempt, "_measure_offset", _lower_bound),
+    Mutant("1: the rest is not sent after Close", "lost work", MoveAttempt, "_finish", _returning(None)),
+    Mutant("1: Open counts twice", "two homes", OpenTenant, "apply", _opens_again),
+    Mutant(
+        "2: the source resumes after a timeout",
+        "two homes",
+        MoveDriver,
+        "_has_opened",
+        _resumes_after_timeout,
+    ),
+    Mutant(
+        "2: the source deletes its rows before Open", "lost work", MoveDriver, "_has_opened", _returning(True)
+    ),
+    Mutant("3: data of an older epoch is accepted", "repeated", ImportCommand, "apply", _imports_any_epoch),
+    Mutant(
+        "3: a request of an older epoch is accepted",
+        "outdated request",
+        TenantHomes,
+        "check_caller",
+        _admits_any_epoch,
+    ),
+    Mutant(
+        "4: the keys of finished executions stay behind", "repeated start", RowsPart, "_read", _only_live_keys
+    ),
+    Mutant(
+        "5: the target hands out running attempts",
+        "repeated write",
+        driver,
+        "handed_keys",
+        lambda real: lambda *_: [],
+    ),
+    Mutant(
+        "6: timers are not converted",
+        "early timer",
+        part,
+        "Conversion",
+        lambda real: lambda _, number: real(0.0, number),
+    ),
+    Mutant(
+        "6: the conversion ignores the network's delay",
+        "early timer",
+        MoveAttempt,
+        "_measure_offset",
+        _lower_bound,
+    ),
     Mutant(
         "recovery: the target works before the release",
+        "repeated write",
         Leader,
         "is_held",
         lambda real: lambda self: self._is_paused,
@@ -117,11 +159,12 @@ MUTANTS = [
 
 
 def first_fault(mutant: Mutant, seeds: range) -> str:
-    """Return the first failed check with this bug, or "" if there is none. Any other error is raised."""
-    with mutant.at_work():
+    """Return the first failure of the check that the bug should break, or "" if there is none."""
+    with mutant.at_work(), mock.patch.object(driver.log, "disabled", True):
         for seed in seeds:
             try:
                 simulate(seed)
             except AssertionError as error:
-                return f"seed {seed}: {error}"
+                if str(error).startswith(mutant.check):
+                    return f"seed {seed}: {error}"
     return ""

@@ -14,6 +14,7 @@ from node.coordinator.leader.scheduling.ready_attempts import key_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply, outstanding
 from node.coordinator.run.tenant_fence import check_served
+from node.coordinator.settings import Settings
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.executions.execution import AttemptKey
 from node.coordinator.state.state import State
@@ -25,8 +26,8 @@ from node.features.partitions.handover.background import OutcomeRelay
 from node.features.partitions.moves.driver import MoveDriver, tenants_with_work
 from node.features.partitions.moves.parts import ImportSender, ImportTicket, Move, MovePart
 from node.features.partitions.moves.state import CloseTenant
+from node.features.partitions.tenant_state.part import RowsPart
 from node.language.messages import SegmentResult
-from tests.sim.partitions import rows
 from tests.sim.partitions.scheduler import Future
 from tests.unit.coordinator.plans import Seg, done, make_plan, put, waits
 
@@ -86,8 +87,22 @@ class Partition:
         self.leader.wake()
 
 
+class EmptyStores:
+    """Stands in for `history.db`. Ended executions are not stored."""
+
+    is_complete = True
+
+    def all_ended_in_memory(self) -> list[Any]:
+        return []
+
+    async def query_history(self, *query: Any) -> list[int]:
+        return []
+
+
 class Leader:
-    """One term of a partition. It is the real driver's `MoveEnvironment`, and the real relay's coordinator."""
+    """One term of a partition. It is the driver's `MoveEnvironment`, and acts as a `Coordinator`."""
+
+    settings, stores = Settings(), EmptyStores()
 
     def __init__(self, partition: Partition) -> None:
         self._partition = partition
@@ -258,7 +273,8 @@ class Leader:
     def create_parts(
         self, ticket: ImportTicket, target: str, offset_s: float, send: ImportSender
     ) -> list[MovePart]:
-        return [rows.RowsPart(Move(TENANT, ticket.epoch, target, offset_s, None, self, send))]  # type: ignore[arg-type]
+        node = SimpleNamespace(partition_calls=self, partitions=self)
+        return [RowsPart(Move(TENANT, ticket.epoch, target, offset_s, node, self, send))]  # type: ignore[arg-type]
 
     async def close_tenant(self, tenant: str, epoch: int) -> None:
         self._is_paused = True
@@ -275,4 +291,4 @@ class Leader:
         await self.sleep(0.01)
 
     async def purge_parts(self, tenant: str, epoch: int) -> None:
-        await self.submit(rows.PurgeRows(tenant, epoch))
+        await RowsPart.purge(None, self, tenant, epoch)  # type: ignore[arg-type]

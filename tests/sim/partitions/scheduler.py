@@ -1,4 +1,4 @@
-"""A small event loop in virtual time. It is much faster than asyncio, and runs any coroutine that awaits only it."""
+"""A small event loop in virtual time, which is much faster than asyncio. Coroutines may await only its futures."""
 
 from __future__ import annotations
 
@@ -58,7 +58,9 @@ class Scheduler:
                 coroutine.close()
                 return
             try:
-                coroutine.send(None).waiter = step
+                while (future := coroutine.send(None)) is None:  # `asyncio.sleep(0)`
+                    pass
+                future.waiter = step
             except StopIteration:
                 return
 

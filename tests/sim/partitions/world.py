@@ -1,12 +1,13 @@
 """Simulates a tenant that moves among three partitions under load, while leaders fail and the network misbehaves.
 
 Real code: the state machine (`apply`, with starts, idempotency keys, timers and the tenant fence), all commands of a
-move in the three logs, the driver (`MoveDriver`), the relay of outcomes (`OutcomeRelay`), the check of a request's
-epoch, and the choice of the attempts that a leader may dispatch (`outstanding`).
+move in the three logs, the driver (`MoveDriver`), the part that copies and purges rows (`RowsPart`), the relay of
+outcomes (`OutcomeRelay`), the check of a request's epoch, and the choice of the attempts that a leader may dispatch
+(`outstanding`).
 
 Modelled: Raft (each partition has one committed state, and a proposal of a failed leader may or may not commit), the
-leader's dispatcher and timers, one worker for each partition, the copies of the directory, request routing, and the
-part that copies rows (rows.py). History, payloads, sleeping executions, and crashes of workers are not simulated.
+leader's dispatcher and timers, one worker for each partition, the copies of the directory, and request routing.
+History, payloads, sleeping executions, and crashes of workers are not simulated.
 """
 
 from __future__ import annotations
@@ -91,8 +92,11 @@ class World:
         """Wake the driver, spread the directory, and sometimes strike at this step of a move."""
         if partition.leader is not None:
             self.clock.later(0.0, partition.leader.wake)
-        if self._is_hostile and self.rng.random() < self._ambush:
-            self.clock.later(self.rng.random() * 0.1, self._fault, self.rng.choice(NAMES))
+        home = partition.state.tenant_homes.get(TENANT)
+        is_closed = home is not None and home.phase == "closed"
+        if self._is_hostile and self.rng.random() < self._ambush * (4 if is_closed else 0.5):
+            victim = self.rng.choice((partition.name, home.other) if is_closed else NAMES)
+            self.clock.later(self.rng.random() * 0.15, self._fault, victim)
         if (
             partition.name == DEFAULT_PARTITION
             and (now := directory_of(partition.state)) != self.directories[-1]

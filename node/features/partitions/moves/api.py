@@ -146,7 +146,7 @@ async def recover_tenant(call: Call) -> TenantView:
     if placement.target in ("", placement.partition):
         raise Conflict(f"the tenant {tenant} is not paused by a move, so there is nothing to recover")
     try:
-        await wire.inspect(calls, placement.target, tenant, timeout_s=CHECK_S)
+        await wire.inspect(calls, placement.target, timeout_s=CHECK_S)
     except ThaiyyalError:
         request = encode(wire.MoveRequest(tenant, placement.move_epoch))
         await calls.call(placement.source, wire.RECOVER, request, timeout_s=CHECK_S)
@@ -179,7 +179,7 @@ async def _check_target(call: Call, name: str) -> None:
             f"there is no partition {name[:80]!r}; `thaiyyal-node cluster partitions list` lists them"
         )
     try:
-        found = await wire.inspect(_calls(call), name, timeout_s=CHECK_S)
+        found = await wire.inspect(_calls(call), name, timeout_s=CHECK_S, checks_voters=True)
     except ThaiyyalError as error:
         raise Conflict(
             f"the partition {name} has no quorum, or has not started yet: {error.message}"

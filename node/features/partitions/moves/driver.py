@@ -30,6 +30,8 @@ PATIENCE_S: Final = 30.0
 PURGE_PATIENCE_S: Final = 900.0
 """The time that the target gets to delete an earlier copy of the tenant."""
 RETRY_S: Final = 0.1
+RESTART_S: Final = 1.0
+"""The time before another attempt, after one has failed with a temporary error."""
 CLOCK_JUMP_S: Final = 0.05
 """The target's cluster time may gain this much on the source's during an attempt, because clocks drift."""
 SMALL_REMAINDER: Final = 200
@@ -258,6 +260,8 @@ class MoveDriver:
         """Take the next step of a departure whose `MoveAttempt` is no longer running."""
         env, tenant, epoch = self._env, self._tenant, departure.epoch
         if departure.phase == "copying":
+            if self.attempt is not None and self._failure[0] == "interrupted":
+                await env.sleep(RESTART_S)
             await env.propose(c.CancelDeparture(tenant, epoch, *self._failure))
         elif departure.phase == "closed":
             attempt = self.attempt

@@ -23,6 +23,7 @@ class MoveRequest(Struct, frozen=True, array_like=True):
 
     tenant: str = ""
     epoch: int = 0
+    checks_voters: bool = False
 
 
 class Inspection(Struct, frozen=True, array_like=True):
@@ -35,7 +36,11 @@ class Inspection(Struct, frozen=True, array_like=True):
     remaining_items: int | None
 
 
-async def inspect(calls: PartitionCalls, partition: str, tenant: str = "", *, timeout_s: float) -> Inspection:
+async def inspect(
+    calls: PartitionCalls, partition: str, tenant: str = "", *, timeout_s: float, checks_voters: bool = False
+) -> Inspection:
     """Return the status of a partition. Raises `ThaiyyalError` if it does not respond."""
-    response = await calls.call(partition, INSPECT, encode(MoveRequest(tenant)), timeout_s=timeout_s)
+    response = await calls.call(
+        partition, INSPECT, encode(MoveRequest(tenant, 0, checks_voters)), timeout_s=timeout_s
+    )
     return decoded(response, Inspection)
