@@ -104,7 +104,7 @@ def _lower_bound(real: Any) -> Any:
 
 
 MUTANTS = [
-    Mutant("1: the rest is not sent after Close", "lost work", MoveAttempt, "_finish", _returning(None)),
+    Mutant("1: the rest is not sent after Close", "repeated", MoveAttempt, "_finish", _returning(None)),
     Mutant("1: Open counts twice", "two homes", OpenTenant, "apply", _opens_again),
     Mutant(
         "2: the source resumes after a timeout",
