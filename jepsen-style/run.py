@@ -4,6 +4,7 @@
     python jepsen-style/run.py --time 60 --seed 7
     python jepsen-style/run.py --nodes 5 --faults kill-leader,partition-ring --workloads register,effects
     python jepsen-style/run.py --regions 2,2,1 --delays 80,150,200 --faults region-lost,region-cut,region-slow
+    python jepsen-style/run.py --partitions 3 --regions 2,2,1 --delays 80,150,200
 
 The nodes are real processes in separate network namespaces, which needs root. All workloads run at once, and faults
 occur one after another. The cluster is then healed, and all accepted work must finish. Exit status:
@@ -79,6 +80,7 @@ def one_run(arguments: argparse.Namespace, directory: Path) -> Outcome:
         seed=arguments.seed,
         broken=arguments.broken or "none",
         layout=arguments.layout,
+        partitions=arguments.partitions,
     ) as made:
         for name, reason in made.left_out.items():
             print(f"left out: {name}: {reason}")
@@ -151,6 +153,10 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.add_argument("--nodes", type=int, choices=(1, 3, 5, 7), help="that may vote; default: 3")
     add_regions(parser)
+    parser.add_argument(
+        "--partitions", type=int, choices=range(1, 9), default=1, metavar="1..8",
+        help="the number of partitions; with several, the workloads' tenant moves between them all the time",
+    )  # fmt: skip
     parser.add_argument("--workers", type=int, default=1)
     parser.add_argument("--workloads", default="all", metavar="NAMES|all")
     parser.add_argument("--faults", default="all", metavar="NAMES|all|none")

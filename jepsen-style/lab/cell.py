@@ -6,6 +6,7 @@ import asyncio
 import json
 import math
 import random
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,6 +22,7 @@ from lab.cluster import Cluster
 from lab.faults import AFTER_GONE, GONE, Field, single, stops_all, strike
 from lab.health import Health, find_leaks, read_health
 from lab.nodes import NodeTrouble
+from lab.partitions import MOVES, finish_moves, judge_moves, move_repeatedly, moves_in, replica_folders
 from lab.record import Recorder, read_history
 from lab.replicas import differences
 from lab.report import page
@@ -91,6 +93,8 @@ def run_cell(cluster: Cluster, directory: Path, plan: Plan) -> Outcome:
     else:
         verdicts = {name: judge(kind, parts[name]) for name, kind in plan.workloads.items()}
         verdicts |= _final_checks(cluster, before)
+        if cluster.partitions:
+            verdicts[MOVES] = judge_moves(moves_in(events))
     verdicts["logs"] = [
         f"there is a traceback in {path}: {found[-1500:]}"
         for path, begin in logs.items()
@@ -99,6 +103,8 @@ def run_cell(cluster: Cluster, directory: Path, plan: Plan) -> Outcome:
     ]
     figures = figures_of(events)
     figures["seen"] = {name: kind.seen(parts[name]) for name, kind in plan.workloads.items()}
+    if cluster.partitions:
+        figures["seen"][MOVES] = Counter(move["phase"] for move in moves_in(events))
     (directory / "verdicts.json").write_text(json.dumps({"verdicts": verdicts, "figures": figures}, indent=1))
     (directory / "report.html").write_text(
         page(events, verdicts, title="A cluster, broken on purpose", about=about, regions=net.regions)
@@ -110,7 +116,8 @@ async def _run_workloads(cluster: Cluster, plan: Plan, recorder: Recorder, sink:
     """Run clients and faults concurrently, then heal the cluster and let the workloads do their final reads."""
     nodes = cluster.nodes
     hosts = [node.host for node in nodes.all]
-    api = Api(lambda host: nodes.at(host).api, lambda host: nodes.at(host).token(), tenant=f"seed{plan.seed}")
+    tenant = f"seed{plan.seed}"
+    api = Api(lambda host: nodes.at(host).api, lambda host: nodes.at(host).token(), tenant=tenant)
     run = Run(api, recorder, hosts, sink, plan.seed, len(nodes.voters), cluster.shims, gone=nodes.gone)
     if cluster.layout is not None:
         run.regions = {cluster.network.address(host): name for host, name in cluster.network.regions.items()}
@@ -129,6 +136,8 @@ async def _run_workloads(cluster: Cluster, plan: Plan, recorder: Recorder, sink:
             tasks.create_task(probe_nodes(run), name="knock")
             tasks.create_task(probe(run, run.addresses, run.token), name="probe")
             tasks.create_task(_faults(run, field, plan, possible), name="faults")
+            if cluster.partitions:
+                tasks.create_task(move_repeatedly(run, tenant, cluster.partitions), name=MOVES)
         await field.mend()
         field.note("mended")
         run.nodes = [node.host for node in nodes.all]
@@ -137,6 +146,8 @@ async def _run_workloads(cluster: Cluster, plan: Plan, recorder: Recorder, sink:
         async with asyncio.TaskGroup() as tasks:
             for workload in workloads:
                 tasks.create_task(workload.finish(run), name=workload.name)
+        if cluster.partitions:
+            await finish_moves(run, tenant)
     finally:
         await api.close()
 
@@ -178,8 +189,12 @@ def _final_checks(cluster: Cluster, before: Sequence[Health]) -> dict[str, list[
         cluster.wait_whole()
     except NodeTrouble as error:
         return {"whole": [str(error)]}
-    data_dirs = [node.data_dir for node in nodes.voters]
-    return {"whole": [], "replicas": differences(data_dirs, "live.db"), "kept": find_leaks(nodes.all, before)}
+    groups = [
+        [node.data_dir for node in nodes.voters],
+        *(replica_folders(nodes) if cluster.partitions else ()),
+    ]
+    replicas = [line for folders in groups for line in differences(folders, "live.db")]
+    return {"whole": [], "replicas": replicas, "kept": find_leaks(nodes.all, before)}
 
 
 def _traceback(path: Path, begin: int) -> str:

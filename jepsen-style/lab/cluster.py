@@ -14,6 +14,7 @@ from lab.faults import LIKE_DISKS, NEED_DISKS, NEED_SHIM, single
 from lab.layout import Layout
 from lab.network import LabRefused, Network, network
 from lab.nodes import ROOT, Nodes, NodeTrouble, wait_until
+from lab.partitions import create_partitions, unhealthy_partitions
 from lab.shims import Shim, build
 
 OPTIONS: Final = (
@@ -39,6 +40,7 @@ class Cluster:
     left_out: dict[str, str] = field(default_factory=dict)
     milder: dict[str, str] = field(default_factory=dict)
     layout: Layout | None = None
+    partitions: list[str] = field(default_factory=list)  # empty if there is only `default`
 
     def wait_whole(self) -> None:
         """Wait until all nodes are up and fault tolerance is at its maximum. Raises `NodeTrouble`.
@@ -51,8 +53,11 @@ class Cluster:
 
         def whole() -> bool:
             seen.update(self.nodes.view() or {})
+            if seen and self.partitions:
+                seen["unhealthy_partitions"] = unhealthy_partitions(self.nodes)
             return bool(
                 seen
+                and not seen.get("unhealthy_partitions")
                 and seen["losses_survived"] >= losses
                 and seen["members_up"] == len(self.nodes.all)
                 and seen["members"] <= len(self.nodes.all) + gone
@@ -83,6 +88,7 @@ def cluster(
     seed: int,
     broken: str = "none",
     layout: Layout | None = None,
+    partitions: int = 1,
 ) -> Iterator[Cluster]:
     """Yield a formed, healthy cluster. Raises `LabRefused` or `NodeTrouble`.
 
@@ -136,4 +142,7 @@ def cluster(
                 node.env |= shim.env
         nodes.form()
         made.wait_whole()
+        if partitions > 1:
+            made.partitions.extend(create_partitions(nodes, partitions, layout))
+            made.wait_whole()
         yield made

@@ -109,7 +109,12 @@ async def _recovered(field: Field) -> None:
 
     def says_so() -> bool:
         leader = nodes.leader()
-        return leader is not None and (not could or leader.ask("GET", "/v1/regions")["survives_any_loss"])
+        if leader is None or not could:
+            return leader is not None
+        others = leader.ask("GET", "/v1/cluster/partitions", timeout_s=10)["partitions"][1:]
+        return leader.ask("GET", "/v1/regions")["survives_any_loss"] and all(
+            each["as_requested"] for each in others
+        )
 
     what = "the cluster does not say that it survives the loss of any region"
     await asyncio.to_thread(wait_until, says_so, HEALTHY_S, what, nodes.all[0])

@@ -95,5 +95,8 @@ def test_a_cluster_exports_every_metric_that_docs_alerts_and_dashboards_use(
         known = exported(cluster)
     ours = {re.sub(r"_(count|created)$", "", name) for name in known if name.startswith("thaiyyal_")}
     assert ours <= {name for metric in EVERY for name in (metric.exported, metric.name, f"{metric.name}_sum")}
+    known = {
+        name: {*labels, "partition"} for name, labels in known.items()
+    }  # Only further partitions have it.
     wrong = {where: missing for where, query in every_query() if (missing := unknown_names(query, known))}
     assert wrong == {}
