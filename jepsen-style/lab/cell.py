@@ -194,7 +194,7 @@ def _final_checks(cluster: Cluster, before: Sequence[Health]) -> dict[str, list[
         *(replica_folders(nodes) if cluster.partitions else ()),
     ]
     replicas = [line for folders in groups for line in differences(folders, "live.db")]
-    return {"whole": [], "replicas": replicas, "kept": find_leaks(nodes.all, before)}
+    return {"whole": [], "replicas": replicas, "kept": find_leaks(nodes.all, before, len(groups))}
 
 
 def _traceback(path: Path, begin: int) -> str:

@@ -53,11 +53,11 @@ def _inbound_connections(process: Path) -> int:
     return sum(row[1].endswith(f":{CLUSTER_PORT:04X}") and row[3] == "01" for row in rows)
 
 
-def find_leaks(nodes: Sequence[Node], before: Sequence[Health]) -> list[str]:
+def find_leaks(nodes: Sequence[Node], before: Sequence[Health], partitions: int = 1) -> list[str]:
     """Return a message for each node that still exceeds a limit, or far exceeds the earlier maximum, after a quiet
-    period.
+    period. The allowances for files and tasks apply to each partition, which starts its runners on demand.
     """
-    files = max(health.files for health in before) + FILES_MORE_MAX
+    files = max(health.files for health in before) + FILES_MORE_MAX * partitions
     most: Counter[str] = Counter()
     for health in before:
         most |= health.tasks
@@ -73,7 +73,7 @@ def find_leaks(nodes: Sequence[Node], before: Sequence[Health]) -> list[str]:
                 wrong.append(
                     f"node {node.host} has {now.memory_bytes >> 20} MiB; {MEMORY_MAX >> 20} is the bound"
                 )
-            if more.total() > TASKS_MORE_MAX:
+            if more.total() > TASKS_MORE_MAX * partitions:
                 wrong.append(f"node {node.host} has {more.total()} tasks more: {dict(more.most_common(5))}")
         if not wrong or time.monotonic() > until:
             return wrong
