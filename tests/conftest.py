@@ -60,7 +60,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         items[:] = [
             item
             for item in items
-            if "tenant" in getattr(item, "fixturenames", ())
+            if {"tenant", "served"} & set(getattr(item, "fixturenames", ()))
+            == {"tenant"}  # `served` never routes.
             and not item.get_closest_marker("default_partition")
         ]
 

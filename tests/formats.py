@@ -30,6 +30,7 @@ from gossip import messages as gossip
 from gossip.meta import NodeMeta
 from node.cluster import admin, classified_data, control, vault_rows
 from node.cluster.membership import facts
+from node.cluster.partitions import access_copies
 from node.cluster.payloads import wire as payload_wire
 from node.cluster.pki import certificate_signer, trust_wire
 from node.cluster.rpc import leader_progress
@@ -94,12 +95,14 @@ from node.features.executions.statistics import summary
 from node.features.executions.step_logs import lines as steplogs
 from node.features.integrations.connections import connection_tester, last_errors
 from node.features.integrations.connections import queries as connections
+from node.features.integrations.packages import removal
 from node.features.integrations.packages.machines import ClusterMachines
 from node.features.integrations.packages.queries import PackageDependents, PackageNodeStatus
 from node.features.kv import queries as values
 from node.features.kv import state as kv
 from node.features.optimizer.estimates import analytics_queries as expecting
 from node.features.partitions.moves import wire as move_wire
+from node.features.partitions.shared_data import publisher
 from node.features.partitions.tenant_state.state import MissingData
 from node.features.privacy.classification import candidates, payload_cleanup, recipes
 from node.features.privacy.protection import data_classes
@@ -411,6 +414,17 @@ FAMILIES: Final[dict[str, Family]] = {
     "moves": Family(
         (), (move_wire.MoveRequest, move_wire.Inspection, moved_history.MovedHistory, MissingData)
     ),
+    "shared_data": Family(
+        (),
+        (
+            access_copies.CopiedRow,
+            publisher.WatchRequest,
+            publisher.WatchResponse,
+            publisher.FetchRequest,
+            publisher.FetchResponse,
+            removal.ReleaseRequest,
+        ),
+    ),
     "rules": Family((), (rbac.PolicyText, impact_analysis.PastCallHistory)),
     "raft": Family((raft.Message,), (storage_api.Config, transport._Hello)),
     "gossip": Family((gossip.DatagramMessage, gossip.StreamMessage), (NodeMeta,)),
@@ -437,6 +451,7 @@ ELSEWHERE: Final = {
     "node.coordinator.state.commands.Command",  # Base classes of commands.
     "node.coordinator.state.commands.InternalCommand",
     "node.features.partitions.moves.parts.ImportCommand",
+    "node.features.templates.state._CatalogueCommand",
     "node.features.partitions.moves.state.MoveCommand",
     "node.features.partitions.moves.state.SourceCommand",
     "node.coordinator.run.commands.executions._AttemptCommand",

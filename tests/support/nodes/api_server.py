@@ -23,7 +23,6 @@ from node.api.auth.authentication import Authenticator
 from node.api.server import ApiServer
 from node.api.settings import ApiSettings
 from node.cluster.admin import ClusterAdmin
-from node.cluster.partitions.local import LocalPartitions
 from node.cluster.rpc.forwarding import ClusterEngine
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.coordinator.state.audit.audit_records import ReportedCall
@@ -185,7 +184,7 @@ async def serve(
 
     `facts` overrides fields of /v1/status, and `replaced` overrides fields of `ApiDependencies`.
     """
-    node, own_api = tenant.node, tenant.api
+    node, own_api = tenant.node, tenant.node.api
     parts = replace(own_api.node, **{"authenticator": Authenticator(open_to_all=True), **replaced})
     engine, admin, audited = EngineSpy(parts.engine), AdminSpy(parts.admin), []
     spied = replace(
@@ -194,7 +193,6 @@ async def serve(
         engine=engine,
         call_leader=engine.call_leader,
         admin=admin,
-        partitions=LocalPartitions() if parts.partition.number else parts.partitions,
         facts=lambda: {**parts.facts(), **(facts or {})},
         report_call=lambda call: audited.append(call) or parts.report_call(call),
     )

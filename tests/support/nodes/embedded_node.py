@@ -156,11 +156,6 @@ class Tenant(Endpoint):
     address: str
     token: str
 
-    @property
-    def api(self) -> ApiServer:
-        """The server of the tenant's partition."""
-        return self.node.api.routing.home_of(self.name)
-
 
 class EmbeddedNode(Endpoint):
     """A node with the given options of `start`. Its own token is the local credential, which covers all tenants."""

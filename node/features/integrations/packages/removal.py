@@ -18,7 +18,9 @@ RELEASE: Final = "packages.release"
 _TIMEOUT_S: Final = 10.0
 
 
-class _Release(Struct, frozen=True, array_like=True):
+class ReleaseRequest(Struct, frozen=True, array_like=True):
+    """Asks a partition to check that it does not need a package, and optionally to delete old workflow versions."""
+
     pin: str
     drops_versions: bool
     is_dry_run: bool
@@ -31,16 +33,16 @@ async def release_in_other_partitions(node: NodeContext, pin: str, drops_version
     """
     calls, others = node.partition_calls, list(node.partitions.directory.partitions)
     if others:
-        check = encode(_Release(pin, drops_versions, is_dry_run=True))
+        check = encode(ReleaseRequest(pin, drops_versions, is_dry_run=True))
         await calls.call_each([DEFAULT_PARTITION, *others], RELEASE, check, timeout_s=_TIMEOUT_S)
     if others and drops_versions:
-        drop = encode(_Release(pin, drops_versions, is_dry_run=False))
+        drop = encode(ReleaseRequest(pin, drops_versions, is_dry_run=False))
         await calls.call_each(others, RELEASE, drop, timeout_s=_TIMEOUT_S)
 
 
 async def serve_release(node: NodeContext, sender: str, payload: bytes) -> bytes:
     """Serve `RELEASE` on the leader of a partition."""
-    request, leader = decoded(payload, _Release), node.coordinator
+    request, leader = decoded(payload, ReleaseRequest), node.coordinator
     if leader is None or not leader.is_leading:
         raise NotLeader("this node is not the leader")
     await leader.commands.read_barrier()
