@@ -452,6 +452,7 @@ ELSEWHERE: Final = {
     "node.coordinator.state.commands.InternalCommand",
     "node.features.partitions.moves.parts.ImportCommand",
     "node.features.templates.state._CatalogueCommand",
+    "node.features.audit.streams.state._StreamSetting",
     "node.features.partitions.moves.state.MoveCommand",
     "node.features.partitions.moves.state.SourceCommand",
     "node.coordinator.run.commands.executions._AttemptCommand",

@@ -494,7 +494,7 @@ class ApiServer:
             if route is not None and not awaits_approval
             else None
         )
-        if report is not None and route is not None and route.permission is not Permission.OPEN:
+        if report is not None and (report.caller.role or report.caller.method != "none"):  # not anonymous
             handler = self.routing.home_of(report.caller.tenant)
         if report is not None and route is not None and route.is_counted and reply.status < 400:
             handler._activity.record_read(report)

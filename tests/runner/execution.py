@@ -157,4 +157,5 @@ class Runner:
             "PATH": f"{os.environ['PATH']}:{self._root}/build/tools/bin",
             "PYTHONDONTWRITEBYTECODE": "",  # Without cached bytecode, each new process compiles all its modules.
             seeds.VARIABLE: str(self._seed),
+            **suite.environment,
         }

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 import tomllib
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
@@ -29,6 +29,7 @@ class Suite:
     extends: Sequence[str] = ()
     repeats: Sequence[str] = ()
     commands: Sequence[str] = ()
+    environment: Mapping[str, str] = field(default_factory=dict)
     needs: Sequence[str] = ()
     watches: Sequence[str] = ()
     workers: int = 2

@@ -211,6 +211,8 @@ class SharedRows:
 
     has_payloads: ClassVar[bool] = False
     """Whether `payloads` is overridden. Such tables are copied separately, so that they never delay a revocation."""
+    exports_data: ClassVar[bool] = False
+    """Whether the rows make a partition send its data elsewhere. A partition with `within` does not copy them."""
 
     def __init__(self, owner: str | None = None) -> None:
         """Share the rows whose first key column is `owner`, or all rows."""

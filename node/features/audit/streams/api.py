@@ -20,6 +20,7 @@ from node.api.router import Route
 from node.api.server import Call
 from node.authorization import evaluator
 from node.authorization.permissions import Permission, permits
+from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.rpc.queries import A, Mutation, Query
 from node.coordinator.interface.audit import CLUSTER
 from node.errors import Conflict
@@ -152,8 +153,12 @@ async def delete_stream(call: Call, *, of: _Of = None) -> None:
 
 
 async def _call_leader(call: Call, of: str | None, request: Query[A] | Mutation[A]) -> A:
-    """Send a request to the partition of the tenant `of`. Each partition has its own cluster-wide streams."""
-    return await (await call.for_tenant(of) if of else call).call_leader(request)
+    """Send a request to the partition of the tenant `of`. Only `default` changes the cluster's streams."""
+    if isinstance(request, Query) or _owner(call, of) != CLUSTER:
+        return await (await call.for_tenant(of) if of else call).call_leader(request)
+    response = await (await call.in_partition(DEFAULT_PARTITION)).call_leader(request)
+    await call.server.routing.update_shared_data()
+    return response
 
 
 def _is_operator(call: Call) -> bool:

@@ -28,6 +28,7 @@ from node.features.audit.streams.egress_policy import StreamEgressPolicy
 from node.features.audit.streams.feed import AuditStreamFeed, StreamTiming
 from node.features.audit.streams.formatter import AuditStreamFormatter
 from node.features.audit.streams.http_sink import HttpSink, RequestSizer
+from node.features.audit.streams.secrets import StreamSecrets
 from node.features.audit.streams.sink import AuditSink, SinkConfig, SinkUnavailable
 from node.features.audit.streams.source import AuditStreamSource
 from node.features.audit.streams.state import (
@@ -75,7 +76,8 @@ class _RunningFeed:
 
     def matches(self, stream: AuditStream) -> bool:
         old = self.stream
-        return (old.run, old.revision, old.is_paused) == (stream.run, stream.revision, stream.is_paused)
+        is_same = (old.run, old.revision, old.is_paused) == (stream.run, stream.revision, stream.is_paused)
+        return is_same and old.spec == stream.spec  # A copy may have skipped a deletion.
 
 
 class AuditStreamManager(BackgroundService):
@@ -86,7 +88,7 @@ class AuditStreamManager(BackgroundService):
     @classmethod
     def of(cls, node: NodeContext) -> Self:
         """Create the service for a node."""
-        return cls(node.coordinator, node.audit_id, node.worker, node.vault.secrets, lambda: node.watch.term)
+        return cls(node.coordinator, node.audit_id, node.worker, StreamSecrets(node), lambda: node.watch.term)
 
     def __init__(
         self,

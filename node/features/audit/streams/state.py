@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.interface.audit import CLUSTER
-from node.coordinator.interface.state import ApplyContext
+from node.coordinator.interface.state import ApplyContext, State
 from node.coordinator.interface.tables import (
     AuditDescription,
     Command,
@@ -17,6 +17,7 @@ from node.coordinator.interface.tables import (
     RowLimit,
     RowMover,
     Rows,
+    SharedRows,
     Table,
 )
 from node.feature_levels import AUDIT_LOG_LEVEL
@@ -74,12 +75,44 @@ class AuditStream(Struct, frozen=True, array_like=True):
     problem: str = ""
 
 
+class _ClusterStreams(SharedRows):
+    """Shares the settings of the cluster's streams. Each partition sends its own records, and has its own position."""
+
+    exports_data = True
+
+    def select(self, table: Table[Any], state: State) -> dict[StreamKey, AuditStream]:
+        return {
+            key: AuditStream(
+                row.spec, row.revision, row.changed_at, 0, StreamProgress(0, 0, b""), row.is_paused
+            )
+            for key, row in super().select(table, state).items()
+        }
+
+    def write(self, table: Table[Any], state: State, key: StreamKey, row: AuditStream | None) -> None:
+        known, head = table.of(state).get(key), state.audit
+        if row is not None and known is not None:
+            row = replace(row, run=known.run, progress=known.progress, down_since=known.down_since)
+        elif row is not None:
+            row = replace(row, run=head.number, progress=StreamProgress(head.number, head.number, head.hash))
+        super().write(table, state, key, row)
+
+
+class _StreamSetting(Command, frozen=True):
+    tenant_from = ("owner", "tenant")
+    owner: str
+
+    @property
+    def is_shared(self) -> bool:
+        return self.owner == CLUSTER
+
+
 STREAMS: Final = Table(
     "audit_streams",
     "tenant TEXT, name TEXT, row BLOB",
     Rows[StreamKey, AuditStream],
     home="tenant",
     mover=RowMover(limit=RowLimit("all_tenant_streams_max", lambda _: all_tenant_streams_max)),
+    shared=_ClusterStreams(CLUSTER),
 )
 
 
@@ -93,7 +126,7 @@ def unknown_stream_message(key: StreamKey) -> str:
     return f"there is no stream {stream_label(key)}; `thaiyyal-node audit streams list` lists the streams"
 
 
-class PutStream(Command, frozen=True, tag=230):
+class PutStream(_StreamSetting, frozen=True, tag=230):
     """Create or update a stream.
 
     The stream starts or restarts after record `after`, but never skips an unsent record. If `after` is None, a new
@@ -102,8 +135,6 @@ class PutStream(Command, frozen=True, tag=230):
     """
 
     feature_level = AUDIT_LOG_LEVEL
-    tenant_from = ("owner", "tenant")
-    owner: str
     name: str
     spec: AuditStreamSpec
     origin: str
@@ -141,12 +172,10 @@ class PutStream(Command, frozen=True, tag=230):
         return _describe("putAuditStream", self.owner, self.name, self.origin)
 
 
-class PauseStream(Command, frozen=True, tag=231):
+class PauseStream(_StreamSetting, frozen=True, tag=231):
     """Pause or resume a stream, keeping its position."""
 
     feature_level = AUDIT_LOG_LEVEL
-    tenant_from = ("owner", "tenant")
-    owner: str
     name: str
     is_paused: bool
 
@@ -158,12 +187,10 @@ class PauseStream(Command, frozen=True, tag=231):
         return _describe("pauseAuditStream" if self.is_paused else "resumeAuditStream", self.owner, self.name)
 
 
-class DeleteStream(Command, frozen=True, tag=232):
+class DeleteStream(_StreamSetting, frozen=True, tag=232):
     """Delete a stream and its position."""
 
     feature_level = AUDIT_LOG_LEVEL
-    tenant_from = ("owner", "tenant")
-    owner: str
     name: str
 
     def apply(self, context: ApplyContext) -> None:
