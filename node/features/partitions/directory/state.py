@@ -43,7 +43,7 @@ def directory_of(state: State) -> Directory:
     rows = PARTITIONS.of(state).values()
     return Directory(
         {row.name: row for row in rows if not row.is_deleted},
-        dict(PLACEMENTS.of(state)),
+        dict(sorted(PLACEMENTS.of(state).items())),  # Nodes compare hashes, and a restart changes the order.
         tuple(sorted(row.number for row in rows if row.is_deleted)),
     )
 
