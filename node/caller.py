@@ -27,6 +27,8 @@ ANY_EPOCH: Final = -1
 """The `Caller.epoch` of a call that concerns the cluster, so that a partition serves it wherever the tenant lives."""
 NO_EPOCH: Final = -2
 """The `Caller.epoch` of a caller that was not routed. The partition that serves the tenant accepts it."""
+NAMED_TENANT: Final = -3
+"""The `Caller.epoch` of a call that concerns the tenant in its path. Its queries name that tenant."""
 DRY_RUN: Final = "*"
 """The entry of `Caller.agreed` that indicates a dry run. No policy can have this name."""
 LINK: Final = "link"
@@ -96,7 +98,7 @@ class Caller(LoggedCaller, frozen=True, array_like=True, gc=False):
     parent: str = ""
     """The workflow whose `sub_workflow` step acts for the caller. Policies read it as `context.parent`."""
     epoch: int = NO_EPOCH
-    """The epoch of the tenant in the directory of partitions that routed the call, `ANY_EPOCH` or `NO_EPOCH`."""
+    """The epoch of the tenant in the directory of partitions that routed the call, or one of the constants above."""
 
     def as_logged(self) -> LoggedCaller:
         """Return the fields that are stored in the Raft log."""

@@ -231,6 +231,8 @@ class WrongPartition(ThaiyyalError):
     code = "wrong_partition"
     definite = True
     http_status = 503
+    in_doubt = False
+    """Set by the sending node if one of its earlier attempts may have taken effect before the tenant left."""
 
 
 class OutsideRegion(ThaiyyalError):

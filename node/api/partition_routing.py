@@ -7,26 +7,25 @@ partition, unless the route has another `scope` (route_spec.py).
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from node.api.audit.call_reports import is_read_only_route
 from node.api.route_spec import RouteSpec
+from node.api.tenant_follower import is_repeatable
+from node.api.tenant_locator import PARTITION_WAIT_S, TenantLocator
 from node.authorization.permissions import Permission
-from node.caller import ANY_EPOCH, Caller
+from node.caller import ANY_EPOCH, NAMED_TENANT, Caller
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.partitions.local import LocalPartitions
-from node.errors import NotFound, OutsideRegion, Unavailable, WrongPartition
-from thaiyyal._backoff import backoff_s
+from node.errors import NotFound, OutsideRegion, Unavailable
 
 if TYPE_CHECKING:
     from node.api.server import ApiServer
 
 PARTITION_HEADER: Final = "X-Thaiyyal-Partition"
-PARTITION_WAIT_S: Final = 10.0
-"""The time that a request waits for its tenant to arrive in a partition, or for that partition to start here."""
 
 
 class Destination(NamedTuple):
@@ -44,6 +43,7 @@ class PartitionRouter:
         self.partitions = partitions
         self.default = default
         self.servers: dict[str, ApiServer] = {DEFAULT_PARTITION: default}
+        self.locator = TenantLocator(partitions)
         self._region = region
 
     async def locate(
@@ -54,7 +54,8 @@ class PartitionRouter:
         The rules, grants and change requests of a tenant are stored in its partition, which therefore also authorizes
         the tenant's calls to routes that another partition handles.
         """
-        directory = self.partitions.directory
+        directory = self.locator
+        is_repeatable.set(is_read_only_route(route))
         if route.scope == "tenant":
             named = route.tenant_in_path(parameters) if route.tenant_in_path else parameters.get("tenant")
             handler = await self.server_of(directory.placement_of(named or caller.tenant).partition)
@@ -66,7 +67,11 @@ class PartitionRouter:
         ):
             is_own = route.scope == "tenant" and named in (None, caller.tenant)
             if not is_own:  # No rule of the caller's tenant applies.
-                return Destination(handler, handler, replace(caller, epoch=ANY_EPOCH))
+                return Destination(
+                    handler,
+                    handler,
+                    replace(caller, epoch=NAMED_TENANT if route.scope == "tenant" else ANY_EPOCH),
+                )
         placement = directory.placement_of(caller.tenant)
         authorizer = await self.server_of(placement.partition)
         return Destination(authorizer, handler, replace(caller, epoch=placement.epoch))
@@ -79,7 +84,7 @@ class PartitionRouter:
 
     def home_of(self, tenant: str) -> ApiServer:
         """Return the server of a tenant's partition, or that of `default` if this node does not run it."""
-        return self.servers.get(self.partitions.directory.placement_of(tenant).partition, self.default)
+        return self.servers.get(self.locator.placement_of(tenant).partition, self.default)
 
     async def update_shared_data(self, *, with_payloads: bool = False) -> None:
         """Wait briefly until the other partitions have a change to the shared data."""
@@ -114,14 +119,3 @@ class PartitionRouter:
         except TimeoutError:
             raise Unavailable(f"partition {name} has not started on this node yet") from None
         return self.servers[name]
-
-    async def wait_to_retry(self, error: WrongPartition, tries: int, waited_s: float) -> None:
-        """Update the directory after a partition has refused a tenant. Raises `Unavailable` if it is too late."""
-        if waited_s >= PARTITION_WAIT_S:
-            raise Unavailable(error.message) from None
-        if not tries:
-            await self.partitions.refresh()
-            return
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(backoff_s(tries, 0.02, 0.25)):
-                await self.partitions.changed.wait()

@@ -54,12 +54,15 @@ from node.api.responses.problems import ApiError, invalid_query
 from node.api.responses.replies import AnyReply, DisconnectedReply, Reply, StreamReply, add_headers
 from node.api.router import STRONG_QUERY, Route, Router
 from node.api.shared.key_addresses import KeyAddressedParameters
+from node.api.tenant_follower import TenantFollower
+from node.api.tenant_locator import Pursuit
 from node.authorization.evaluator import INLINE_WORKFLOW, PolicyResource
 from node.authorization.permissions import Permission, describe_missing_permission, permits
-from node.caller import ANY_EPOCH, Caller, acting_as, current_caller, set_caller
+from node.caller import ANY_EPOCH, NAMED_TENANT, Caller, acting_as, current_caller, set_caller
 from node.cluster.payloads.masking import recorded_reads
 from node.cluster.read_context import RegionalRequest, current_regional_request
 from node.cluster.rpc.queries import A, Mutation, Query
+from node.coordinator.engine import Engine
 from node.coordinator.state.audit.audit_records import DONE, ReportedCall
 from node.errors import (
     AgreementNeeded,
@@ -114,7 +117,7 @@ class Call:
         """The server of the partition that has the rules, grants and audit log of the caller's tenant."""
         return self.server.routing.home_of(self.caller.tenant)
 
-    async def in_partition(self, name: str) -> Call:
+    async def in_partition(self, name: str, epoch: int = ANY_EPOCH) -> Call:
         """Continue the call in a partition, and return it. Raises `OutsideRegion`, `Unavailable` or `Conflict`.
 
         A change request is claimed in its own partition first, so that its call is executed at most once.
@@ -125,18 +128,33 @@ class Call:
         if self.caller.carries and self.server.change_requests is not None:
             with acting_as(self.caller):
                 await self.server.change_requests.claim(self, server)
-        caller = replace(self.caller, carries=0, epoch=ANY_EPOCH)
+        caller = replace(self.caller, carries=0, epoch=epoch)
         set_caller(caller)
         return Call(self.request, self.route, self.parameters, server, caller, self.credentials)
 
     async def for_tenant(self, tenant: str) -> Call:
         """Continue the call in the partition of a tenant. See `in_partition`."""
-        return await self.in_partition(self.node.partitions.directory.placement_of(tenant).partition)
+        return await self.in_partition(
+            self.server.routing.locator.placement_of(tenant).partition, NAMED_TENANT
+        )
 
     def audit_at_home(self, target: str) -> None:
         """Record a successful change in the audit log of the caller's tenant, if another partition has made it."""
         if self.home is not self.server:
             self.home.node.report_call(ReportedCall(self.caller.as_logged(), self.route.name, target, DONE))
+
+    async def at_current_home(self) -> Call:
+        """Return this call, or a copy for the new partition if its tenant has moved. Long streams poll this."""
+        routing = self.server.routing
+        placement = routing.locator.placement_of(self.caller.tenant)
+        if placement.epoch <= max(self.caller.epoch, 0):
+            return self
+        server, caller = (
+            await routing.server_of(placement.partition),
+            replace(self.caller, epoch=placement.epoch),
+        )
+        set_caller(caller)
+        return Call(self.request, self.route, self.parameters, server, caller, self.credentials)
 
     async def call_leader(self, request: Query[A] | Mutation[A], *, stale: bool = False) -> A:
         """Send a query or mutation to the leader, and return its result."""
@@ -281,7 +299,10 @@ class ApiServer:
 
     def _use(self, node: ApiDependencies, change_requests: ChangeRequestHandler | None) -> None:
         """Set the members that differ between the servers of a node's partitions."""
-        self.node = node
+        self.follower = follower = TenantFollower(self, node)
+        self.node = node = dataclasses.replace(
+            node, engine=cast(Engine, follower), call_leader=follower.call_leader
+        )
         self.change_requests = change_requests
         self._activity = CallerActivityRecorder(node.report_call)
         self.guard = RequestGuard(
@@ -436,7 +457,7 @@ class ApiServer:
             else:
                 identified, credentials = inner.caller, None
                 set_caller(identified)
-            routing, caller, tries = self.routing, identified, 0
+            routing, caller, pursuit = self.routing, identified, None
             while True:
                 try:
                     if routing.partitions.directory.partitions or routing.partitions.directory.tenants:
@@ -458,8 +479,10 @@ class ApiServer:
                     reply = await (route.handler(call) if is_plain else handler._handle(call))
                     break
                 except WrongPartition as error:
-                    await routing.wait_to_retry(error, tries, time.monotonic() - started)
-                    tries += 1
+                    pursuit = pursuit or Pursuit(authorizer, identified.tenant)
+                    if (named := parameters.get("tenant", identified.tenant)) != identified.tenant:
+                        await routing.locator.look_up(named)
+                    await pursuit.wait(error)
             if visit is not None:
                 add_freshness_headers(reply, visit, outer)
                 if vicinity is not None and inner is None:
@@ -512,7 +535,8 @@ class ApiServer:
         is_change = not (route.permission is Permission.OPEN or route.is_dry_run or is_read_only_route(route))
         is_shared_change = is_change and route.scope == "cluster"
         try:
-            reply = await route.handler(await call.in_partition(self.node.partition.name))
+            epoch = NAMED_TENANT if route.scope == "tenant" else ANY_EPOCH
+            reply = await route.handler(await call.in_partition(self.node.partition.name, epoch))
         except Unavailable as error:
             if is_shared_change:
                 error.message = (

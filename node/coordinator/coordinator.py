@@ -391,6 +391,8 @@ class Coordinator:
                 if x.trace and self.on_traced_end is not None:
                     self.on_traced_end(x)
         self.waiters.on_applied(fx)
+        if fx.homes:
+            self.waiters.on_tenants_changed(self.state.tenant_homes.serves)
         if self._next_applied is not None:
             self._next_applied.set()
             self._next_applied = None

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -18,6 +20,7 @@ from node.coordinator.engine import (
 )
 from node.coordinator.leader.operations.approvals import ApprovalRequestView, read_approval_request
 from node.coordinator.leader.operations.signals import StepLocation
+from node.coordinator.state.cluster.tenant_homes import TenantHome
 from node.errors import Conflict, NotFound, OutcomeUnknown
 from node.feature_levels import IDEMPOTENCY_KEYS_LEVEL
 from node.pages import Page
@@ -27,6 +30,24 @@ from thaiyyal.api.workflows.names import VersionPin
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
+
+
+class GetTenantHome(Query[TenantHome | None], frozen=True):
+    """Returns a partition's own record of a tenant. While the tenant is paused, it waits up to a second."""
+
+    method = "engine.tenant_home"
+    allowed_callers = "any node"
+    name: str
+
+    async def execute(self, leader: Coordinator) -> TenantHome | None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(1.0):
+                while (home := leader.state.tenant_homes.get(self.name)) and home.phase in (
+                    "closed",
+                    "incoming",
+                ):
+                    await leader.next_applied().wait()
+        return leader.state.tenant_homes.get(self.name)
 
 
 class ListExecutions(Query[Page[ExecutionSummary]], frozen=True, kw_only=True):

@@ -25,6 +25,7 @@ from node.cluster.rpc.queries import (
     Mutation,
     Query,
     RequestType,
+    execute_if_served,
     execute_linearizable,
     group_by_method,
     lazy_decoder,
@@ -33,6 +34,7 @@ from node.cluster.rpc.queries import (
 from node.cluster.rpc.start_counter import StartCounter
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionView, StartRequest
+from node.coordinator.leader.command_log import has_committed
 from node.errors import (
     Conflict,
     NotFound,
@@ -42,6 +44,7 @@ from node.errors import (
     RequestInvalid,
     ThaiyyalError,
     Unavailable,
+    WrongPartition,
 )
 from node.identity.node_roles import role_forbidden_error
 from node.values.classified_inputs import CLASSIFICATION_NEEDED
@@ -76,7 +79,7 @@ class _StartOutcome(msgspec.Struct, gc=False):
     error: ThaiyyalError | None = None
 
 
-_NO_EFFECT: Final = (NotLeader, Unavailable, OutcomeUnknown)
+_NO_EFFECT: Final = (NotLeader, Unavailable, OutcomeUnknown, WrongPartition)
 
 
 class EngineServer:
@@ -198,8 +201,6 @@ class EngineServer:
     async def _start(self, caller: str, payload: bytes) -> bytes:
         call = wire.decode_start(payload)
         await self._check_leadership(call.term)
-        if homes := self._coordinator.state.tenant_homes:
-            homes.check_caller(current_caller())
         if self.arrivals is not None:
             self.arrivals.count_forwarded(caller, len(call.requests))
         try:
@@ -274,6 +275,8 @@ class EngineServer:
             view = await self._coordinator.executions.get(request.execution_id, stale=True, expects=False)
         except NotFound:
             await self._start_all([request])
+        except WrongPartition as error:
+            self._record_outcome(request.execution_id, error)
         except ThaiyyalError as error:
             self._record_outcome(request.execution_id, OutcomeUnknown(error.message))
         else:
@@ -309,6 +312,10 @@ class EngineServer:
                 )
             except Overloaded:  # too many waiters; report only that it started
                 view = view or await self._coordinator.executions.get(outcome.id, stale=True, expects=False)
+            except WrongPartition as error:
+                if view is None:  # Only a retry has no view, so the sender looks it up in the new partition.
+                    return wire.StartResponse(None, wire.to_wire(error))
+                waited = False
             except _NO_EFFECT:
                 if view is None:
                     raise
@@ -339,10 +346,12 @@ class EngineServer:
         return outcome
 
     async def _execute_mutation(self, call: wire.CommandCall[Any]) -> None:
+        has_committed.set(False)
         try:
             outcome = wire.encode(await call.command.execute(self._coordinator, call.in_doubt))
         except _NO_EFFECT as error:
-            self._commands.forget(call.operation, error)
+            has_left_midway = type(error) is WrongPartition and has_committed.get()
+            self._commands.forget(call.operation, OutcomeUnknown(error.message) if has_left_midway else error)
         except ThaiyyalError as error:
             self._commands.complete(call.operation, error)
         else:
@@ -382,7 +391,8 @@ class EngineServer:
     async def _many(self, caller: str, payload: bytes) -> bytes:
         call = wire.decode_many(payload)
         await self._check_leadership()
-        await self._coordinator.commands.read_barrier()
+        with acting_as(None):  # Each read is checked for its own caller.
+            await self._coordinator.commands.read_barrier()
         answers: list[bytes | wire.WireError | None] = []
         bytes_left = _MANY_BYTES_MAX
         for by, reads in call.reads:
@@ -403,7 +413,7 @@ class EngineServer:
                     raise RequestInvalid(f"{method[:100]} is not a query that this node supports")
                 query = self._readers[method](payload)
                 self._check_sender_role(caller, query)
-                return await query.execute(self._coordinator)
+                return await execute_if_served(query, self._coordinator)
             except ThaiyyalError as error:
                 return error
 

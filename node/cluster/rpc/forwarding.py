@@ -56,6 +56,12 @@ still reachable, because a partitioned leader never learns of the end. Event str
 Without a leader, a request waits up to `leader_wait_s`, counted anew in each term. It then raises `Unavailable`, or
 `OutcomeUnknown` if an attempt may have taken effect.
 
+## Tenants that move
+
+A partition refuses a tenant that it does not serve with `WrongPartition`, and node/api/tenant_follower.py then sends
+the request to the tenant's new partition. If an earlier attempt may have taken effect, the first attempt there is in
+doubt. Its lookup is conclusive, because the target has everything that the source applied before it closed the tenant.
+
 ## Multiple regions
 
 In a multi-region cluster, `watch.vicinity` is set (see node/cluster/topology.py). Replicas in this region serve the
@@ -70,6 +76,7 @@ import contextlib
 import random
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
@@ -85,6 +92,7 @@ from node.cluster.rpc.queries import (
     A,
     Mutation,
     Query,
+    execute_if_served,
     execute_linearizable,
     once_key_of,
     response_decoder,
@@ -103,7 +111,7 @@ from node.coordinator.engine import (
     StartRequest,
 )
 from node.coordinator.state.feature_levels import LEVEL
-from node.errors import NotLeader, OutcomeUnknown, Overloaded, ThaiyyalError, Unavailable
+from node.errors import NotLeader, OutcomeUnknown, Overloaded, ThaiyyalError, Unavailable, WrongPartition
 from node.feature_levels import GRAPHQL_LEVEL
 from thaiyyal._backoff import backoff_s
 
@@ -111,6 +119,8 @@ T = TypeVar("T")
 
 _RETRYABLE: Final = (NotLeader, Unavailable, OutcomeUnknown)
 """The errors after which a request is retried at the current leader."""
+continuing_in_doubt: Final = ContextVar("thaiyyal_continuing_in_doubt", default=False)
+"""Whether the current request may have taken effect in the partition that its tenant has just left."""
 _LINK_LIMITS: Final = ("links.", "calls.")
 """The name prefixes of transport limits, as opposed to limits of the leader's engine."""
 
@@ -152,8 +162,8 @@ class _RetryState:
         self._loop = engine.loop
         self._started_at = self._loop.time() if started_at is None else started_at
         self.deadline = self._started_at + wait_s  # of the client's wait
-        self.in_doubt = False  # this is not the first attempt
-        self.may_have_applied = False  # an attempt may have had an effect
+        self.in_doubt = continuing_in_doubt.get()  # this is not the first attempt
+        self.may_have_applied = self.in_doubt  # an attempt may have had an effect
         self._failing_since: float | None = None
         self._term = 0
         self._pauses = 0
@@ -304,6 +314,9 @@ class ClusterEngine:
             )
             try:
                 return await self._attempt(target, call)
+            except WrongPartition as error:
+                error.in_doubt = tries.may_have_applied
+                raise
             except _RETRYABLE as error:
                 await tries.failed(error, target)
             except Overloaded as error:
@@ -320,7 +333,9 @@ class ClusterEngine:
 
     async def _read(self, query: Query[A], decode: Callable[[bytes], A]) -> A:
         self._check_capacity()
-        if is_in_batch() and (answer := await read_in_batch(query.method, wire.encode(to_wire_form(query)))):
+        if is_in_batch(self._read_many) and (
+            answer := await read_in_batch(query.method, wire.encode(to_wire_form(query)))
+        ):
             return decode(answer)
         tries = _RetryState(self)
         if self._local is not None and self._local.is_leading:
@@ -348,7 +363,11 @@ class ClusterEngine:
             return wire.encode(build_request(tries.wait_left()))
 
         async def from_leader() -> bytes:
-            if not wait_s and is_in_batch() and (answer := await read_in_batch(method, payload())):
+            if (
+                not wait_s
+                and is_in_batch(self._read_many)
+                and (answer := await read_in_batch(method, payload()))
+            ):
                 return answer
             return await self._await_read(self._forward(method, payload, tries))
 
@@ -375,7 +394,7 @@ class ClusterEngine:
                 self.watch.vicinity.reads.changed(_resource_id_of(request))
             return answer
         if stale and (local := self._replica()) is not None:
-            return await request.execute(local)
+            return await execute_if_served(request, local)
         if (vicinity := self.watch.vicinity) is not None and request.is_near and allows_local_reads():
             wire_request, resource_id = to_wire_form(request), _resource_id_of(request)
             near: A = read(
@@ -413,7 +432,7 @@ class ClusterEngine:
         self._check_capacity()
         tries: _RetryState | None = None
         results: builtins.list[ExecutionView | ThaiyyalError]
-        if self._local is not None and self._local.is_leading:
+        if self._local is not None and self._local.is_leading and not continuing_in_doubt.get():
             target = _Target(self._node_id, self.watch.term)
             started_at = self.loop.time()
             try:
@@ -435,7 +454,11 @@ class ClusterEngine:
         else:
             results = [_NOT_SENT] * len(requests)
             left = builtins.list(range(len(requests)))
-        await self._start_elsewhere(requests, results, left, tries or _RetryState(self, wait_s))
+        tries = tries or _RetryState(self, wait_s)
+        await self._start_elsewhere(requests, results, left, tries)
+        for result in results if tries.may_have_applied else ():
+            if isinstance(result, WrongPartition):
+                result.in_doubt = True
         return results
 
     async def _start_elsewhere(
@@ -513,7 +536,7 @@ class ClusterEngine:
                 await self._read_nearby(vicinity.reads, wire.GET, build_request, execution_id, wait_s)
             )
         self._check_capacity()
-        if not wait_s and is_in_batch():
+        if not wait_s and is_in_batch(self._read_many):
             request = wire.encode(wire.GetCall(execution_id, steps, 0.0))
             if answer := await read_in_batch(wire.GET, request):
                 return wire.decode_view(answer)

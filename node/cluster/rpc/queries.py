@@ -20,6 +20,7 @@ last, with defaults. Requests that share a method are distinguished by tag, so a
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterable
 from functools import cache, reduce
 from operator import or_
@@ -47,6 +48,7 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 A = TypeVar("A")
+R = TypeVar("R", bound=Struct)
 
 COMMAND: Final = "engine.command"
 
@@ -102,7 +104,21 @@ class Mutation(Struct, Generic[A], frozen=True, array_like=True):
 async def execute_linearizable(query: Query[A], leader: Coordinator) -> A:
     """Execute the query after a read barrier, so that it sees all acknowledged writes. Raises `NotLeader`."""
     await leader.commands.read_barrier()
-    return await query.execute(leader)
+    return await execute_if_served(query, leader)
+
+
+async def execute_if_served(query: Query[A], replica: Coordinator) -> A:
+    """Execute the query on this replica. Raises `WrongPartition` if the replica does not serve the tenant."""
+    replica.commands.check_query(query)
+    return await query.execute(replica)
+
+
+def with_key(request: R) -> R:
+    """Give a mutation a unique idempotency key if it has a field for one, and that is empty."""
+    found = once_key_of(request.__class__)
+    if found is None or getattr(request, found[0]):
+        return request
+    return msgspec.structs.replace(request, **{found[0]: f"~{os.urandom(12).hex()}"})
 
 
 class LeaderCaller(Protocol):

@@ -45,10 +45,14 @@ async def run_batched(
     return await _ReadBatcher(read_many).run(works)
 
 
-def is_in_batch() -> bool:
-    """Return whether the reads of the running task are batched."""
+def is_in_batch(read_many: ReadMany | None = None) -> bool:
+    """Return whether the reads of the running task are batched, and go to the partition of `read_many` if given."""
     batcher = _current_batcher.get()
-    return batcher is not None and batcher.can_defer(asyncio.current_task())
+    return (
+        batcher is not None
+        and read_many in (None, batcher._read_many)
+        and batcher.can_defer(asyncio.current_task())
+    )
 
 
 async def read_in_batch(method: str, payload: bytes) -> bytes | None:

@@ -33,6 +33,7 @@ from node.errors import (
     TooLarge,
     Unavailable,
     Unsigned,
+    WrongPartition,
     error_location,
 )
 from node.identity.node_roles import NodeRole
@@ -171,6 +172,7 @@ _PLAIN: Final[dict[str, type[ThaiyyalError]]] = {
         NotRecorded,
         TooLarge,
         StorageFull,
+        WrongPartition,
         Unavailable,
         OutcomeUnknown,
     )

@@ -8,7 +8,12 @@ from node.coordinator.state.resources.connections import (
     types_in,
 )
 from node.coordinator.state.resources.packages import KINDS, PackageCatalog, StoredPackage, Wheel
-from node.coordinator.state.resources.payloads import DROPPED_PER_COMMAND_MAX, PayloadRow, PayloadTable
+from node.coordinator.state.resources.payloads import (
+    DROPPED_PER_COMMAND_MAX,
+    PayloadRow,
+    PayloadTable,
+    PayloadView,
+)
 from node.coordinator.state.resources.releases import (
     HELD,
     RUNNING,

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
 from typing import Any, Final, Protocol
 
-from node.caller import Caller, current_caller, resolve_actor
+from node.caller import ANY_EPOCH, Caller, current_caller, resolve_actor
 from node.coordinator.leader.pending_call import PendingCall, refusal_error
 from node.coordinator.leader.proposer import ProposalLog, Proposer, to_client_error
 from node.coordinator.replica import Replica
@@ -23,6 +24,8 @@ SHARED_DATA_TEXT: Final = (
     "this setting belongs to the whole cluster, so only the partition `default` can change it: send the request "
     "for the tenant `default` (`--tenant default`)"
 )
+has_committed: Final = ContextVar("thaiyyal_has_committed", default=False)
+"""Set in a task when one of its commands has been applied."""
 
 
 class RaftLog(ProposalLog, Protocol):
@@ -76,6 +79,7 @@ class CommandLog:
         answer = call.results[0]
         if isinstance(answer, ThaiyyalError | CommandRefused):
             raise refusal_error(answer, current_caller())
+        has_committed.set(True)
         return answer
 
     def check_level(self, required: int) -> None:
@@ -100,8 +104,14 @@ class CommandLog:
 
     def check_caller(self) -> None:
         """Raise `WrongPartition` unless this replica serves the tenant of the current task's caller."""
-        if homes := self._replica.state.tenant_homes:
-            homes.check_caller(current_caller())
+        self._replica.state.tenant_homes.check_caller(current_caller())
+
+    def check_query(self, query: object) -> None:
+        """Do `check_caller`, and also check the tenant that the query names, which may be another one."""
+        caller, homes = current_caller(), self._replica.state.tenant_homes
+        homes.check_caller(caller)
+        if caller is not None and caller.epoch != ANY_EPOCH and homes.unserved:
+            homes.check_tenant(getattr(query, "tenant", ""))
 
 
 def check_level(state: State, required: int) -> None:

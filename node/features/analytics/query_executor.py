@@ -184,6 +184,7 @@ class AnalyticsQueryExecutor:
         caller, ingestion = current_caller(), self._ingestion
         if caller is not None and not caller.everywhere and scope.tenant != caller.tenant:
             raise Forbidden(f"{caller.subject} has a role only in tenant {caller.tenant}")
+        self._coordinator.commands.check_query(scope)
         async with work_folder(ingestion.folder) as work:
             async with self._readers.acquire(scope.tenant, is_own=is_own) as reader:
                 both = self._catch_up(), reader.prepare()  # Both finish before the reader is released.

@@ -31,7 +31,7 @@ from node.caller import acting_as
 from node.errors import OutcomeUnknown, ThaiyyalError, TooLarge, Unavailable
 from node.feature_levels import GRAPHQL_LEVEL
 from node.features.graphql.background import GraphqlResolverService
-from node.features.graphql.cursors import cursor_of
+from node.features.graphql.cursors import cursor_of, log_name
 from node.features.graphql.queries import PollChanges
 from node.features.graphql.resolver import limits, messages
 from node.features.graphql.resolver.messages import (
@@ -58,7 +58,7 @@ async def get_changes_cursor(call: Call) -> AnyReply:
     """Return the current changes cursor to a caller who may follow changes. This route has no URL of its own."""
     call.check_level(GRAPHQL_LEVEL, "subscriptions to `changes`")
     cursor = cursor_of(
-        call.node.service(GraphqlResolverService).cluster_id,
+        log_name(call.node.service(GraphqlResolverService).cluster_id, call.caller.epoch),
         (await call.call_leader(PollChanges())).log_index,
     )
     return Reply(as_json({"cursor": cursor}))

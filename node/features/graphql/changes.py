@@ -29,7 +29,7 @@ from node.features.graphql.api_bridge import GraphqlApiBridge, get_changes_curso
 from node.features.graphql.background import GraphqlResolverService
 from node.features.graphql.batch_size import AdaptiveBatchSize
 from node.features.graphql.change_tracker import NOTHING_RUNS, POLL_INTERVAL_S, ChangeTracker, RunningSet
-from node.features.graphql.cursors import cursor_of
+from node.features.graphql.cursors import cursor_of, log_name
 from node.features.graphql.queries import (
     DEAD_LETTERS,
     EXECUTIONS,
@@ -400,4 +400,6 @@ async def _build_message(
 
 
 def _cursor(call: Call, position: _Position) -> str:
-    return cursor_of(call.node.service(GraphqlResolverService).cluster_id, position.entry or 0)
+    return cursor_of(
+        log_name(call.node.service(GraphqlResolverService).cluster_id, call.caller.epoch), position.entry or 0
+    )

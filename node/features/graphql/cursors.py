@@ -19,6 +19,11 @@ _CHARS_MAX: Final = 2000
 _decode: Final = msgspec.msgpack.Decoder(tuple[bytes, list[Annotated[int, Meta(ge=0)]]]).decode
 
 
+def log_name(cluster_id: str, epoch: int) -> str:
+    """Return what a cursor must name instead of the cluster's ID, because a moved tenant has another log."""
+    return f"{cluster_id}/{epoch}" if epoch > 0 else cluster_id
+
+
 def cursor_of(cluster_id: str, index: int) -> str:
     """Return the cursor that resumes after the log entry `index`."""
     return (

@@ -24,7 +24,7 @@ from node.features.graphql import execution_streams
 from node.features.graphql.api_bridge import GraphqlApiBridge, inner_call
 from node.features.graphql.background import GraphqlResolverService
 from node.features.graphql.changes import ChangeSubscriptions
-from node.features.graphql.cursors import index_of
+from node.features.graphql.cursors import index_of, log_name
 from node.features.graphql.documents import normalize_document_id
 from node.features.graphql.queries import GetDocument
 from node.features.graphql.resolver.messages import (
@@ -181,7 +181,8 @@ async def _subscribe(
             return _while_authorized(
                 call, inner, job, headers, execution_streams.follow(call, job, subscribed, parts, position)
             )
-        cluster_id = call.node.service(GraphqlResolverService).cluster_id
+        call = await call.at_current_home()
+        cluster_id = log_name(call.node.service(GraphqlResolverService).cluster_id, call.caller.epoch)
         index = index_of(cluster_id, after) if after else None
     except ApiError as error:
         raise rejection_for(error, call.caller.request_id) from None
@@ -190,10 +191,24 @@ async def _subscribe(
     assert isinstance(reply, Reply)
     now = index_of(cluster_id, msgspec.json.decode(reply.body)["cursor"]) or 0
     index = now if not after else index if index is not None and index <= now else None
-    messages = call.server.singleton(ChangeSubscriptions).follow(
-        call, job, subscribed, index, is_resumed=bool(after)
-    )
+    messages = _changes(call, job, subscribed, index, is_resumed=bool(after))
     return _while_authorized(call, inner, job, headers, _count_stream(call, messages))
+
+
+async def _changes(
+    call: Call, job: GraphqlJob, subscribed: SubscriptionSpec, index: int | None, *, is_resumed: bool
+) -> SubscriptionStream:
+    """Yield a tenant's changes. After a move, the next message comes from the new partition and reports `missed`."""
+    while True:
+        messages = call.server.singleton(ChangeSubscriptions).follow(
+            call, job, subscribed, index, is_resumed=is_resumed
+        )
+        async with contextlib.aclosing(messages):
+            async for message in messages:
+                if (moved := await call.at_current_home()) is not call:
+                    break
+                yield message
+        call, index, is_resumed = moved, None, True
 
 
 async def _call_route(inner: Call) -> AnyReply:

@@ -202,6 +202,8 @@ class StartHandler:
         call = PendingCall(len(requests), self._loop, waits=wait_s > 0, watch=self._waiters.watch)
         for slot, request in enumerate(requests):
             try:
+                if homes := self._replica.state.tenant_homes:
+                    homes.check_caller(request.by)
                 refusal = self.refusal(request.tenant, only_signals=request.only_signals)
                 if refusal is None:
                     await self._submit_start(call, slot, request)

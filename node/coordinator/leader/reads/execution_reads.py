@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import suppress
 from contextvars import ContextVar
 from typing import Final
 
@@ -46,6 +48,7 @@ from node.language.messages import ControlPlan
 from node.pages import Page
 from node.tenants import visible_tenant
 
+_CURSOR: Final = re.compile(r"([0-9]{1,18})(?:\.([0-9]{1,18})\.(.{0,200}))?")
 _NO_NUMBER: Final = 1 << 62
 _EVENTS_AT_ONCE: Final = 2000  # History events expanded per event loop iteration.
 
@@ -202,7 +205,8 @@ class ExecutionReader:
             await self._waiters.wait(call, wait_s)
             if isinstance(call.results[0], ThaiyyalError):
                 raise call.results[0]
-            if not x.status:  # The wait timed out, or a snapshot replaced the state.
+            if not x.status:  # The wait timed out, a snapshot replaced the state, or the tenant has left.
+                self._commands.check_caller()
                 live = self.live(execution_id)
                 if live is None:
                     return await self.ended_view(execution_id, steps=steps)
@@ -220,6 +224,11 @@ class ExecutionReader:
 
     async def get_many(self, requests: Sequence[tuple[str, bool]]) -> list[ExecutionView | ThaiyyalError]:
         """Return this replica's view or an error for each (id, include steps), with a single read of history.db."""
+
+        try:
+            self._commands.check_caller()
+        except ThaiyyalError as error:
+            return [error] * len(requests)
 
         def is_in_memory(id: str) -> bool:
             return id in self._replica.state.executions or self._stores.ended_in_memory(id) is not None
@@ -262,7 +271,7 @@ class ExecutionReader:
         some ended executions may be missing.
         """
         limit = max(1, min(limit, self._settings.list_limit_max))
-        below = _cursor_number(cursor)
+        below, last_id = await self._read_cursor(cursor)
         criteria = HistoryFilter(
             status,
             workflow,
@@ -298,8 +307,38 @@ class ExecutionReader:
         more = len(numbers) > limit or full
         numbers = numbers[:limit]
         next_below = numbers[-1] if more and numbers else scanned_down_to
-        return Page(
-            items=[found[number] for number in numbers], cursor=str(next_below) if next_below else None
+        items = [found[number] for number in numbers]
+        return Page(items=items, cursor=self._cursor(next_below, items[-1].id if items else last_id))
+
+    def _stay(self) -> int | None:
+        """Return the epoch in which the caller's tenant arrived, or None in a cluster without partitions."""
+        caller = current_caller()
+        if caller is None or caller.epoch < 0:
+            return None
+        home = self._replica.state.tenant_homes.get(caller.tenant)
+        return 0 if home is None else home.arrived_in
+
+    def _cursor(self, below: int, last_id: str) -> str | None:
+        """Return the cursor of a page. A move renumbers executions, so it also names the last one returned."""
+        if not below:
+            return None
+        return str(below) if (stay := self._stay()) is None else f"{below}.{stay}.{last_id}"
+
+    async def _read_cursor(self, cursor: str | None) -> tuple[int, str]:
+        """Return the number below which the page starts, and the ID of the last execution that was returned."""
+        if cursor is None:
+            return _NO_NUMBER, ""
+        parts = _CURSOR.fullmatch(cursor)
+        if parts is None:
+            raise RequestInvalid(f"{cursor!r} is not a valid cursor for this list", status=400)
+        if int(parts[2] or 0) == (self._stay() or 0):
+            return int(parts[1]), parts[3] or ""
+        if parts[3] == "":
+            return _NO_NUMBER, ""
+        with suppress(NotFound):
+            return (await self.find(parts[3] or "")).number, parts[3]
+        raise RequestInvalid(
+            "the tenant has moved since this cursor was made; list from the start", status=400
         )
 
     async def _scan_live(
@@ -394,6 +433,7 @@ class ExecutionReader:
         try:
             while True:
                 wake.clear()
+                self._commands.check_caller()
                 self._recheck_access(x)
                 while x.plan != plan.hash:
                     x, plan = await self.live_or_ended(execution_id)
@@ -424,11 +464,3 @@ def _has_workflow(x: Execution | SleepGroup, criteria: HistoryFilter) -> bool:
     if criteria.tenant not in (None, x.tenant) or criteria.workflow_id not in (None, x.workflow_id):
         return False
     return criteria.is_visible is None or criteria.is_visible(x.workflow_id)
-
-
-def _cursor_number(cursor: str | None) -> int:
-    if cursor is None:
-        return _NO_NUMBER
-    if not (cursor.isascii() and cursor.isdigit()) or len(cursor) > 18:
-        raise RequestInvalid(f"{cursor!r} is not a valid cursor for this list", status=400)
-    return int(cursor)

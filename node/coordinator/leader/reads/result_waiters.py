@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
@@ -117,6 +117,19 @@ class ResultWaiters:
                 for call, slot in watchers.pop(finished.execution.id, ()):
                     call.on_execution_ended(slot)
 
+    def on_tenants_changed(self, serves: Callable[[str], bool]) -> None:
+        """End the waits for the executions of tenants that have left, and wake all followers to check theirs."""
+        for id, watchers in list(self._watchers.items()):
+            accepted = watchers[0][0].accepted.get(watchers[0][1])
+            if (
+                accepted is not None
+                and accepted.execution is not None
+                and not serves(accepted.execution.tenant)
+            ):
+                for call, slot in self._watchers.pop(id):
+                    call.on_execution_ended(slot)
+        self._wake_followers()
+
     def on_restored(self) -> None:
         """Wake all clients, because a snapshot has replaced the state."""
         self.restores += 1
@@ -136,6 +149,9 @@ class ResultWaiters:
 
     def _release_all(self) -> None:
         self._watchers.clear()
+        self._wake_followers()
+
+    def _wake_followers(self) -> None:
         for followers in self._followers.values():
             for wake in followers:
                 wake.set()

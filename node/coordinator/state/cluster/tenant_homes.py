@@ -11,7 +11,7 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-from node.caller import ANY_EPOCH, NO_EPOCH, Caller
+from node.caller import NO_EPOCH, Caller
 from node.coordinator.state.executions.execution import AttemptKey
 from node.coordinator.state.tables import Rows, Table
 from node.errors import WrongPartition
@@ -38,6 +38,9 @@ class TenantHome(Struct, frozen=True, array_like=True):
     def is_served(self) -> bool:
         """Whether this partition serves the tenant."""
         return self.phase == "open"
+
+
+_NEVER_MOVED: Final = TenantHome(0, "open")
 
 
 class TenantHomes(Rows[str, TenantHome]):
@@ -92,8 +95,9 @@ class TenantHomes(Rows[str, TenantHome]):
 
         An older epoch belongs to an earlier stay of the tenant. A newer one means that this replica is behind.
         """
-        if caller is None or caller.epoch == ANY_EPOCH or (home := self.get(caller.tenant)) is None:
+        if caller is None or (caller.epoch < 0 and caller.epoch != NO_EPOCH):
             return
+        home = self.get(caller.tenant, _NEVER_MOVED)
         if not home.is_served or not (
             caller.epoch == NO_EPOCH or home.arrived_in <= caller.epoch <= home.epoch
         ):

@@ -22,7 +22,7 @@ from node.api.requests.uploads import receive_to_file
 from node.api.responses.problems import ApiError, invalid_query
 from node.api.responses.replies import AnyReply, Reply, StreamReply, header_lines
 from node.api.router import Route
-from node.api.server import Call
+from node.api.server import ApiServer, Call
 from node.api.shared.approvals import PATH_QUERY, fetch_approval
 from node.api.shared.payload_transfers import (
     PayloadTransferLimits,
@@ -31,18 +31,20 @@ from node.api.shared.payload_transfers import (
     write_with_head,
 )
 from node.api.signatures import Response
+from node.api.tenant_locator import Pursuit
 from node.authorization.permissions import Permission
 from node.caller import masked_reads
 from node.cluster.payloads.service import PayloadService
 from node.cluster.payloads.sources import FileSource
 from node.cluster.payloads.value_crypto import callers_tenant
-from node.errors import NotFound, Problem
+from node.coordinator.interface.resources import PayloadView
+from node.errors import NotFound, Problem, WrongPartition
 from node.features.executions.payloads.convert import convert
 from node.json_fields import Doc, Schema, Timestamp
 from node.language import codec
 from node.values.classified_format import may_contain_classified
 from node.values.encrypted_format import from_store
-from node.values.references import CHUNK_BYTES, PAYLOAD_BYTES_MAX, placeholder_of_type
+from node.values.references import CHUNK_BYTES, PAYLOAD_BYTES_MAX, PayloadReference, placeholder_of_type
 
 TAG: Final = "payloads"
 
@@ -109,11 +111,9 @@ async def put_payload(
             f"the body is a file ({kind[:100]}), and some nodes of this cluster do not support files yet",
             "Upgrade all nodes, or send JSON or text.",
         )
-    payloads, tenant = call.node.payloads, callers_tenant()
     transfers = call.server.singleton(PayloadTransferLimits)
-    with transfers.uploads.reserve(), spool_files(payloads.spool, 2) as (body, value):
+    with transfers.uploads.reserve(), spool_files(call.node.payloads.spool, 2) as (body, value):
         size = await receive_to_file(call, body, PAYLOAD_BYTES_MAX, _too_large())
-        encryptor = await opening.encryptor_for_new()
         async with transfers.converting:
             if is_file:
                 head = codec.encode_bytes_header(size, declared.strip() or None, name or None)
@@ -125,12 +125,28 @@ async def put_payload(
             else:
                 await convert("to-older-value" if is_older else "to-value", body, value)
             body.unlink()
-            if encryptor is not None:
-                await asyncio.to_thread(encrypt_file, value, encryptor)
-        reference = await payloads.keep(FileSource(value), tenant=tenant, keep_s=keep_s)
-    view = (await payloads.look(reference.hash, tenant)).view
+        reference, view = await _store(call, value, keep_s)
     stored = Payload(payload=reference.hash.hex(), bytes=view.size, kept_until=view.keep_until)
     return Response(stored, headers=b"Location: /v1/payloads/%b\r\n" % stored.payload.encode())
+
+
+async def _store(call: Call, value: Path, keep_s: float) -> tuple[PayloadReference, PayloadView]:
+    """Encrypt and store a file. The body cannot be read again, so this follows a tenant that has moved meanwhile."""
+    tenant, is_encrypted = callers_tenant(), False
+
+    async def store(server: ApiServer) -> tuple[PayloadReference, PayloadView]:
+        nonlocal is_encrypted
+        if not is_encrypted and (encryptor := await server.node.opening.encryptor_for_new()) is not None:
+            async with call.server.singleton(PayloadTransferLimits).converting:
+                await asyncio.to_thread(encrypt_file, value, encryptor)
+            is_encrypted = True
+        reference = await server.node.payloads.keep(FileSource(value), tenant=tenant, keep_s=keep_s)
+        return reference, (await server.node.payloads.look(reference.hash, tenant)).view
+
+    try:
+        return await store(call.server)
+    except WrongPartition as error:
+        return await Pursuit(call.server, tenant).run(error, store)
 
 
 # --- download -----------------------------------------------------------------------------------------------

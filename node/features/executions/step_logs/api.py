@@ -88,9 +88,7 @@ async def follow(call: Call, *, step: StepFilter = None) -> AnyReply:
 
     The last event is `end`, which comes shortly after the execution has ended.
     """
-    return event_stream(
-        call, _stream(call, call.node.service(StepLogService), (await _authorized_execution(call)).id, step)
-    )
+    return event_stream(call, _stream(call, (await _authorized_execution(call)).id, step))
 
 
 async def _authorized_execution(call: Call) -> ExecutionView:
@@ -100,18 +98,32 @@ async def _authorized_execution(call: Call) -> ExecutionView:
         return await call.node.engine.get(execution_id)
 
 
-async def _stream(
-    call: Call, logs: StepLogService, execution_id: str, step: str | None
-) -> AsyncGenerator[bytes, None]:
+async def _new_lines(
+    call: Call, execution_id: str, step: str | None, ended: asyncio.Future[None]
+) -> AsyncGenerator[Sequence[StepLine], None]:
+    """Yield the decrypted lines from `StepLogService.follow`, each once, also if the tenant moves."""
+    seen: set[tuple[str, int, float]] = set()
+    while True:
+        async for lines in call.node.service(StepLogService).follow(execution_id, ended):
+            if (moved := await call.at_current_home()) is not call:
+                call = moved
+                break
+            fresh = [line for line in lines if (line.node, line.number, line.time) not in seen]
+            seen.update([(line.node, line.number, line.time) for line in fresh])
+            yield await call.node.opening.texts(_filter_by_step(fresh, step))
+        else:
+            return
+
+
+async def _stream(call: Call, execution_id: str, step: str | None) -> AsyncGenerator[bytes, None]:
     with masked_reads():
         ended = asyncio.create_task(_wait_ended(call, execution_id), name="end of a followed execution")
     loop = asyncio.get_running_loop()
     try:
         last_sent_at = loop.time()
-        async for lines in logs.follow(execution_id, ended):
+        async for found in _new_lines(call, execution_id, step, ended):
             if call.server.stopping.is_set():
                 return
-            found = await call.node.opening.texts(_filter_by_step(lines, step))
             if found:
                 yield b"".join(
                     [

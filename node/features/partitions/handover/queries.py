@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.cluster.rpc import wire
+import msgspec
+
 from node.cluster.rpc.queries import Query
-from node.coordinator.interface.handover import AttemptOutcome, StopOrder
+from node.coordinator.interface.handover import StopOrder, decode_outcome
 from node.coordinator.interface.state import AttemptKey
 from node.errors import Conflict
 from node.features.partitions.handover.state import ApplyRelayedOutcomes
@@ -31,9 +32,12 @@ class RelayOutcomes(Query[list[tuple[AttemptKey, StopOrder]]], frozen=True):
         if home.arrived_in > self.epoch or not home.is_served:
             return []  # It has moved on, which it does only after all outcomes have arrived.
         if self.outcomes:
-            command = ApplyRelayedOutcomes(
-                self.tenant, self.epoch, [wire.decoded(each, AttemptOutcome) for each in self.outcomes]
-            )
+            try:
+                command = ApplyRelayedOutcomes(
+                    self.tenant, self.epoch, list(map(decode_outcome, self.outcomes))
+                )
+            except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+                raise Conflict(f"another partition sent a malformed result: {error}") from None
             await leader.commands.propose(command, size=sum(map(len, self.outcomes)))
         handover = leader.leader.handover
         keys = leader.state.handed.by_tenant.get(self.tenant, ())

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from node.cluster.rpc import wire as engine_wire
 from node.cluster.rpc.event_pages import event_pages
-from node.cluster.rpc.queries import Query, RequestType, group_by_method, request_decoder
+from node.cluster.rpc.queries import Query, RequestType, execute_if_served, group_by_method, request_decoder
 from node.coordinator.interface.leader import Coordinator, running_per_leader
 from node.coordinator.interface.leader_extensions import FETCH_AGE_MIN_S
 from node.coordinator.interface.state import AttemptKey
@@ -68,6 +68,7 @@ class LocalReadServer:
             return engine_wire.encode(wire.LocalReadResponse())
         answer = error = None
         try:
+            self._coordinator.commands.check_caller()
             answer = await self._with_running(
                 await self._prepare_read(caller, call), is_cut_off=call.is_cut_off
             )
@@ -91,7 +92,7 @@ class LocalReadServer:
             raise role_forbidden_error(self._topology.node_id, type(query).__name__, "worker")
 
         async def answer() -> bytes:
-            return engine_wire.encode(await query.execute(self._coordinator))
+            return engine_wire.encode(await execute_if_served(query, self._coordinator))
 
         return answer
 

@@ -278,6 +278,7 @@ class AwaitDeliveryOutcome(Query[DeliveryOutcome], frozen=True, tag=12):
             leader.waiters.unfollow(self.execution_id, changed)
 
     async def _read(self, leader: Coordinator) -> DeliveryOutcome:
+        leader.commands.check_caller()
         x, plan = await leader.executions.live_or_ended(self.execution_id)
         for step, output in x.outputs.items():
             if step in plan.responders and not output.startswith(_ERROR_VALUE_PREFIX):
