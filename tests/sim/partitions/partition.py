@@ -55,6 +55,7 @@ class Partition:
             AttemptKey, SegmentResult | None
         ] = {}  # at its worker, until the result is committed
         self.leader: Leader | None = None
+        self.worker_follows: Leader | None = None  # the last leader that the worker has reported to
 
     def now(self) -> float:
         return self.world.clock.now + self.clock_offset_s
@@ -163,7 +164,7 @@ class Leader:
 
     def _receive_report(self) -> None:
         if self.is_current:
-            self._has_report = True
+            self._has_report, self._partition.worker_follows = True, self
             self._assigned = set(self._partition.tasks)
             for key, result in self._partition.tasks.items():
                 if result is not None:
@@ -200,7 +201,7 @@ class Leader:
     def _run_task(self, key: AttemptKey, is_resumed: bool) -> None:
         """Start a task at the worker, unless that has already reported to a newer leader."""
         partition, rng, segment = self._partition, self._world.rng, key[1]
-        if partition.leader is not None and partition.leader is not self and partition.leader._has_report:
+        if partition.worker_follows is not self:
             return
         if segment == WAIT and not is_resumed:
             result = waits(PLAN, segment, duration_s=rng.uniform(0.2, 4.0))

@@ -30,7 +30,7 @@ from node.features.partitions.moves.queries import (
     TenantRecord,
 )
 from node.features.partitions.moves.state import Departure
-from node.json_fields import Count, Doc, Envelope, NullIfEmpty, Timestamp, schema_name
+from node.json_fields import Count, Doc, Envelope, NullIfEmpty, Timestamp, from_fields, schema_name
 from node.pages import Page
 
 TAG: Final = "cluster"
@@ -210,9 +210,7 @@ async def _view(call: Call, record: TenantRecord) -> TenantView:
             if found.departure is not None and found.departure.epoch == placement.move_epoch:
                 report, remaining = found.departure, found.remaining_items
             phase = _running_phase(report, placement.is_abandoning)
-    times = move.started_at, move.ended_at
-    progress = report.copied_bytes, remaining, report.pause_ms
-    view = MoveView(move.source, move.target, phase, move.attempt, *times, *progress, report.error)
+    view = from_fields(MoveView, move, report, phase=phase, remaining_items=remaining)
     return TenantView(record.name, placement.partition, placement.epoch, view)
 
 
