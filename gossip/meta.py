@@ -27,6 +27,7 @@ class NodeMeta(Struct, frozen=True, array_like=True, kw_only=True):
     labels: dict[_Name, _Name] = {}
     api_address: str = ""  # host:port of the HTTP API
     cluster_address: str = ""  # host:port for peer connections
+    public_url: str = ""  # the URL of the HTTP API for users, if it differs from `api_address`
 
 
 _encoder = msgspec.msgpack.Encoder()

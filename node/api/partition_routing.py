@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from msgspec.structs import replace
 
 from node.api.audit.call_reports import is_read_only_route
+from node.api.residency import DirectoryGate, outside_region_error
 from node.api.route_spec import RouteSpec
 from node.api.tenant_follower import is_repeatable
 from node.api.tenant_locator import PARTITION_WAIT_S, TenantLocator
@@ -20,7 +21,7 @@ from node.authorization.permissions import Permission
 from node.caller import ANY_EPOCH, NAMED_TENANT, Caller
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.partitions.local import LocalPartitions
-from node.errors import NotFound, OutsideRegion, Unavailable
+from node.errors import NotFound, Unavailable
 
 if TYPE_CHECKING:
     from node.api.server import ApiServer
@@ -45,6 +46,7 @@ class PartitionRouter:
         self.servers: dict[str, ApiServer] = {DEFAULT_PARTITION: default}
         self.locator = TenantLocator(partitions)
         self._region = region
+        self.gate = DirectoryGate(partitions)
 
     async def locate(
         self, route: RouteSpec, parameters: Mapping[str, str], headers: Mapping[str, str], caller: Caller
@@ -57,7 +59,7 @@ class PartitionRouter:
         directory = self.locator
         is_repeatable.set(is_read_only_route(route))
         if route.scope == "tenant":
-            named = route.tenant_in_path(parameters) if route.tenant_in_path else parameters.get("tenant")
+            named = tenant_in_path(route, parameters)
             handler = await self.server_of(directory.placement_of(named or caller.tenant).partition)
         else:
             named = headers.get(PARTITION_HEADER) if route.scope == "partition" else None
@@ -104,10 +106,7 @@ class PartitionRouter:
                 f"there is no partition {name[:80]!r}; `thaiyyal-node cluster partitions list` lists them"
             )
         if not partition.allows(self._region):
-            raise OutsideRegion(
-                f"the data of partition {name} must stay in {', '.join(partition.within)}, and this node is "
-                f"in {self._region or 'no region'}"
-            )
+            raise outside_region_error(self.partitions, partition, self._region)
         try:
             async with asyncio.timeout(PARTITION_WAIT_S):
                 while name not in self.servers:
@@ -119,3 +118,8 @@ class PartitionRouter:
         except TimeoutError:
             raise Unavailable(f"partition {name} has not started on this node yet") from None
         return self.servers[name]
+
+
+def tenant_in_path(route: RouteSpec, parameters: Mapping[str, str]) -> str | None:
+    """Return the tenant that a call's path names, if it names one."""
+    return route.tenant_in_path(parameters) if route.tenant_in_path else parameters.get("tenant")

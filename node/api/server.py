@@ -45,11 +45,12 @@ from node.api.consistency import (
 )
 from node.api.counters import RequestCounters
 from node.api.dependencies import ApiDependencies
-from node.api.partition_routing import PartitionRouter
+from node.api.partition_routing import PartitionRouter, tenant_in_path
 from node.api.requests.bodies import Body, check_depth, reader_of
 from node.api.requests.body_receiver import BodyReceiver
 from node.api.requests.consistency import STRONG_ONLY
 from node.api.requests.request import ApiRequest
+from node.api.residency import confine_report
 from node.api.responses.problems import ApiError, invalid_query
 from node.api.responses.replies import AnyReply, DisconnectedReply, Reply, StreamReply, add_headers
 from node.api.router import STRONG_QUERY, Route, Router
@@ -458,6 +459,9 @@ class ApiServer:
                 identified, credentials = inner.caller, None
                 set_caller(identified)
             routing, caller, pursuit = self.routing, identified, None
+            if not routing.partitions.is_confirmed and route.scope == "tenant" and inner is None:
+                tenant = tenant_in_path(route, parameters) or caller.tenant
+                await routing.gate.wait(tenant, has_body=request.body_exists)
             while True:
                 try:
                     if routing.partitions.directory.partitions or routing.partitions.directory.tenants:
@@ -499,6 +503,7 @@ class ApiServer:
             reply = await authorizer._create_change_request(request, route, parameters, error)
             awaits_approval = reply.status < 400
         except ThaiyyalError as error:
+            vicinity = handler.node.watch.vicinity  # It suggests only the regions of the partition.
             reply = error_reply(with_failover_hint(without_frames(error), vicinity), request.request_id)
         except asyncio.CancelledError:  # the client disconnected, or the server is stopping
             if inner is None:
@@ -519,6 +524,8 @@ class ApiServer:
         )
         if report is not None and (report.caller.role or report.caller.method != "none"):  # not anonymous
             handler = self.routing.home_of(report.caller.tenant)
+        if report is not None and route is not None and not handler.node.partition.within:
+            report = confine_report(self.routing.partitions, report, route, tenant_in_path(route, parameters))
         if report is not None and route is not None and route.is_counted and reply.status < 400:
             handler._activity.record_read(report)
         elif report is not None:
@@ -550,6 +557,7 @@ class ApiServer:
     async def admit(self, request: ApiRequest, route: Route, headers: Mapping[str, str]) -> Call:
         """Admit a request with other headers to a route without parameters. Raises the errors of `RequestGuard`."""
         caller, credentials = await self.routing.default.guard.identify(request, route, headers)
+        await self.routing.gate.wait(caller.tenant, has_body=True)
         _, server, caller = await self.routing.locate(route, {}, headers, caller)
         set_caller(caller)
         return Call(request, route, {}, server, await server.guard.authorize(caller, route, {}), credentials)

@@ -92,10 +92,12 @@ class NodeNetwork:
         self.asker = LeaderClient(self.calls, self.watch)
         self.tasks = TaskPort(self.node_id, MeshTaskLinks(self.mesh))
 
-    def advertise_api(self, address: str) -> None:
-        """Publish this node's API address through gossip, so that a partitioned region can refer clients to it."""
+    def advertise_api(self, address: str, public_url: str) -> None:
+        """Publish this node's API address through gossip, so that other regions can refer clients to it."""
         with contextlib.suppress(MetaTooLarge):  # The labels leave no space. Replicas still know the address.
             self.neighbours.set_meta(replace(self._meta, api_address=address))
+            if public_url:
+                self.neighbours.set_meta(replace(self._meta, api_address=address, public_url=public_url))
 
     def addresses(self) -> list[tuple[str, str]]:
         """Return the (ID, address) of the live peers, for a joining node."""

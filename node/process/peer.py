@@ -149,7 +149,8 @@ class Peer:
         lifecycle.run("gossip", network.neighbours.run())
         await network.neighbours.started
         if settings.cluster.site.region:
-            network.advertise_api(endpoint.external_address(self.cluster_address))
+            public_url = next(iter(settings.api.public_urls), "").rstrip("/")
+            network.advertise_api(endpoint.external_address(self.cluster_address), public_url)
         if settings.cluster.site.region:
             lifecycle.run("region", remember_first_region(settings, node.runners.agent.welcome))
         if node.tracer is not None:

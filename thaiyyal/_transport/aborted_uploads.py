@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+from typing import Final
+
 import aiohttp
 from aiohttp.connector import Connection
+
+_INVITATION_WAIT_S: Final = 3.5
+"""The wait for `100 Continue`, after which the body is sent anyway. Some proxies never send it."""
 
 
 class UploadAbortingResponse(aiohttp.ClientResponse):
@@ -21,4 +27,13 @@ class UploadAbortingResponse(aiohttp.ClientResponse):
                 transport.abort()
 
         connection.add_callback(abort_upload)
-        return await super().start(connection)
+        invitation = self._continue
+        if invitation is None:
+            return await super().start(connection)
+        timer = asyncio.get_running_loop().call_later(
+            _INVITATION_WAIT_S, lambda: invitation.done() or invitation.set_result(True)
+        )
+        try:
+            return await super().start(connection)
+        finally:
+            timer.cancel()

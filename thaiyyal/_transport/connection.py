@@ -30,10 +30,11 @@ from thaiyyal._backoff import backoff_s
 from thaiyyal._transport.aborted_uploads import UploadAbortingResponse
 from thaiyyal._transport.credentials import is_loopback_host
 from thaiyyal._transport.endpoints import Endpoint, EndpointResolver
-from thaiyyal._transport.failover import FailoverCandidates, RegionFailover
+from thaiyyal._transport.failover import FailoverCandidates, RegionFailover, failover_addresses_max
 from thaiyyal._transport.liveness import HostLivenessMonitor
 from thaiyyal._transport.login_store import StoredLogin, lock_login_store, parse_login, save_login
 from thaiyyal._transport.pending import PendingRequest, PendingRequests
+from thaiyyal._transport.residency import OUTSIDE_REGION, TenantRegion
 from thaiyyal.errors import ApiError, ApprovalRequired, ClientError, NotRecorded, Unreachable, Untrusted
 from thaiyyal.files import File, from_json, to_json
 
@@ -44,6 +45,8 @@ DEFAULT_ADDRESS: Final = "http://127.0.0.1:7410"
 _response_bytes_max: Final = 256 * 1024 * 1024
 # The longest line of an event stream. A subscription message has up to 32 MiB.
 _event_bytes_max: Final = 33 * 1024 * 1024
+# The 421 responses that one attempt follows: from an earlier region, and from the configured node.
+_HOPS_MAX: Final = 2
 _REASON_NEEDED: Final = b", reason needed]"  # the end of a mask that passing `why` would lift
 
 
@@ -125,6 +128,7 @@ class ClusterConnection:
             "no",
         )
         self._failover = RegionFailover(rest_s=self._retry.cooldown_s, look_s=self._retry.failback_interval_s)
+        self._tenant_region = TenantRegion()
         self._home_probe: asyncio.Task[None] | None = None
         self._is_multi_region: bool | None = None  # None until a node has responded
         self._liveness = HostLivenessMonitor(
@@ -239,15 +243,16 @@ class ClusterConnection:
             is_watched = (
                 fail_over and repeatable is True and self._needs_liveness_check(address, waits=answer_s > 0)
             )
+            attempt = self._attempt_in_region if fail_over else self._attempt
             try:
                 if window is None:
-                    result = await self._attempt(
+                    result = await attempt(
                         address, method, path, query or {}, data, kind, answer_s, key, is_watched
                     )
                 else:
                     async with window:
                         wave = window.wave
-                        result = await self._attempt(
+                        result = await attempt(
                             address, method, path, query or {}, data, kind, answer_s, key, is_watched
                         )
                         window.widen()
@@ -326,6 +331,7 @@ class ClusterConnection:
             self._failover.failed(address, now, has_answered=isinstance(error, ApiError))
             return
         self._addresses.failed(address, now)
+        self._tenant_region.failed(address)
         if self._is_failover_enabled and isinstance(error, ApiError) and error.failover_addresses:
             suggested = [each for each in error.failover_addresses if each not in self._addresses.all]
             candidates.region = error.region
@@ -343,6 +349,37 @@ class ClusterConnection:
     def _delay_s(self, failures: int, retry_after_s: float) -> float:
         """Return the retry delay, with jitter so that clients with the same `Retry-After` do not retry together."""
         return retry_after_s + retry_delay_s(failures, self._retry, random.random())  # noqa: S311 - jitter
+
+    async def _attempt_in_region(self, address: str, *request: Any) -> Any:
+        """Make an attempt at the address, or in the tenant's region if the node is outside it."""
+        hops = 0
+        while True:
+            target = self._tenant_region.target_of(address)
+            try:
+                return await self._attempt(target, *request)
+            except _Misdirected as error:
+                hops += 1
+                self._follow(address, target, error, hops)
+
+    def _follow(self, address: str, target: str, error: _Misdirected, hops: int) -> None:
+        """Choose the next node after `target` has refused the tenant. Raises the error if there is none."""
+        if address not in self._addresses.all or hops > _HOPS_MAX:
+            raise error
+        if target != address:  # The tenant has moved again.
+            self._tenant_region.redirect(address, ())
+        elif named := self._endpoints.follow(address, error.urls):
+            self._tenant_region.redirect(address, [*named, address])
+        else:
+            raise error
+
+    def _waits_for_invitation(self, target: str, endpoint: Endpoint, data: object) -> bool:
+        """Return whether to send the body only after `100 Continue`, so that it never reaches the wrong region."""
+        return (
+            data is not None
+            and self._is_multi_region is not False
+            and endpoint.may_have_residency
+            and self._tenant_region.may_refuse(target)
+        )
 
     async def _attempt(
         self,
@@ -373,6 +410,7 @@ class ClusterConnection:
                         endpoint.url + path,
                         params=query,
                         data=stream,
+                        expect100=self._waits_for_invitation(address, endpoint, data),
                         headers=endpoint.headers | headers,
                         timeout=timeout,
                         ssl=endpoint.ssl,
@@ -382,6 +420,8 @@ class ClusterConnection:
                     content = await _read_body(response)
                     if response.status < 300:
                         self._is_multi_region = "X-Thaiyyal-Region" in response.headers
+                        if data is not None:
+                            self._tenant_region.accepted(address, path)
                         self.owes_reason |= _REASON_NEEDED in content
                         result = from_json(content) if content else None
                         if response.status == 202 and _CHANGE_REQUEST_LOCATION.search(
@@ -479,7 +519,7 @@ class ClusterConnection:
     ) -> AsyncGenerator[bytes]:
         path = request.path
         headers = {} if body is None else {"Content-Type": "application/json", "Idempotency-Key": key}
-        failures, candidates = 0, FailoverCandidates()
+        failures, hops, candidates = 0, 0, FailoverCandidates()
         timeout = aiohttp.ClientTimeout(
             total=None,
             sock_connect=self._retry.connect_timeout_s,
@@ -487,20 +527,21 @@ class ClusterConnection:
         )
         while True:
             address = self._choose(candidates)
-            has_started = False
+            target, has_started = self._tenant_region.target_of(address), False
             try:
-                endpoint = await self._endpoint(address, path)
+                endpoint = await self._endpoint(target, path)
                 async with self._get_session().request(
                     request.method,
                     endpoint.url + path,
                     params=query,
                     data=None if body is None else _encode_json(body),
+                    expect100=self._waits_for_invitation(target, endpoint, body),
                     headers=endpoint.headers | headers,
                     timeout=timeout,
                     ssl=endpoint.ssl,
                     allow_redirects=False,
                 ) as response:
-                    if response.status == 401 and self._endpoints.newer(address, endpoint):
+                    if response.status == 401 and self._endpoints.newer(target, endpoint):
                         continue
                     if response.status >= 300:
                         raise _error_for_response(response, await _read_body(response))
@@ -514,12 +555,16 @@ class ClusterConnection:
                     async for part in response.content.iter_any():
                         yield part
                     return
+            except _Misdirected as refusal:
+                hops += 1
+                self._follow(address, target, refusal, hops)
+                continue
             except (aiohttp.ClientError, TimeoutError, OSError) as cause:
                 if has_started:
                     raise Unreachable(
-                        f"the response from {address} was interrupted: {_describe_failure(cause)}"
+                        f"the response from {target} was interrupted: {_describe_failure(cause)}"
                     ) from cause
-                self._endpoints.forget(address)
+                self._endpoints.forget(target)
                 error: ClientError = self._unreachable_error(cause)
                 retry_after_s = 0.0
             except _Repeatable as repeat:
@@ -548,9 +593,15 @@ class ClusterConnection:
         Raises `ApiError` for a rejection, and an aiohttp error if the caller should try another node.
         """
         with self.pending.track("GET" if body is None else "POST", path, is_long_poll=True):
-            async with aclosing(self._events(address, path, query, body, last_id)) as events:
-                async for event in events:
-                    yield event
+            for hops in range(1, _HOPS_MAX + 2):
+                target = self._tenant_region.target_of(address)
+                try:
+                    async with aclosing(self._events(target, path, query, body, last_id)) as events:
+                        async for event in events:
+                            yield event
+                    return
+                except _Misdirected as error:
+                    self._follow(address, target, error, hops)
 
     async def _events(
         self, address: str, path: str, query: Mapping[str, str], body: Any, last_id: str | None
@@ -573,6 +624,7 @@ class ClusterConnection:
                 endpoint.url + path,
                 params=query,
                 data=None if body is None else io.BytesIO(_encode_json(body)),
+                expect100=self._waits_for_invitation(address, endpoint, body),
                 headers=headers | endpoint.headers,
                 timeout=timeout,
                 ssl=endpoint.ssl,
@@ -582,7 +634,8 @@ class ClusterConnection:
             if response.status < 300:
                 self._is_multi_region = "X-Thaiyyal-Region" in response.headers
             is_renewed = response.status == 401 and self._endpoints.newer(address, endpoint) is not None
-            if response.status < 300 and address not in self._addresses.all:
+            is_named = self._tenant_region.target_of(self._endpoints.own_of(address)) == address
+            if response.status < 300 and address not in self._addresses.all and not is_named:
                 # stay here, so that later reads are not staler
                 self._record_response(address, FailoverCandidates(""))
             while not is_renewed:
@@ -838,6 +891,20 @@ class _Repeatable(Exception):
         self.is_overload = isinstance(error, ApiError) and error.status == 429
 
 
+class _Misdirected(ApiError):
+    """The refusal of a node outside the tenant's regions. `urls` are the valid ones among those that it named."""
+
+    def __init__(self, status: int, problem: Mapping[str, Any]) -> None:
+        super().__init__(status, problem)
+        self.urls: list[str] = []
+        hint = problem.get("elsewhere")
+        named = hint.get("addresses") if isinstance(hint, dict) else None
+        for url in named[:failover_addresses_max] if isinstance(named, list) else ():
+            with suppress(ValueError):
+                if isinstance(url, str) and "://" in url:
+                    self.urls.append(normalize_address(url))
+
+
 class _StreamRefused(aiohttp.ClientConnectionError):
     """Raised if a stream must move to another node. `problem` may suggest which."""
 
@@ -904,6 +971,8 @@ def _error_for_response(response: aiohttp.ClientResponse, content: bytes) -> Exc
         )
         return ApiError(response.status, {"code": "redirected", "detail": text})
     problem = _parse_problem(content, response.status)
+    if response.status == OUTSIDE_REGION and problem.get("code") == "outside_region":
+        return _Misdirected(response.status, problem)
     error = (NotRecorded if problem.get("code") == "not_recorded" else ApiError)(response.status, problem)
     if response.status not in _RETRYABLE_STATUSES:
         return error

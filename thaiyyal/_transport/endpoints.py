@@ -14,6 +14,7 @@ from thaiyyal._transport.failover import failover_addresses_max, is_safe_failove
 from thaiyyal._transport.login_store import StoredLogin, find_login
 
 _SUGGESTED_MAX: Final = 8 * failover_addresses_max  # enough for all regions
+_LOCAL_CREDENTIAL: Final = "Bearer tnl1-"
 
 
 class Endpoint(NamedTuple):
@@ -24,6 +25,13 @@ class Endpoint(NamedTuple):
     trusted: ssl.SSLContext | bool
     login: StoredLogin | None = None
     """The SSO login that supplied the token in the headers, if any."""
+
+    @property
+    def may_have_residency(self) -> bool:
+        """Whether the requests may be for a tenant other than `default`, whose data can be limited to a region."""
+        if tenant := self.headers.get("X-Thaiyyal-Tenant"):
+            return tenant != "default"
+        return not self.headers.get("Authorization", _LOCAL_CREDENTIAL).startswith(_LOCAL_CREDENTIAL)
 
     @property
     def ssl(self) -> ssl.SSLContext | bool:

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest"
-import { extractToken, ApprovalRequired, parseApprovalRequired } from "./api"
+import { extractToken, ApprovalRequired, parseApprovalRequired, Problem } from "./api"
 
 test("a token is found in all that people paste", () => {
   const link = "http://127.0.0.1:7410/#/login?token=tna1-a_b.c"
@@ -18,4 +18,11 @@ test("a change request is distinguished from other responses", () => {
   expect(waiting!.message).toContain("1 of finance and 2 of legal")
   for (const response of [null, "rq-17", { id: "e1", waits_for: "a signal" }, { request: "rq-17" }])
     expect(parseApprovalRequired(response)).toBeUndefined()
+})
+
+test("only a refusal for data residency sends the console to another region", () => {
+  const urlOf = (code: string, addresses: string[]) =>
+    new Problem(421, code, "", "", [], { elsewhere: { addresses } }).regionUrl
+  expect(urlOf("outside_region", ["javascript:x", "https://eu.example"])).toBe("https://eu.example")
+  expect(urlOf("unavailable", ["https://eu.example"])).toBeUndefined()
 })

@@ -252,6 +252,12 @@ export class Problem extends Error {
   get wantsFreshLogin() {
     return this.code === "login_too_old"
   }
+
+  /** The URL of a node in the tenant's region, if this node must not have the tenant's data. */
+  get regionUrl(): string | undefined {
+    const { addresses } = (this.fields.elsewhere ?? {}) as { addresses?: string[] }
+    return this.code === "outside_region" ? addresses?.find((url) => /^https?:\/\//.test(url)) : undefined
+  }
 }
 
 /**
@@ -323,6 +329,8 @@ export const session = {
   onRefused: () => {},
   /** Called when another tab shares a new token with this one. */
   onRenewed: () => {},
+  /** Called when the selected tenant is served only in another region. */
+  onOutsideRegion: (_problem: Problem) => {},
 }
 
 /**
@@ -514,6 +522,8 @@ export async function apiFetch(path: string, { reason, ...init }: RequestOptions
   }
   if (response.ok) return response
   const problem = await problemOf(response)
+  // The path may name another tenant, but then the page that asked shows the error.
+  if (problem.regionUrl && !path.startsWith("/v1/tenants/")) session.onOutsideRegion(problem)
   if (problem.status === 401 && !problem.wantsFreshLogin) {
     // A request that was sent before a new login has the revoked token of the previous one.
     if (token === session.token) {

@@ -79,9 +79,42 @@ function takeTokenOfLink(): string | undefined {
 
 const firstLink = takeTokenOfLink()
 
+/** Selects the tenant that a console in another region has named. See `OtherRegion`. */
+function takeTenantOfLink() {
+  const tenant = /^#\/login\?tenant=([\w.-]+)$/.exec(location.hash)?.[1]
+  if (!tenant) return
+  session.tenant = tenant
+  location.replace(href([HOME]))
+}
+
+takeTenantOfLink()
+
+const REDIRECT_MS = 4000
+
+/** Explains that the tenant is served in another region, and opens the console there. The token is not passed on. */
+function OtherRegion({ problem }: { problem: Problem }) {
+  const [target] = useState(
+    `${problem.regionUrl}/${session.tenant ? `#/login?tenant=${session.tenant}` : location.hash}`,
+  )
+  useEffect(() => {
+    session.tenant = null // Otherwise this console would leave again at each visit.
+    const timer = setTimeout(() => location.assign(target), REDIRECT_MS)
+    return () => clearTimeout(timer)
+  }, [target])
+  return (
+    <div className="login">
+      <p role="status">
+        This tenant is served in another region: {problem.message}. Opening{" "}
+        <a href={target}>{problem.regionUrl}</a>, where you may need to log in again.
+      </p>
+    </div>
+  )
+}
+
 export function SessionGate({ children }: { children: ReactNode }) {
   const [who, setWho] = useState<CurrentUser>()
   const [problem, setProblem] = useState<Problem>()
+  const [outside, setOutside] = useState<Problem>()
   const [failed, setFailed] = useState("")
   const [link, setLink] = useState(firstLink)
   const last = useRef<CurrentUser>(undefined)
@@ -100,6 +133,7 @@ export function SessionGate({ children }: { children: ReactNode }) {
   }, [])
   useEffect(() => {
     session.onRefused = () => setProblem(new Problem(401, "unauthenticated", ""))
+    session.onOutsideRegion = setOutside
     session.onRenewed = () => void loadUser()
     void redirectLoginResult.then((failure) => {
       setFailed(failure)
@@ -140,6 +174,7 @@ export function SessionGate({ children }: { children: ReactNode }) {
       <Login onLogin={login} wrong={errorMessage || ""} failed={failed} isAbove={!!who} isFresh={isTooOld} />
     )
   )
+  if (outside) return <OtherRegion problem={outside} />
   if (!who)
     return (
       form ||

@@ -39,7 +39,7 @@ _SCHEMAS: Final[dict[str, Json]] = {
             "leader_id": TEXT,
             "elsewhere": {
                 **object_of({"region": TEXT, "addresses": {"type": "array", "items": TEXT}}),
-                "description": "If this region is cut off, a region that accepts writes, with its node URLs.",
+                "description": "If this region is cut off or must not have the tenant's data, a region to use.",
             },
             "last_event": {
                 "type": "integer",

@@ -384,7 +384,7 @@ def _document(error: ThaiyyalError) -> tuple[dict[str, Any], Mapping[str, str]]:
         document["retry_after_s"] = error.retry_after_s
     if isinstance(error, NotLeader) and error.leader_id is not None:
         document["leader_id"] = error.leader_id
-    if status == 503 and "elsewhere" in vars(error):
+    if status in (421, 503) and "elsewhere" in vars(error):
         document["elsewhere"] = vars(error)["elsewhere"]
     document |= error_location(error)
     if "last_event" in document and code == "not_found":

@@ -38,6 +38,8 @@ class LocalPartitions:
         """An error message for each partition that has failed on this node, until it has started again."""
         self.refresh: Callable[[], Awaitable[None]] = _no_refresh
         """Fetches the current directory from the leader of `default`. Raises `Unavailable`."""
+        self.is_confirmed = True
+        """Whether a leader has confirmed the copy since the node started. The service that fetches it clears this."""
         self.changed = asyncio.Event()
         """Set, and then replaced, when the directory or the set of running partitions changes."""
 
@@ -55,6 +57,12 @@ class LocalPartitions:
                 extra={"event": "partitions.directory_unwritten", "reason": str(error)},
             )
         self.notify()
+
+    def confirm(self) -> None:
+        """Record that the copy was current at some time after the node started."""
+        if not self.is_confirmed:
+            self.is_confirmed = True
+            self.notify()
 
     def notify(self) -> None:
         """Wake the tasks that wait for `changed`."""

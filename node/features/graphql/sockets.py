@@ -28,7 +28,7 @@ from node.api.router import Route
 from node.api.server import Call
 from node.caller import set_caller
 from node.cluster.payloads.masking import recorded_reads
-from node.errors import Forbidden, OutcomeUnknown, Overloaded, ThaiyyalError, Unavailable
+from node.errors import Forbidden, OutcomeUnknown, OutsideRegion, Overloaded, ThaiyyalError, Unavailable
 from node.features.graphql.api_bridge import GraphqlApiBridge
 from node.features.graphql.dispatch import GraphqlBody, SubscriptionStream, dispatch_request
 from node.features.graphql.resolver.messages import GraphqlResult
@@ -199,6 +199,10 @@ class _SocketSession:
         set_caller(None)
         try:
             return await server.admit(request, route, self._headers or {})
+        except OutsideRegion as error:  # at `connection_init`, before the client sends an operation
+            there = vars(error).get("elsewhere")
+            advice = f"connect to {there['addresses'][0]}" if there else error.message
+            raise _CloseSocket(4421, f"{error.code}: {advice}") from None
         except (Unauthenticated, Forbidden, ApiError) as error:
             if report := audit_report_of(request, route, {}, error_reply(error, request.request_id)):
                 server.routing.home_of(report.caller.tenant).node.report_call(report)

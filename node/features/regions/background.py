@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, Self
 
 from node.cluster.background import BackgroundService, NodeContext
@@ -24,6 +25,7 @@ from node.features.regions.local_reads.router import LocalReadRouter
 from node.features.regions.local_reads.topology import RegionTopology
 from node.features.regions.overview.collector import RegionCollector
 from node.features.regions.partition_peers import PartitionPeers
+from node.features.regions.partition_survey import PartitionSurvey, is_affected_by_drill, serve_survey
 from node.features.regions.payloads.relay import ChunkRelay
 from node.features.regions.scheduling.placer import region_placer
 from raft.machine import RaftStatus
@@ -79,7 +81,9 @@ class RegionService(BackgroundService):
         """Create the components that only a node with a Raft log has."""
         node = self._node
         self._latencies.log_status = self._log_status
-        region_placer(coordinator.leader.placement).latencies = self._latencies
+        placer = region_placer(coordinator.leader.placement)
+        placer.latencies = self._latencies
+        placer.follows_drill_of = partial(is_affected_by_drill, node.partition)
         self._lag_monitor = ReplicaLagMonitor(
             coordinator=coordinator,
             calls=node.calls,
@@ -107,7 +111,10 @@ class RegionService(BackgroundService):
             node.autopilot, coordinator, planner, node.partition.voting_region
         )
         serve_report(node.calls, policy, node.control)
-        if not node.partition.number:  # The other partitions follow the drills of `default`.
+        if node.partition.number:  # It follows the drains and drills of `default`.
+            serve_survey(node, coordinator)
+        else:
+            coordinator.singleton(PartitionSurvey).node = node
             self._drills = DrillController(node, coordinator, self._partition)
 
     async def run(self) -> None:

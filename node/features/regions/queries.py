@@ -14,6 +14,7 @@ from node.features.regions import state
 from node.features.regions.drain_status import RegionDrainView, drain_view
 from node.features.regions.drills.controller import drill_controller_of
 from node.features.regions.drills.views import DrillView, drill_view
+from node.features.regions.partition_survey import PartitionSurvey
 from node.features.regions.rows import Drill, RegionTables, drill_s_max, drill_s_min
 
 if TYPE_CHECKING:
@@ -54,8 +55,11 @@ class DrainRegionMutation(Mutation[RegionDrainView], frozen=True, tag=461):
     on: bool = True
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> RegionDrainView:
+        survey = leader.singleton(PartitionSurvey)
+        if self.on and self.region not in RegionTables(leader.state).drained:
+            await survey.check_drain(self.region)
         await leader.commands.propose(state.DrainRegion(self.region, self.on, resolve_actor()[0]))
-        return drain_view(leader, self.region)
+        return await survey.with_progress(drain_view(leader, self.region))
 
 
 class StartDrillMutation(Mutation[DrillView], frozen=True, tag=462):

@@ -9,15 +9,15 @@ changes the rules of the state machine.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Final, Literal, TypeVar
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final, Literal, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.interface.members import ClusterMember
 from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import Columns, Rows, Table, TableOwner
+from node.coordinator.interface.tables import Columns, Rows, SharedRows, Table, TableOwner
 from node.sites import site_of
 
 drills_kept_max: Final = 20
@@ -178,11 +178,25 @@ class _HomeTable(Table[HomeRows]):
         return super().take(state)
 
 
+class _LastDrill(SharedRows):
+    """Shares only the most recent drill, which is the one that may be running."""
+
+    def select(self, table: Table[Any], state: Any) -> Mapping[Any, Any]:
+        drill = RegionTables(state).last_drill
+        return {} if drill is None else {drill.number: drill}
+
+    def write(self, table: Table[Any], state: Any, key: Any, row: Any) -> None:
+        rows = table.of(state)
+        for number in [each for each in rows if each != key and row is not None]:
+            del rows[number]
+        super().write(table, state, key, row)
+
+
 DRAINED: Final = Table(
-    "drained_regions", "name TEXT, row BLOB", DrainRows, home="cluster", shared=False, is_copied=False
+    "drained_regions", "name TEXT, row BLOB", DrainRows, home="cluster", shared=True, is_copied=False
 )
 DRILLS: Final = Table(
-    "drills", "number INTEGER, row BLOB", DrillRows, home="cluster", shared=False, is_copied=False
+    "drills", "number INTEGER, row BLOB", DrillRows, home="cluster", shared=_LastDrill(), is_copied=False
 )
 HOME: Final = _HomeTable(
     "home_region", "one INTEGER, row BLOB", HomeRows, home="cluster", shared=False, is_copied=False
@@ -192,9 +206,11 @@ HOME: Final = _HomeTable(
 class RegionTables:
     """A live view of the drains, the drills and the home region in one state."""
 
-    __slots__ = ("drained", "drills", "state")
+    __slots__ = ("drained", "drills", "follows_drill_of", "state")
 
-    def __init__(self, state: State) -> None:
+    def __init__(self, state: State, follows_drill_of: Callable[[str], bool] | None = None) -> None:
+        """Create the view. It hides a running drill of a region for which `follows_drill_of` is false."""
+        self.follows_drill_of = follows_drill_of
         self.state = state
         self.drained = DRAINED.of(state)
         self.drills = DRILLS.of(state)
@@ -213,7 +229,9 @@ class RegionTables:
     def drill(self) -> Drill | None:
         """The running drill, if any."""
         last = self.last_drill
-        return last if last is not None and last.phase != "ended" else None
+        if last is None or last.phase == "ended":
+            return None
+        return last if self.follows_drill_of is None or self.follows_drill_of(last.region) else None
 
     def takes_tasks(self, region: str) -> bool:
         """Return whether tasks may be dispatched to the region."""

@@ -40,6 +40,7 @@ class DrainRegion(Command, frozen=True, tag=461):
     The drains of individual members are not affected.
     """
 
+    is_shared = True
     feature_level = REGIONS_LEVEL
     region: str
     on: bool
@@ -60,7 +61,7 @@ class DrainRegion(Command, frozen=True, tag=461):
             raise Refusal(
                 "conflict", f"{self.region} cannot be drained now: {_drill_running_message(regions.drill)}"
             )
-        _check_other_regions(context.state, self.region, "drained")
+        check_other_regions(context.state, self.region, "drained")
         if len(regions.drained) >= regions_max:
             text = (
                 f"{', '.join(sorted(regions.drained))} are drained; undrain those that no longer have nodes"
@@ -79,6 +80,7 @@ class StartDrill(Command, frozen=True, tag=462):
     `relied_on` lists the voters that keep the cluster running without it.
     """
 
+    is_shared = True
     feature_level = REGIONS_LEVEL
     region: str
     for_s: float
@@ -117,6 +119,7 @@ class StartDrill(Command, frozen=True, tag=462):
 class StopDrill(Command, frozen=True, tag=463):
     """Stops a region's drill at a user's request. A drill that is already ending is not affected."""
 
+    is_shared = True
     feature_level = REGIONS_LEVEL
     region: str
     by: str
@@ -136,6 +139,7 @@ class StopDrill(Command, frozen=True, tag=463):
 class SetDrillWritePause(InternalCommand, frozen=True, tag=468):
     """Pauses or resumes all write tasks around a leader change. See `DrillWriteState`."""
 
+    is_shared = True
     feature_level = REGIONS_LEVEL
     number: int
     writes: DrillWriteState
@@ -151,6 +155,7 @@ class SetDrillWritePause(InternalCommand, frozen=True, tag=468):
 class IsolateRegion(InternalCommand, frozen=True, tag=464):
     """Starts the isolation of the region's nodes, once no write would be left in doubt."""
 
+    is_shared = True
     feature_level = REGIONS_LEVEL
     number: int
 
@@ -162,6 +167,7 @@ class IsolateRegion(InternalCommand, frozen=True, tag=464):
 class RecordFailoverPause(InternalCommand, frozen=True, tag=465):
     """Records how long the cluster had no leader, and resumes writes. `took_over` is empty if the leader stayed."""
 
+    is_shared = True
     feature_level = REGIONS_LEVEL
     number: int
     pause_s: float
@@ -183,6 +189,7 @@ class RecordFailoverPause(InternalCommand, frozen=True, tag=465):
 class RecordRepeatedTasks(InternalCommand, frozen=True, tag=469):
     """Records how many tasks were lost with the region, and so run again."""
 
+    is_shared = True
     feature_level = REGIONS_LEVEL
     number: int
     tasks: int
@@ -195,6 +202,7 @@ class RecordRepeatedTasks(InternalCommand, frozen=True, tag=469):
 class EndRegionIsolation(InternalCommand, frozen=True, tag=466):
     """Ends the isolation, or cancels a drill whose isolation has not started."""
 
+    is_shared = True
     feature_level = REGIONS_LEVEL
     number: int
     outcome: DrillOutcome
@@ -208,6 +216,7 @@ class EndRegionIsolation(InternalCommand, frozen=True, tag=466):
 class EndDrill(InternalCommand, frozen=True, tag=467):
     """Finishes a drill. `not_as_before` lists what has not returned to its earlier state."""
 
+    is_shared = True
     feature_level = REGIONS_LEVEL
     number: int
     not_as_before: tuple[str, ...]
@@ -242,12 +251,12 @@ def check_drill(state: State, region: str) -> None:
     check_region_exists(state, region)
     if (drill := RegionTables(state).drill) is not None:
         raise Refusal("conflict", f"only one drill can run at a time: {_drill_running_message(drill)}")
-    _check_other_regions(state, region, "drilled")
+    check_other_regions(state, region, "drilled")
     if not any(member.up for member in members_in(state.membership.members.values(), region)):
         raise Refusal("conflict", f"{region} cannot be drilled: all its nodes are already down")
 
 
-def _check_other_regions(state: State, region: str, verb: str) -> None:
+def check_other_regions(state: State, region: str, verb: str) -> None:
     """Raise `Refusal` if, without this region, no node could lead or run tasks."""
     members = state.membership.members.values()
     others = [member for member in members if site_of(member.labels).region != region]

@@ -16,6 +16,7 @@ from node.api.responses.render import execution_reply
 from node.api.responses.replies import AnyReply
 from node.api.server import Call
 from node.authorization.permissions import Permission, permits
+from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.errors import ThaiyyalError
 from node.feature_levels import LEVEL_0_23
 from node.features.triggers.definition import ScheduleBody, definition_of
@@ -76,8 +77,11 @@ async def list_views(
 
 
 def hook_url(call: Call, name: str, token: str) -> str:
-    """Return the URL for deliveries. It is only a path if the node has no public URL."""
-    base = next(iter(call.node.settings.public_urls), "").rstrip("/")
+    """Return the URL for deliveries. It is only a path if the node has no public URL, and any region may have them."""
+    node = call.node
+    base = next(iter(node.settings.public_urls), "").rstrip("/")
+    if node.partition.within:  # The user may be connected to a node in another region.
+        base = node.partitions.contexts[DEFAULT_PARTITION].api_url()
     return f"{base}/v1/hooks/{call.caller.tenant}/{name}/{token}"
 
 

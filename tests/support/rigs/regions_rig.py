@@ -24,7 +24,7 @@ sys.path.append(str(Path(__file__).resolve().parents[3] / "jepsen-style"))
 
 from lab.layout import Layout
 from lab.network import LabRefused, Network, network
-from lab.nodes import Node, NodeTrouble
+from lab.nodes import Node, Nodes, NodeTrouble, wait_until
 from lab.rig import Rig, rig
 from lab.switch import enter
 
@@ -34,11 +34,13 @@ __all__ = [
     "Network",
     "Node",
     "NodeTrouble",
+    "Nodes",
     "Rig",
     "enter",
     "network",
     "regions",
     "rig",
+    "wait_until",
 ]
 
 

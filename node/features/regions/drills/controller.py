@@ -29,6 +29,7 @@ from node.features.regions.drills.protocol import (
     DrillMessageKind,
 )
 from node.features.regions.drills.simulated_partition import SimulatedPartition
+from node.features.regions.partition_survey import PartitionSurvey
 from node.features.regions.rows import Drill, RegionTables, members_in
 from node.peers import TrafficClass
 from node.sites import site_of
@@ -75,6 +76,7 @@ class DrillController:
             state.check_drill(leader.state, region)
         except Refusal as refused:
             raise refusal_error(CommandRefused(refused.code, refused.message)) from None
+        needed_by_partitions = await leader.singleton(PartitionSurvey).check_drill(region)
         if not leader.is_leading:
             raise Unavailable("the leader is changing; try again in a moment")
         members, voters = leader.cluster.members(), node.voters()
@@ -82,6 +84,7 @@ class DrillController:
         if why := safety_checks.why_not_survived(region, members, voters, working):
             raise Conflict(f"the cluster would not survive the loss of {region} now: {why}")
         relied_on = working & voters - {member.id for member in members_in(members, region)}
+        relied_on |= needed_by_partitions
         command = state.StartDrill(
             region, for_s, by, node.node_id, tuple(sorted(voters)), tuple(sorted(relied_on)), operation
         )
@@ -178,6 +181,11 @@ class _DrillSession:
     async def _observe(self, drill: Drill) -> DrillObservation:
         node, leader = self._node, self._leader
         away = await self._not_rejoined(drill) if drill.phase == "returning" else ()
+        in_partitions, leads_partition = "", False
+        if drill.phase == "preparing" or (drill.phase == "returning" and drill.writes != "free"):
+            in_partitions, leads_partition = await leader.singleton(PartitionSurvey).observe_drill(drill)
+        # The voters of other partitions have no Raft connection to this node, unless they also vote here.
+        others = {*self._partition.connected_peers(TrafficClass.TASK)} - node.voters()
         region_members, now = self._region_members(), leader.cluster_clock.now()
         is_current_phase = self.messenger.kind == _MESSAGE_KINDS[drill.phase]
         responses = self.messenger.responses if is_current_phase else {}
@@ -199,11 +207,13 @@ class _DrillSession:
             leader=node.node_id,
             led_since=self.led_since,
             is_inside=self._is_inside,
+            leads_partition=leads_partition,
+            in_partitions=in_partitions,
             voters=node.voters(),
             faltering=safety_checks.failure_elsewhere(
                 drill,
                 leader.state,
-                {node.node_id, *self._partition.connected_peers(TrafficClass.RAFT)},
+                {node.node_id, *others, *self._partition.connected_peers(TrafficClass.RAFT)},
             ),
             change=safety_checks.pending_cluster_change(leader.state),
             write_there=safety_checks.pending_write(leader, region_members)

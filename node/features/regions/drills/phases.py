@@ -55,6 +55,8 @@ class DrillObservation:
     led_since: float
     is_inside: bool  # The leader is in the drill's region.
     voters: frozenset[str]
+    leads_partition: bool = False  # The leader of another partition is in the drill's region.
+    in_partitions: str = ""  # What the drill must wait for in the other partitions.
     faltering: str = ""  # A failure in another region.
     change: str = ""  # A running cluster change.
     write_there: str = ""  # A write in the region with no committed outcome.
@@ -102,7 +104,7 @@ def _prepare(drill: Drill, observed: DrillObservation) -> DrillAction:
     if observed.voters != set(drill.voters_before):
         return called_off("the voters have changed since the drill was requested")
     unready = f"a response from {format_node_ids(sorted(observed.unheard))}" if observed.unheard else ""
-    awaited = observed.write_there or observed.change or unready
+    awaited = observed.write_there or observed.in_partitions or observed.change or unready
     if drill.writes != "free":
         awaited = awaited or observed.write_anywhere
         if awaited and observed.now - drill.held_at > hold_s_max:
@@ -113,7 +115,7 @@ def _prepare(drill: Drill, observed: DrillObservation) -> DrillAction:
         return called_off(f"it timed out after {prepare_s_max:g} s waiting for {awaited}")
     if awaited:
         return DrillAction("get_ready", waits_for=awaited)
-    if observed.is_inside and drill.writes != "ended":
+    if (observed.is_inside or observed.leads_partition) and drill.writes != "ended":
         return DrillAction(
             propose=SetDrillWritePause(drill.number, "ending" if drill.writes == "free" else "ended")
         )
@@ -199,10 +201,11 @@ def _return_leadership(drill: Drill, observed: DrillObservation) -> DrillAction:
     """Return the next action to restore the previous leader. Writes are paused for this only once per drill."""
     if observed.leader == drill.leader_before or not observed.may_lead_again:
         return DrillAction("speak", SetDrillWritePause(drill.number, "free"))
-    awaited = observed.write_anywhere or f"{drill.leader_before} to be the leader again"
+    write = observed.write_anywhere or observed.in_partitions
+    awaited = write or f"{drill.leader_before} to be the leader again"
     if observed.now - drill.held_at > hold_s_max:
         return DrillAction("speak", EndDrill(drill.number, _remaining_differences(drill, observed, awaited)))
-    if drill.writes == "ending" and not observed.write_anywhere:
+    if drill.writes == "ending" and not write:
         return DrillAction("speak", SetDrillWritePause(drill.number, "ended"))
     return DrillAction("speak", hand_over=drill.writes == "ended", waits_for=awaited)
 

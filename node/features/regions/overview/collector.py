@@ -25,6 +25,7 @@ from node.features.regions.overview.summary import (
     RegionsOverview,
     build_overview,
 )
+from node.features.regions.partition_survey import PartitionSurvey
 from node.features.regions.queries import region_operations
 from node.features.regions.rows import RegionTables
 from node.features.regions.scheduling.placer import region_placer
@@ -95,8 +96,10 @@ class RegionCollector:
         table = await distances.table()
         if not leader.is_leading:
             raise NotLeader(f"{self.node_id} is no longer the leader")
+        stored = _stored_observations(leader)
         observed = replace(
-            _stored_observations(leader),
+            stored,
+            drains=[await leader.singleton(PartitionSurvey).with_progress(each) for each in stored.drains],
             leader_id=self.node_id,
             round_trips_s=table,
             commit_s=distances.commit_s(),

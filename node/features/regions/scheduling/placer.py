@@ -6,6 +6,7 @@ This code is idle in a cluster with a single region and no region settings.
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 from typing import Final, Protocol
 
 from msgspec.structs import replace
@@ -71,6 +72,7 @@ class RegionPlacer(TaskPlacer):
         self._replica = context.replica
         self._scheduler = context.scheduler
         self.latencies: RegionLatencies = _SingleRegion()
+        self.follows_drill_of: Callable[[str], bool] | None = None
         self._selector: MultiRegionContext | None = None  # None while all workers are in the leader's region.
         self._synced: tuple[RegionTables, int] | None = None
         """The tables that were last applied to the workers, and their number of changes at that time."""
@@ -105,7 +107,7 @@ class RegionPlacer(TaskPlacer):
 
     @property
     def _regions(self) -> RegionTables:
-        return RegionTables(self._replica.state)
+        return RegionTables(self._replica.state, self.follows_drill_of)
 
     def _sync_with_state(self) -> None:
         """Apply the state's region drains and drill to all further dispatches."""
@@ -141,7 +143,7 @@ class RegionPlacer(TaskPlacer):
         They certainly run no writes, because the region went silent only after all of its results were committed.
         """
         state = self._replica.state
-        drill = RegionTables(state).drill
+        drill = self._regions.drill
         if drill is None or drill.silent_at is None:
             return []
         return [member.id for member in members_in(state.membership.members.values(), drill.region)]

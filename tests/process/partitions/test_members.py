@@ -1,0 +1,65 @@
+"""Tests that partitions are spread over the nodes, and that member operations consider all of them."""
+
+import pytest
+
+from tests.support.nodes.cluster_process import running_cluster
+from tests.support.nodes.partitions import create_partition, partition_view, request
+from tests.waiting import eventually
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with running_cluster(tmp_path_factory.mktemp("members"), options=("--home-after", "5")) as cluster:
+        create_partition(cluster.nodes["v0"], "p", voters=3)
+        yield cluster
+
+
+def voters(cluster, partition):
+    members = request(cluster.nodes["v0"], "GET", "/v1/cluster/members", partition=partition)[1]["members"]
+    return {cluster.name_of(each["id"]) for each in members if each["vote"] in ("leader", "voter")}
+
+
+def test_a_partition_whose_founder_dies_is_explained_and_can_be_deleted(cluster):
+    first = cluster.nodes["v0"]
+    leaders = {partition_view(first, name)["leader_id"] for name in ("default", "p")}
+    [founder] = [node for name, node in cluster.nodes.items() if cluster.ids[name] not in leaders]
+    cluster.pause(founder)
+    first.request("POST", "/v1/cluster/partitions", {"name": "q"})
+    founder.kill()
+
+    def is_explained():
+        listed = request(first, "GET", "/v1/cluster/partitions")[1]["partitions"]
+        return any("partitions delete q" in (each["problem"] or "") for each in listed)
+
+    eventually(is_explained, timeout_s=60)
+    assert request(first, "DELETE", "/v1/cluster/partitions/q?force=true")[0] == 204
+    founder.start()
+    eventually(lambda: partition_view(first, "p").get("voters_live") == 3, timeout_s=30, every_s=0.2)
+
+
+def test_leadership_is_transferred_in_the_named_partition(cluster):
+    first = cluster.nodes["v0"]
+    before = {name: partition_view(first, name)["leader_id"] for name in ("default", "p")}
+    assert before["default"] != before["p"]
+    assert eventually(lambda: request(first, "POST", "/v1/cluster/leadership", {}, partition="p")[0] == 200)
+    assert partition_view(first, "p")["term"] > 1
+    assert partition_view(first, "default")["leader_id"] == before["default"]
+
+
+def test_a_new_node_takes_a_vote_and_gives_it_back_before_it_leaves(cluster):
+    first, joined = cluster.nodes["v0"], cluster.add("v3")
+    eventually(lambda: "v3" in (found := voters(cluster, "p")) and len(found) == 3, timeout_s=90, every_s=0.3)
+    assert voters(cluster, "default") == {"v0", "v1", "v2"}
+
+    other = cluster.nodes[min(voters(cluster, "p") - {"v0", "v3"})]
+    other.kill()
+    path = f"/v1/cluster/members/{cluster.ids['v3']}"
+    eventually(lambda: partition_view(first, "p").get("voters_live") == 2, timeout_s=30, every_s=0.2)
+    status, problem = request(first, "DELETE", f"{path}?force=true")
+    assert (status, "partition p" in problem["detail"]) == (409, True)
+    other.start()
+
+    assert not first.request("POST", f"{path}/drain", {})["drained"]
+    joined.request("POST", "/v1/cluster/leave", {})
+    assert joined.process.wait(90) == 0
+    assert voters(cluster, "p") == {"v0", "v1", "v2"}
