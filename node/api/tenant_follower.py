@@ -42,7 +42,7 @@ class TenantFollower:
         self.node = node
         """The partition's own services, which do not follow."""
         if isinstance(engine := node.engine, ForwardingEngine):  # `isinstance` does not use `__getattr__`.
-            self.leader_stats = lambda: engine.leader_stats()  # noqa: PLW0108 - looked up late
+            self.leader_stats = lambda: engine.leader_stats()
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.node.engine, name)

@@ -7,7 +7,7 @@ from thaiyyal import step_type
 
 
 @step_type("gated_write", effect="write")
-async def gated_write(previous, folder, *, ctx):
+async def gated_write(previous=None, *, folder, ctx):
     """Record this run, wait for the file `go`, and return a secret's length in a result that becomes a payload."""
     with Path(folder, "runs").open("a") as runs:
         runs.write("run\n")

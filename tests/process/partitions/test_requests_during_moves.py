@@ -111,7 +111,7 @@ def test_a_running_write_and_those_who_wait_for_it_continue(cluster, tmp_path):
     node = cluster.nodes["w0"]
     call(node, "slow", "PUT", "/v1/secrets/TOKEN", {"value": "secret"})
     step = {"id": "a", "type": "gated_write", "data": {"folder": str(tmp_path)}}
-    size = {"id": "b", "type": "expression", "data": {"expression": "len(input)"}}
+    size = {"id": "b", "type": "expression", "data": {"expression": "input.length"}}
     workflow = {"language": 2, "nodes": [step, size], "edges": [{"source": "a", "target": "b"}]}
     with ThreadPoolExecutor(1) as pool:
         try:
@@ -119,8 +119,9 @@ def test_a_running_write_and_those_who_wait_for_it_continue(cluster, tmp_path):
                 call, node, "slow", "POST", "/v1/executions", {"workflow": workflow, "wait_s": 60}
             )
             eventually(
-                lambda: (tmp_path / "runs").exists() or (waiting.done() and waiting.result()), timeout_s=30
+                lambda: (tmp_path / "runs").exists() or waiting.done(), timeout_s=30
             )
+            assert not waiting.done(), waiting.result()
             [id] = [each["id"] for each in call(node, "slow", "GET", "/v1/executions")["executions"]]
             events = stream(node, "slow", f"/v1/executions/{id}/events")
             lines = stream(node, "slow", f"/v1/executions/{id}/logs/live")
