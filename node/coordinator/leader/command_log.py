@@ -12,7 +12,7 @@ from node.coordinator.leader.pending_call import PendingCall, refusal_error
 from node.coordinator.leader.proposer import ProposalLog, Proposer, to_client_error
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
-from node.coordinator.run.tenant_fence import check_served
+from node.coordinator.run.tenant_fence import served_part
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.feature_levels import level_not_reached_error
 from node.coordinator.state.state import State
@@ -72,7 +72,7 @@ class CommandLog:
         caller = caller or current_caller()
         if homes := self._replica.state.tenant_homes:
             homes.check_caller(caller)
-            check_served(self._replica.state, command, caller.tenant if caller else None)
+            command = served_part(self._replica.state, command, caller.tenant if caller else None)
         call = PendingCall(1, self._loop, waits=False, watch=None)
         self._proposer.submit(command, size=size, first=first, waiter=call, caller=caller)
         await call.future

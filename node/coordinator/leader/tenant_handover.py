@@ -114,6 +114,9 @@ class TenantHandover:
 
     def on_homes_changed(self, tenants: Iterable[str]) -> None:
         """Stop or start the work of tenants whose phase a batch has changed."""
+        self._reports.stopped_by_target = set(
+            filter(self._replica.state.handed.has, self._reports.stopped_by_target)
+        )
         for tenant in tenants:
             if tenant in self._replica.state.tenant_homes.unconfirmed:
                 self.pause(tenant)

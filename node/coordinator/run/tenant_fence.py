@@ -84,11 +84,12 @@ def apply_fenced(t: Transition, command: Command) -> object:
     raise Refusal(WrongPartition.code, moved_text(tenant), refuses_next=type(command) is ClaimChangeRequest)
 
 
-def check_served(state: State, command: Command, caller_tenant: str | None) -> None:
-    """Raise `WrongPartition` instead of proposing a command for a tenant that is not served, even a purged one."""
+def served_part(state: State, command: Command, caller_tenant: str | None) -> Command:
+    """Return the part of a command that may be proposed, or raise `WrongPartition`. This covers purged tenants too."""
     tenant, rest = _split(state, command, state.tenant_homes.unserved, caller_tenant)
     if rest is None and not (caller_tenant is None and _stores_a_result(state, command)):
         raise WrongPartition(moved_text(tenant))
+    return command if rest is None else rest
 
 
 def _stores_a_result(state: State, command: Command) -> bool:

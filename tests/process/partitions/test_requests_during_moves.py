@@ -118,9 +118,7 @@ def test_a_running_write_and_those_who_wait_for_it_continue(cluster, tmp_path):
             waiting = pool.submit(
                 call, node, "slow", "POST", "/v1/executions", {"workflow": workflow, "wait_s": 60}
             )
-            eventually(
-                lambda: (tmp_path / "runs").exists() or waiting.done(), timeout_s=30
-            )
+            eventually(lambda: (tmp_path / "runs").exists() or waiting.done(), timeout_s=30)
             assert not waiting.done(), waiting.result()
             [id] = [each["id"] for each in call(node, "slow", "GET", "/v1/executions")["executions"]]
             events = stream(node, "slow", f"/v1/executions/{id}/events")
@@ -134,12 +132,12 @@ def test_a_running_write_and_those_who_wait_for_it_continue(cluster, tmp_path):
         finally:
             (tmp_path / "go").touch()
         view = waiting.result()
-    assert (view["id"], view["status"], view["result"]) == (id, "completed", 100_000)
+    assert (view["id"], view["status"], view["final_output"]) == (id, "completed", 100_000)
     assert (tmp_path / "runs").read_text() == "run\n"
     with events, lines, changes:
         history = call(node, "slow", "GET", f"/v1/executions/{id}/history")["events"]
         assert [each["seq"] for each in messages(events)] == [each["seq"] for each in history]
-        assert [each.get("text") for each in messages(lines)][:1] == ["before"]
+        assert [each.get("text") for each in messages(lines)] == ["before", "after", None]
         assert any(each["data"]["changes"]["missed"] for each in messages(changes))
     move_tenant(node, "slow", "eu")
     eventually(

@@ -10,13 +10,14 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.apply import BatchTransition
 from node.coordinator.run.commands.interventions import Intervene
 from node.coordinator.run.handover import AttemptOutcome
-from node.coordinator.run.tenant_fence import apply_fenced, check_served, tenant_source
+from node.coordinator.run.tenant_fence import apply_fenced, served_part, tenant_source
 from node.coordinator.state.cluster.tenant_homes import TenantHome, TenantHomes
 from node.coordinator.state.effects import no_effects
 from node.coordinator.state.executions.execution import encode_execution
 from node.coordinator.state.refusal import Refusal
 from node.errors import WrongPartition
 from node.features import schema
+from node.features.access.policies.state import RecordGrantUsage
 from node.tenants import key_of
 from tests.unit.coordinator.plans import Machine, chain, done, image
 
@@ -123,9 +124,10 @@ def test_nothing_is_proposed_for_a_purged_tenant():
     state = schema().state()
     state.tenant_homes["shop"] = TenantHome(1, "released", "eu", is_purged=True)
     assert not state.tenant_homes.fenced
-    check_served(state, c.DeleteSecret("other", "name"), None)
+    mixed = RecordGrantUsage([("shop", "a"), ("other", "b")])
+    assert served_part(state, mixed, None) == RecordGrantUsage([("other", "b")])
     with pytest.raises(WrongPartition):
-        check_served(state, c.DeleteSecret("shop", "name"), None)
+        served_part(state, c.DeleteSecret("shop", "name"), None)
 
 
 @pytest.mark.parametrize(

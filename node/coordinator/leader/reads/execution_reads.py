@@ -200,13 +200,16 @@ class ExecutionReader:
         if x is None:
             return await self.ended_view(execution_id, steps=steps)
         if wait_s > 0:
+            self._replica.state.tenant_homes.check_tenant(x.tenant)
             call = PendingCall(1, self._loop, waits=True, watch=self._waiters.watch)
             call.answer(0, StartAccepted(execution_id, x))
             await self._waiters.wait(call, wait_s)
             if isinstance(call.results[0], ThaiyyalError):
                 raise call.results[0]
-            if not x.status:  # The wait timed out, a snapshot replaced the state, or the tenant has left.
-                self._commands.check_caller()
+            if (
+                x.status not in TERMINAL
+            ):  # The wait timed out, a snapshot replaced the state, or the tenant has left.
+                self._replica.state.tenant_homes.check_tenant(x.tenant)
                 live = self.live(execution_id)
                 if live is None:
                     return await self.ended_view(execution_id, steps=steps)
@@ -433,7 +436,7 @@ class ExecutionReader:
         try:
             while True:
                 wake.clear()
-                self._commands.check_caller()
+                self._replica.state.tenant_homes.check_tenant(x.tenant)
                 self._recheck_access(x)
                 while x.plan != plan.hash:
                     x, plan = await self.live_or_ended(execution_id)

@@ -20,7 +20,7 @@ from node.authorization.evaluator import INLINE_WORKFLOW
 from node.caller import Caller
 from node.cluster.background import BackgroundService, NodeContext
 from node.coordinator.interface.audit import ReportedCall, clean
-from node.errors import ThaiyyalError
+from node.errors import ThaiyyalError, WrongPartition
 from node.feature_levels import EGRESS_LOG_LEVEL
 from node.features.access.egress_log.buffer import EgressBuffer, EgressKey, EgressStats
 from node.features.access.egress_log.queries import ReportEgress
@@ -261,6 +261,8 @@ class EgressLogRecorder(BackgroundService):
         while self._node.level() >= EGRESS_LOG_LEVEL and (batch := self._buffer.take()):
             try:
                 await self._node.call_leader(ReportEgress(self._observations(batch)))
+            except WrongPartition:
+                pass  # Their tenants have moved, so this partition will never accept them.
             except ThaiyyalError as error:
                 log.debug(
                     "could not send egress log entries to the leader",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
+from contextlib import suppress
 from typing import Annotated, Final
 
 from msgspec import Meta
@@ -22,7 +23,7 @@ from node.caller import masked_reads
 from node.coordinator.interface.views import TERMINAL, ExecutionView
 from node.errors import Forbidden, NotFound, ThaiyyalError
 from node.features.executions.step_logs import gaps
-from node.features.executions.step_logs.background import StepLogService
+from node.features.executions.step_logs.background import StepLogService, merge_lines
 from node.features.executions.step_logs.lines import StepLine
 from node.features.executions.step_logs.render import LogLineView, Logs, MissingLogs
 from node.json_fields import Doc
@@ -103,11 +104,18 @@ async def _new_lines(
 ) -> AsyncGenerator[Sequence[StepLine], None]:
     """Yield the decrypted lines from `StepLogService.follow`, each once, also if the tenant moves."""
     seen: set[tuple[str, int, float]] = set()
+    source: StepLogService | None = None
     while True:
-        async for lines in call.node.service(StepLogService).follow(execution_id, ended):
+        logs = call.node.service(StepLogService)
+        async for found in logs.follow(execution_id, ended):
             if (moved := await call.at_current_home()) is not call:
-                call = moved
+                call, source = moved, logs
                 break
+            lines = found
+            # A step that ran when the tenant left logs at the source, until the move has completed.
+            if source is not None and call.node.partitions.directory.placement_of(call.caller.tenant).source:
+                with suppress(ThaiyyalError):
+                    lines = merge_lines([await source.read(execution_id), found])
             fresh = [line for line in lines if (line.node, line.number, line.time) not in seen]
             seen.update([(line.node, line.number, line.time) for line in fresh])
             yield await call.node.opening.texts(_filter_by_step(fresh, step))
