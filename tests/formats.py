@@ -45,6 +45,7 @@ from node.coordinator.run import commands
 from node.coordinator.state import state
 from node.coordinator.state.auth import access, api_tokens, rbac
 from node.coordinator.state.cluster import members, moved_history, trust
+from node.coordinator.state.cluster.tenant_homes import HandedAttempt, TenantHome
 from node.coordinator.state.cost import usage
 from node.coordinator.state.executions import compensable_children, deadletters, execution, journal, sleep
 from node.coordinator.state.flow_control import breakers, keyed_state
@@ -413,6 +414,9 @@ FAMILIES: Final[dict[str, Family]] = {
     ),
     "moves": Family(
         (), (move_wire.MoveRequest, move_wire.Inspection, moved_history.MovedHistory, MissingData)
+    ),
+    "handover": Family(
+        (), (TenantHome, HandedAttempt, ASKED["engine.tenant_home"], ASKED["engine.relay_outcomes"])
     ),
     "shared_data": Family(
         (),

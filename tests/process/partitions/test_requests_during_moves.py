@@ -1,6 +1,5 @@
 """Requests, streams and running steps continue while their tenant moves."""
 
-import base64
 import itertools
 import json
 import threading
@@ -9,6 +8,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
+from node.identity.master_keys import new_key_text
 from tests.support.nodes.cluster_process import running_cluster
 from tests.support.nodes.partitions import create_partition, move_tenant, request
 from tests.waiting import eventually
@@ -23,7 +23,7 @@ QUICK = {
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     options = ["--load", "tests.process.partitions.gated_steps"]
-    env = {"THAIYYAL_MASTER_KEY": base64.b64encode(bytes(range(32))).decode()}
+    env = {"THAIYYAL_MASTER_KEY": new_key_text(b"k" * 32)}
     with running_cluster(
         tmp_path_factory.mktemp("moves"), voters=3, workers=1, options=options, env=env
     ) as cluster:
@@ -143,3 +143,19 @@ def test_a_running_write_and_those_who_wait_for_it_continue(cluster, tmp_path):
     eventually(
         lambda: len(call(node, "slow", "GET", f"/v1/executions/{id}/logs")["lines"]) == 2, timeout_s=30
     )
+
+
+def test_a_schedule_starts_each_time_once_in_either_partition(cluster):
+    node = cluster.nodes["v1"]
+    call(node, "timed", "POST", "/v1/workflows", {"id": "quick", "workflow": QUICK})
+    call(node, "timed", "PUT", "/v1/schedules/s", {"workflow": "quick", "when": {"every": "1s"}})
+
+    def runs():
+        return call(node, "timed", "GET", "/v1/executions?limit=500")["executions"]
+
+    for target in ("eu", "default"):
+        move_tenant(node, "timed", target)
+        before = len(runs())
+        eventually(lambda: len(runs()) >= before + 2, timeout_s=30, every_s=0.2)  # noqa: B023
+    times = [call(node, "timed", "GET", f"/v1/executions/{each['id']}")["trigger"]["time"] for each in runs()]
+    assert len(set(times)) == len(times)

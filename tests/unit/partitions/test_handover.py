@@ -205,13 +205,14 @@ async def test_nothing_runs_while_a_tenant_is_closed_and_everything_when_it_resu
 async def test_an_incoming_tenant_is_inert_until_it_opens(tmp_path):
     async with moving(tmp_path) as move:
         sleeping = await move.start()
-        finish(move.source, sleeping, waits(WRITES, 0, duration_s=2.0))
+        finish(move.source, sleeping, waits(WRITES, 0, duration_s=61.0))
         move.source.coordinator.leader.handover.pause("shop")
         queued = await move.start()
         move.close()
         move.copy()
         move.target.elect("v2")
-        await asyncio.sleep(8)
+        await asyncio.sleep(65)
+        assert move.target.coordinator.state.executions.sleeping.count == 1
         assert not pool(move.target).started
         move.open()
         await asyncio.sleep(0.5)

@@ -251,6 +251,7 @@ class HandOverChangeRequest(Command, frozen=True, tag=523):
     """Record that another partition executes the call of a change request. The claim before it is the only change."""
 
     feature_level = LEVEL_0_23
+    tenant_from = ("", "tenant")
     number: int
 
     def apply(self, t: Transition) -> None:
