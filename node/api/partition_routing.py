@@ -84,6 +84,12 @@ class PartitionRouter:
         directory = self.partitions.directory
         return bool(directory.partitions or directory.tenants)
 
+    def check_replica(self, server: ApiServer, caller: Caller) -> None:
+        """Raise `WrongPartition` if this node has partial data of the caller's tenant, which handlers might read."""
+        context = self.partitions.contexts.get(server.node.partition.name)
+        if caller.epoch >= 0 and context and context.coordinator and not context.watch.is_standby():
+            context.coordinator.state.tenant_homes.check_tenant(caller.tenant)
+
     def home_of(self, tenant: str) -> ApiServer:
         """Return the server of a tenant's partition, or that of `default` if this node does not run it."""
         return self.servers.get(self.locator.placement_of(tenant).partition, self.default)

@@ -469,6 +469,8 @@ class ApiServer:
                             route, parameters, request.headers, identified
                         )
                         set_caller(caller)
+                        if route.scope == "tenant":
+                            routing.check_replica(authorizer, caller)
                         logged_partition.set(
                             "" if handler is routing.default else handler.node.partition.name
                         )

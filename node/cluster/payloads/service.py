@@ -583,6 +583,8 @@ class PayloadService:
         """Look up a stored payload in this replica for another node. Raises `NotFound`."""
         found = self._lookup_local(payload)
         if found is None or not found.view.stored:
+            assert self._coordinator is not None
+            self._coordinator.commands.check_caller()
             raise _not_stored(payload)
         return wire.encode(found)
 

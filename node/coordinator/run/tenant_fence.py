@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from node.coordinator.run.commands.change_requests import ClaimChangeRequest
 from node.coordinator.run.commands.executions import TimerFired
 from node.coordinator.run.commands.interventions import Intervene
-from node.coordinator.run.commands.payloads import PinPayload
+from node.coordinator.run.commands.payloads import PayloadStored, PinPayload
 from node.coordinator.run.extension_points import TimerOwner
 from node.coordinator.run.handover import AttemptOutcome
 from node.coordinator.run.transition import Transition
@@ -44,6 +44,11 @@ def _of_breaker(state: State, id: str) -> str | None:
     return _of_execution(state, parked[0][3]) if parked else None
 
 
+def _of_payload(state: State, name: bytes) -> str | None:
+    row = state.payloads.rows.get(name)
+    return None if row is None else row.tenant
+
+
 _LOOKUPS: Final[dict[str, Callable[[State, Any], str | None]]] = {
     "tenant": lambda state, tenant: tenant,
     "workflow": lambda state, key: name_of(key)[0],
@@ -51,6 +56,7 @@ _LOOKUPS: Final[dict[str, Callable[[State, Any], str | None]]] = {
     "execution": _of_execution,
     "dead_letter": _of_dead_letter,
     "breaker": _of_breaker,
+    "payload": _of_payload,
 }
 _USUAL_FIELDS: Final[tuple[TenantSource, ...]] = (
     ("tenant", "tenant"),
@@ -79,7 +85,7 @@ def apply_fenced(t: Transition, command: Command) -> object:
         if row is not None and not row.outcome:
             state.handed.put(replace(row, outcome=encode(command)))
         return None
-    if t.caller is None and _stores_a_result(state, command):
+    if t.caller is None and _stores_a_result(state, command, tenant):
         return command.apply(t)
     raise Refusal(WrongPartition.code, moved_text(tenant), refuses_next=type(command) is ClaimChangeRequest)
 
@@ -87,14 +93,14 @@ def apply_fenced(t: Transition, command: Command) -> object:
 def served_part(state: State, command: Command, caller_tenant: str | None) -> Command:
     """Return the part of a command that may be proposed, or raise `WrongPartition`. This covers purged tenants too."""
     tenant, rest = _split(state, command, state.tenant_homes.unserved, caller_tenant)
-    if rest is None and not (caller_tenant is None and _stores_a_result(state, command)):
+    if rest is None and not (caller_tenant is None and _stores_a_result(state, command, tenant)):
         raise WrongPartition(moved_text(tenant))
     return command if rest is None else rest
 
 
-def _stores_a_result(state: State, command: Command) -> bool:
+def _stores_a_result(state: State, command: Command, tenant: str) -> bool:
     """Return whether the command may come from an attempt that still runs here, and has a large result."""
-    return type(command) is PinPayload and command.tenant in state.handed.by_tenant
+    return isinstance(command, PinPayload | PayloadStored) and tenant in state.handed.by_tenant
 
 
 def _split(

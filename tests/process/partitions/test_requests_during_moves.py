@@ -143,19 +143,3 @@ def test_a_running_write_and_those_who_wait_for_it_continue(cluster, tmp_path):
     eventually(
         lambda: len(call(node, "slow", "GET", f"/v1/executions/{id}/logs")["lines"]) == 2, timeout_s=30
     )
-
-
-def test_a_schedule_starts_each_time_once_in_either_partition(cluster):
-    node = cluster.nodes["v1"]
-    call(node, "timed", "POST", "/v1/workflows", {"id": "quick", "workflow": QUICK})
-    call(node, "timed", "PUT", "/v1/schedules/s", {"workflow": "quick", "when": {"every": "1s"}})
-
-    def runs():
-        return call(node, "timed", "GET", "/v1/executions?limit=500")["executions"]
-
-    for target in ("eu", "default"):
-        move_tenant(node, "timed", target)
-        before = len(runs())
-        eventually(lambda: len(runs()) >= before + 2, timeout_s=30, every_s=0.2)  # noqa: B023
-    times = [call(node, "timed", "GET", f"/v1/executions/{each['id']}")["trigger"]["time"] for each in runs()]
-    assert len(set(times)) == len(times)

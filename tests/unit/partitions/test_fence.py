@@ -41,8 +41,6 @@ CLUSTER_COMMANDS = {
     *("StartScrub", "ConfirmScrub", "RecordReplicaNodes"),
     # Tenants share definitions, and these two leave the used ones alone.
     *("PutDefinition", "DropDefinitions"),
-    # This follows a `PinPayload`, which is fenced.
-    "PayloadStored",
     # These delete only what has expired. The payloads of a tenant that is not served do not expire.
     *("DropPayloads", "PruneEgressLog"),
 }
@@ -71,6 +69,7 @@ def test_every_command_of_a_closed_tenant_is_refused_before_it_runs(monkeypatch)
     machine, x, _ = closed_machine()
     state = machine.state
     state.deadletters.letters.load([(7, SimpleNamespace(execution_id="x"))])
+    state.payloads.rows.load([(b"p", SimpleNamespace(tenant="shop"))])
     state.breakers.parked["b"] = [(x.number, 0, (), "x")]
     monkeypatch.setattr(
         "node.features.privacy.protection.key_rows.KeyRows.owner", lambda *_: SimpleNamespace(tenant="shop")
@@ -82,6 +81,7 @@ def test_every_command_of_a_closed_tenant_is_refused_before_it_runs(monkeypatch)
         "record": encode_execution(x),
         "dead_letter": 7,
         "breaker": "b",
+        "payload": b"p",
     }
     t = BatchTransition(state, no_effects(), machine.now, 0.5)
     t.caller = Caller("ann", "shop", "admin", "token")

@@ -31,6 +31,7 @@ class PinPayload(InternalCommand, frozen=True, tag=50):
 class PayloadStored(Command, frozen=True, tag=51):
     """Record that a majority of voters has a payload on disk, so that commands may refer to it."""
 
+    tenant_from = ("hash", "payload")
     hash: bytes
     keep_s: float
 
