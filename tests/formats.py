@@ -68,6 +68,7 @@ from node.features.approvals.change_requests import views as requests
 from node.features.approvals.change_requests.label_moves import LabelMovePreview
 from node.features.audit.log import queries as audit_log
 from node.features.audit.log import segment_transfer as audit_voters
+from node.features.audit.moves import background as audit_moves
 from node.features.audit.storage import index as audit_index
 from node.features.audit.storage import segments as audit_segments
 from node.features.backup.format import (
@@ -413,7 +414,15 @@ FAMILIES: Final[dict[str, Family]] = {
         ),
     ),
     "moves": Family(
-        (), (move_wire.MoveRequest, move_wire.Inspection, moved_history.MovedHistory, MissingData)
+        (),
+        (
+            move_wire.MoveRequest,
+            move_wire.Inspection,
+            moved_history.MovedHistory,
+            MissingData,
+            audit_moves.SentAuditBlock,
+            steplogs.MovedStepLogs,
+        ),
     ),
     "handover": Family(
         (), (TenantHome, HandedAttempt, ASKED["engine.tenant_home"], ASKED["engine.relay_outcomes"])

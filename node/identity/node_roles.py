@@ -82,6 +82,12 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.partitions.shared": _VOTER,
     # the files of a tenant that moves to another partition
     "call.payloads.spread": _VOTER,
+    "call.logs.receive": _VOTER,
+    "call.logs.restore": _VOTER,
+    "call.analytics.upload": _VOTER,
+    "call.analytics.receive": _VOTER,
+    "call.analytics.pull": _VOTER,
+    "call.audit.receive": _VOTER,
     "call.partitions.balance": _VOTER,
     "call.partitions.shared_rows": _VOTER,
     "call.partitions.shared_row": _ANY,

@@ -57,6 +57,7 @@ from node.values.references import (
     PAYLOAD_BYTES_MAX,
     PayloadManifest,
     PayloadReference,
+    ReferenceInvalid,
     decode_manifest,
     split_hashes,
 )
@@ -66,6 +67,7 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
+_MANIFEST_BYTES_MAX: Final = 16 * 1024
 _PENALTY_S: Final = 60.0
 """How long an unresponsive voter is tried last. Each attempt can wait several seconds for a connection."""
 
@@ -542,15 +544,34 @@ class PayloadService:
         """Evict the least recently used objects until `size` bytes fit in the cache of a node without a replica."""
         if self.store.bytes_stored + size <= self.settings.cache_bytes_max:
             return
-        in_use: set[bytes] = set()
-        for name in self._in_use:
-            data = await self.object_here(name)
-            in_use |= {name, *(decode_manifest(data).chunks if data is not None else ())}
+        in_use = await self._objects_in_use()
         for entry in await self._in_thread(self.store.oldest):
             if self.store.bytes_stored + size <= self.settings.cache_bytes_max:
                 return
             if entry.hash not in in_use:
                 self.store.delete(entry.hash)
+
+    async def evict_tenants(self, has_left: Callable[[str], bool]) -> bool:
+        """Delete the cached payloads of tenants on a node without a replica. Return False if a task still uses one."""
+        found: dict[bytes, tuple[bytes, ...]] = {}
+        for entry in await self._in_thread(self.store.oldest):
+            if entry.size <= _MANIFEST_BYTES_MAX and (data := await self.object_here(entry.hash)) is not None:
+                with contextlib.suppress(ReferenceInvalid):
+                    manifest = decode_manifest(data)
+                    if has_left(manifest.tenant):
+                        found[entry.hash] = (*manifest.chunks, entry.hash)
+        in_use = await self._objects_in_use()
+        is_free = {name: in_use.isdisjoint(objects) for name, objects in found.items()}
+        for digest in [digest for name, objects in found.items() if is_free[name] for digest in objects]:
+            self.store.delete(digest)
+        return all(is_free.values())
+
+    async def _objects_in_use(self) -> set[bytes]:
+        in_use: set[bytes] = set()
+        while names := [name for name in self._in_use if name not in in_use]:
+            data = await self.object_here(names[0])
+            in_use |= {names[0], *(decode_manifest(data).chunks if data is not None else ())}
+        return in_use
 
     # ---- RPC handlers --------------------------------------------------------------------------------------
 

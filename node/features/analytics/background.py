@@ -18,6 +18,7 @@ from node.features.analytics.process.supervisor import IDLE_S
 from node.features.analytics.query_router import AnalyticsQueryRouter
 from node.features.analytics.slos.monitor import SloMonitor
 from node.features.analytics.step import AnalyticsStepHandler
+from node.features.analytics.tenant_transfer import TenantTransfer
 
 A = TypeVar("A")
 
@@ -35,6 +36,10 @@ class AnalyticsService(AnalyticsQueryService):
         self.slo_monitor = SloMonitor(self.tables)
         self.logs = ImportedLogReplicator(self.tables)
         self.steps = AnalyticsStepHandler(self.tables)
+        self._transfer: TenantTransfer | None = None
+        ingestion, replicator = self.tables.ingestion, self.tables.replicator
+        if node.coordinator is not None and ingestion is not None and replicator is not None:
+            self._transfer = TenantTransfer(node, self.logs, node.coordinator, ingestion, replicator)
 
     async def run_query(self, query: AnalyticsQuery[A], scope: TenantScope) -> AnalyticsResult[A]:
         """Run a query on this node or on another voter."""
@@ -44,6 +49,16 @@ class AnalyticsService(AnalyticsQueryService):
         """Erase deleted data from this voter's tables."""
         if self.tables.ingestion is not None:
             await self.tables.ingestion.scrub()
+
+    async def send_tenant(self, tenant: str, target: str, epoch: int) -> None:
+        """Send the tenant's rows and imported logs."""
+        if self._transfer is not None:
+            await self._transfer.send(tenant, target)
+
+    async def delete_departed(self) -> None:
+        """Delete the rows and the files of the tenants that have left."""
+        if self.tables.ingestion is not None:
+            await self.tables.ingestion.erase_departed()
 
     async def run(self) -> None:
         """Run the background tasks until cancelled."""

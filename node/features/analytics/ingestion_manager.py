@@ -23,6 +23,7 @@ from node.analytics_query import DataGap
 from node.beat import until_beat
 from node.coordinator.interface.leader import Coordinator
 from node.coordinator.interface.sqlite import StoreDamaged
+from node.coordinator.interface.stores import MOVED_HISTORY
 from node.errors import ThaiyyalError, Unavailable
 from node.failure import deserialize_error
 from node.features.analytics import limits
@@ -31,7 +32,7 @@ from node.features.analytics.process.supervisor import IDLE_S, AnalyticsProcess,
 from node.features.analytics.store import jobs
 from node.features.analytics.store.catalog import PartCatalog
 from node.features.analytics.store.jobs import IngesterContext, IngesterJob, IngesterResult
-from node.features.analytics.store.parts import CATALOG_FILE, WORK_FOLDER
+from node.features.analytics.store.parts import CATALOG_FILE, WORK_FOLDER, tenant_folder
 from thaiyyal._backoff import Backoff
 
 log = logging.getLogger(__name__)
@@ -206,6 +207,7 @@ class IngestionManager:
             settings.analytics_bytes_max,
             min(self._reader_start_times, default=time.time()),
             self._history_until,
+            self._departed(),
         )
         is_lagging = self._stores.analytics_backlog.since < context.now - LOW_PRIORITY_LAG_S_MAX
         # A starved merge would hold its memory, and block ingestion, for minutes.
@@ -232,6 +234,25 @@ class IngestionManager:
             level = logging.WARNING if message.is_warning else logging.INFO
             log.log(level, "%s", message.text, extra={"event": message.event, **message.fields})
         return done
+
+    def _departed(self) -> dict[str, jobs.DepartedTenant]:
+        state = self._coordinator.state
+        homes = state.tenant_homes
+        return {
+            tenant: jobs.DepartedTenant(
+                row.purged_in, row.purged_up_to, tenant in homes and homes[tenant].epoch == row.purged_in
+            )
+            for tenant, row in MOVED_HISTORY.of(state).items()
+            if row.purged_in
+        }
+
+    async def erase_departed(self) -> None:
+        """Delete the rows and files of tenants that have left. Raises ThaiyyalError or sqlite3.Error."""
+        folders = [self.folder / tenant_folder(tenant) for tenant in self._departed()]
+        async with self._job_lock:  # A running job may write the first files of such a tenant.
+            has_files = any(folder.exists() for folder in folders)
+        if has_files:
+            await self.run_job(jobs.PurgeRetiredFiles(compacts=True))
 
     def _request_ingest(self) -> None:
         self._is_requested = True

@@ -189,7 +189,7 @@ class PartReplicator:
             days = [day for day in days if (day + 1) * DAY_S < now - coordinator.settings.history_keep_s]
         due: dict[int, list[TablePart]] = {}
         for day in sorted(days, reverse=True):
-            if parts := [part for part in await self._missing_parts(other, day) if part.since <= before]:
+            if parts := [part for part in await self.missing_parts(other, day) if part.since <= before]:
                 due[day] = parts
         self._missing.update(due)
         self._first_comparison.set()
@@ -202,7 +202,8 @@ class PartReplicator:
         self._missing.clear()
         return theirs.coverage
 
-    async def _missing_parts(self, other: str, day: int) -> list[TablePart]:
+    async def missing_parts(self, other: str, day: int) -> list[TablePart]:
+        """Return another voter's parts of a day that have executions which this node lacks."""
         known = await self._ingestion.read(lambda catalog: catalog.numbers_of(day))
         lacking: list[TablePart] = []
         after = ""

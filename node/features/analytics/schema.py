@@ -42,8 +42,8 @@ class ExecutionRow(Struct, gc=False):
     id: Annotated[Text, "Its id."]
     number: Annotated[
         BigInt,
-        "The execution's sequence number in the cluster, in order of acceptance. A retry gives it a new "
-        "number.",
+        "The execution's sequence number in its partition, in order of acceptance. A retry or a move gives it a "
+        "new number. It is negative if the execution had left the history before its tenant moved.",
     ]
     tenant: Annotated[Text, "The tenant that owns the execution."]
     workflow: Annotated[Text, "The workflow id. Empty for an inline workflow without an id."]

@@ -49,8 +49,8 @@ class DefinitionCleaner:
         more = len(self._replica.state.definitions) - len(self._dropping) - self._definitions_seen
         return self._leadership.is_leading and more > self._settings.definitions_idle_max // 2
 
-    def drop_idle_definitions(self) -> None:
-        """Propose to drop definitions that have been unreferenced for `definition_keep_s`.
+    def drop_idle_definitions(self, *, drops_all: bool = False) -> None:
+        """Propose to drop definitions that have been unreferenced for `definition_keep_s`, or for any time.
 
         If more than `definitions_idle_max` others are idle, the oldest of those are dropped too.
         """
@@ -61,7 +61,7 @@ class DefinitionCleaner:
         for plan, definition in self._replica.state.definitions.items():
             if definition.references or plan in self._dropping:
                 self._idle_since.pop(plan, None)
-            elif now - self._idle_since.setdefault(plan, now) > self._settings.definition_keep_s:
+            elif drops_all or now - self._idle_since.setdefault(plan, now) > self._settings.definition_keep_s:
                 old.append(plan)
         idle = sorted(self._idle_since.keys() - old, key=lambda plan: (self._idle_since[plan], plan))
         old += idle[: max(len(idle) - self._settings.definitions_idle_max, 0)]

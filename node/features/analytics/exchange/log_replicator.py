@@ -191,7 +191,9 @@ class _LogReconciler:
             await self._ingestion.run_job(jobs.RetainLogs(tuple(rows)))
         for row in sorted((row for row in rows.values() if row.id not in local_ids), key=lambda row: -row.at):
             self._may_have_logs = True
-            if reason := await self._fetch(row):
+            if not self._coordinator.serves(row.converted.part.tenant):
+                reasons[row.id] = "its tenant is moving"  # The files follow once the move has opened it.
+            elif reason := await self._fetch(row):
                 reasons[row.id] = reason
                 about = {
                     "event": "analytics.log_missing",

@@ -5,6 +5,7 @@ It runs in a child process whose working directory is the analytics folder.
 
 from __future__ import annotations
 
+import contextlib
 import math
 import shutil
 import sqlite3
@@ -30,6 +31,7 @@ from node.features.analytics.store.jobs import (
     IngesterResult,
 )
 from node.features.analytics.store.maintenance import delete_orphan_files, delete_retired, maintain_parts
+from node.features.analytics.store.moved_tenants import delete_departed
 from node.features.analytics.store.part_store import PartStore
 from node.features.analytics.store.part_writer import rewrite_parts, summarize_executions_file
 from node.features.analytics.store.parts import (
@@ -39,6 +41,7 @@ from node.features.analytics.store.parts import (
     WORK_FOLDER,
     PartFile,
     TablePart,
+    tenant_folder,
 )
 
 _RECOVERY_FOLDER = Path("found")
@@ -110,6 +113,7 @@ class AnalyticsIngester:
 
 
 def _dispatch(store: PartStore, job: AnyIngesterJob) -> object:
+    delete_departed(store)
     match job:
         case jobs.IngestBatch():
             ingested = ingest_batch(store, job)
@@ -131,6 +135,11 @@ def _dispatch(store: PartStore, job: AnyIngesterJob) -> object:
         case jobs.PurgeRetiredFiles():
             delete_retired(store, math.inf)
             shutil.rmtree(QUARANTINE_FOLDER, ignore_errors=True)
+            if job.compacts:
+                for tenant in store.context.departed:
+                    with contextlib.suppress(OSError):  # The tenant may have returned.
+                        tenant_folder(tenant).rmdir()
+                store.catalog.connection.executescript("VACUUM; PRAGMA wal_checkpoint(TRUNCATE)")
     return None
 
 

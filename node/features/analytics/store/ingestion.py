@@ -31,6 +31,7 @@ from node.features.analytics.schema import (
 from node.features.analytics.store.catalog import HAS_FACTS, INPUT_HASHES
 from node.features.analytics.store.fact_updates import update_facts
 from node.features.analytics.store.jobs import AdoptPart, IngestBatch, IngesterLogMessage
+from node.features.analytics.store.moved_tenants import renumber_arrived
 from node.features.analytics.store.number_set import ExecutionNumberSet
 from node.features.analytics.store.part_store import PartStore, fact_removal_sql
 from node.features.analytics.store.part_writer import (
@@ -141,6 +142,8 @@ class _Batch:
         rows = RowBatch([], [], [])
         try:
             x = decode_execution(record)
+            if self._shelf.has_departed(x.tenant, number):
+                return
             plan = self._plan(x.plan)
             self._add_facts(add_rows(rows, x, plan.layout), x, plan, rewritten_at)
         except (sqlite3.Error, MemoryError):
@@ -290,15 +293,24 @@ def adopt_part(store: PartStore, job: AdoptPart) -> int:
             )
             store.replace_parts([], [StagedPart(part, ExecutionNumberSet(), workflows, folder)])
         return part.executions
+    if job.source is not None:
+        if (arrived := renumber_arrived(store, part, folder, job.source)) is None:
+            return 0
+        adopt_part(store, AdoptPart(arrived.part, str(arrived.folder)))
+        return arrived.part.executions
     known = store.numbers_of(part.day)
-    if part.day < store.first_day or all(number in known for number in numbers):
+    if part.day < store.first_day or all(n in known or store.has_departed(part.tenant, n) for n in numbers):
         return 0
     connection, sqlite = store.connection, store.catalog.connection
     rows = connection.execute(
         f"SELECT id, number, retries, epoch(accepted_at) FROM ({select_from_parts(EXECUTIONS, [part], folder)})"  # noqa: S608
     ).fetchall()
     later = dict(sqlite.execute("SELECT id, number FROM retried WHERE day >= ?", (part.day,)).fetchall())
-    unwanted = {row[1] for row in rows if row[1] in known or later.get(row[0], 0) > row[1]}
+    unwanted = {
+        row[1]
+        for row in rows
+        if row[1] in known or later.get(row[0], row[1]) > row[1] or store.has_departed(part.tenant, row[1])
+    }
     connection.execute(
         "CREATE OR REPLACE TEMP TABLE unwanted AS SELECT unnest(from_json(?, '[\"BIGINT\"]')) AS its_number",
         [json.dumps(list(unwanted))],

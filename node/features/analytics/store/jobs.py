@@ -17,6 +17,18 @@ from node.features.analytics.store.parts import TablePart
 A = TypeVar("A")
 
 
+class DepartedTenant(Struct, frozen=True):
+    """A tenant that has left the partition in the move `epoch`, with its executions up to the number `up_to`."""
+
+    epoch: int
+    up_to: int
+    is_gone: bool  # It has not come back.
+
+    def has_taken(self, number: int) -> bool:
+        """Return whether the tenant's execution with this number no longer belongs here."""
+        return self.is_gone or 0 < number <= self.up_to
+
+
 class IngesterContext(Struct, frozen=True):
     """The settings and times that are sent with every job.
 
@@ -30,6 +42,7 @@ class IngesterContext(Struct, frozen=True):
     bytes_max: int
     unread_before: float
     history_until: float = 0.0  # The cluster time of the state that this node started with.
+    departed: dict[str, DepartedTenant] = {}
 
 
 class IngesterLogMessage(Struct, frozen=True):
@@ -85,6 +98,9 @@ class AdoptPart(IngesterJob[int], frozen=True):
 
     part: TablePart
     folder: str
+    source: int | None = None
+    """The number of the partition that the part comes from, if that is another one. The result then also counts the
+    executions that an earlier try has added."""
 
 
 class RetainLogs(IngesterJob[None], frozen=True):
@@ -107,7 +123,9 @@ class RecordRecovery(IngesterJob[None], frozen=True):
 
 
 class PurgeRetiredFiles(IngesterJob[None], frozen=True):
-    """Deletes all retired and quarantined files."""
+    """Deletes all retired and quarantined files. `compacts` also removes deleted names from the catalog's file."""
+
+    compacts: bool = False
 
 
 AnyIngesterJob = (

@@ -51,6 +51,11 @@ class PartStore:
             self._numbers[day] = self.catalog.numbers_of(day)
         return self._numbers[day]
 
+    def has_departed(self, tenant: str, number: int) -> bool:
+        """Return whether an execution has moved to another partition with its tenant."""
+        departed = self.context.departed.get(tenant)
+        return departed is not None and departed.has_taken(number)
+
     def replace_parts(self, old: Sequence[TablePart], new: Iterable[StagedPart | None]) -> None:
         """Atomically replace old parts with new ones."""
         written = [each for each in new if each is not None]

@@ -59,7 +59,7 @@ class PartBuilder:
                 files.append(_describe_file(table, path, writer.rows))
         since, until = min(self._ends) / 1e6, max(self._ends) / 1e6
         part = TablePart(
-            name, self._tenant, day_of(since), since, until, sum(self._numbers), tuple(files), log
+            name, self._tenant, day_of(since), since, until, _number_sum(self._numbers), tuple(files), log
         )
         return StagedPart(part, ExecutionNumberSet(self._numbers), list(self._workflows), folder)
 
@@ -69,6 +69,10 @@ def write_rows(folder: Path, rows: RowBatch, *, log: str = "") -> StagedPart:
     builder = PartBuilder()
     builder.add(rows)
     return builder.write(folder, log=log)
+
+
+def _number_sum(numbers: Sequence[int]) -> int:
+    return sum(number for number in numbers if number > 0)  # The numbers of moved_tenants.py would overflow.
 
 
 def _describe_file(table: TableSchema, path: Path, rows: int) -> PartFile:
@@ -125,7 +129,7 @@ def write_selected(
     numbers, workflows, tenant, since, until = summarize_executions_file(
         connection, folder / f"{name}.executions.parquet"
     )
-    part = TablePart(name, tenant, day_of(since), since, until, sum(numbers), tuple(files), log)
+    part = TablePart(name, tenant, day_of(since), since, until, _number_sum(numbers), tuple(files), log)
     return StagedPart(part, ExecutionNumberSet(numbers), workflows, folder)
 
 

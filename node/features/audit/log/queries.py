@@ -31,6 +31,7 @@ from node.features.audit.log.proofs import build_inclusion_proof
 from node.features.audit.log.state import RecordFinalizeRequest
 from node.features.audit.log.status import AuditStatus, build_audit_status
 from node.features.audit.log.verification.export_verifier import record_line, seal_line, withheld_line
+from node.features.audit.moves.reader import MovedRecords
 from node.features.audit.storage.corruption import report_corruption
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.record_filter import AuditRecordFilter
@@ -108,7 +109,7 @@ class ListAudit(Query[AuditPage], frozen=True, tag=1):
     async def execute(self, leader: Coordinator) -> AuditPage:
         await leader.singleton(AuditLog).head()
         return AuditPage(
-            *await leader.singleton(AuditLog).newest(
+            *await leader.singleton(MovedRecords).newest(
                 self.filter.to_reader_filter(), below=self.below, limit=self.limit
             )
         )

@@ -149,10 +149,12 @@ class AuditLog:
 
         return await self.finalized.use(segment, read)
 
-    async def newest(self, criteria: AuditRecordFilter, *, below: int, limit: int) -> AuditSearchPage:
-        """Search the records with a number less than `below`, newest first."""
+    async def newest(
+        self, criteria: AuditRecordFilter, *, below: int, limit: int, after: int = 0
+    ) -> AuditSearchPage:
+        """Search the records with a number between `after` and `below`, newest first."""
         return await AuditSearch(self._coordinator, self, criteria, limit, is_rising=False).within(
-            0, below - 1
+            after, below - 1
         )
 
     async def oldest(self, criteria: AuditRecordFilter, *, after: int, up_to: int) -> AuditSearchPage:

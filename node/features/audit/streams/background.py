@@ -19,6 +19,7 @@ from node.caller import NODE_SUBJECT, Caller
 from node.cluster.background import BackgroundService, NodeContext
 from node.coordinator.interface.leader import Coordinator
 from node.errors import ThaiyyalError, Unavailable
+from node.features.audit.moves.state import AUDIT_BLOCKS
 from node.features.audit.streams.destinations import (
     checked_url_settings,
     describe_url_refusal,
@@ -28,11 +29,13 @@ from node.features.audit.streams.egress_policy import StreamEgressPolicy
 from node.features.audit.streams.feed import AuditStreamFeed, StreamTiming
 from node.features.audit.streams.formatter import AuditStreamFormatter
 from node.features.audit.streams.http_sink import HttpSink, RequestSizer
+from node.features.audit.streams.moved_source import MovedRecordSource
 from node.features.audit.streams.secrets import StreamSecrets
 from node.features.audit.streams.sink import AuditSink, SinkConfig, SinkUnavailable
 from node.features.audit.streams.source import AuditStreamSource
 from node.features.audit.streams.state import (
     STREAMS,
+    AdvanceMovedStream,
     AuditStream,
     AuditStreamSpec,
     RecordStreamHealth,
@@ -70,6 +73,7 @@ def get_stream_manager(leader: Coordinator) -> AuditStreamManager:
 @dataclass(slots=True)
 class _RunningFeed:
     stream: AuditStream  # The row when the feed was created.
+    source: AuditStreamSource
     feed: AuditStreamFeed
     task: asyncio.Task[None] | None  # None while the stream is paused.
     oldest: tuple[int, float] = (-1, 0.0)  # A position, and the time of the next record.
@@ -140,6 +144,7 @@ class AuditStreamManager(BackgroundService):
             self._reconcile_feeds(leader, source, group)
             with contextlib.suppress(ThaiyyalError):  # The next poll, or the next leader, retries.
                 await self._record_health_changes(leader)
+                await self._advance_moved(leader)
                 if self._running and (time() >= commit_due or leader.leader.placement.blocks_writes()):
                     commit_due = time() + self._timing.commit_s
                     await self._commit_progress(leader)
@@ -149,7 +154,7 @@ class AuditStreamManager(BackgroundService):
     def _reconcile_feeds(
         self, leader: Coordinator, source: AuditStreamSource, group: asyncio.TaskGroup
     ) -> None:
-        streams = STREAMS.of(leader.state)
+        streams = {key: row for key, row in STREAMS.of(leader.state).items() if leader.serves(key[0])}
         for key in self._running.keys() - streams.keys():
             _stop(self._running.pop(key))
         for key, stream in streams.items():
@@ -159,18 +164,25 @@ class AuditStreamManager(BackgroundService):
                     continue
                 _stop(old)
                 progress = old.feed.confirmed if old.stream.run == stream.run else progress
+            own_source, chain = source, self._cluster_id
+            if stream.moves:
+                blocks = AUDIT_BLOCKS.of(leader.state).of_tenant(key[0], stream.moves[0].epoch)
+                if not blocks or not blocks[-1].is_final:  # The earlier partition is still sending them.
+                    self._running.pop(key, None)
+                    continue
+                own_source, chain = MovedRecordSource(leader, key[0], blocks), blocks[-1].chain
             feed = AuditStreamFeed(
                 stream_label(key),
                 progress,
-                source=source,
-                formatter=AuditStreamFormatter(stream.spec, stream_label(key), self._cluster_id),
-                open_sink=self._sink_factory(stream.spec),
+                source=own_source,
+                formatter=AuditStreamFormatter(stream.spec, stream_label(key), chain),
+                open_sink=self._sink_factory(stream.spec, chain),
                 backlog_per_s=stream.spec.backlog_per_s,
                 timing=self._timing,
                 is_suspended=lambda: leader.leader.placement.blocks_writes(),
             )
             task = None if stream.is_paused else group.create_task(feed.run(), name="audit stream")
-            self._running[key] = _RunningFeed(stream, feed, task)
+            self._running[key] = _RunningFeed(stream, own_source, feed, task)
 
     # ---- connections to receivers --------------------------------------------------------------------------
 
@@ -210,7 +222,7 @@ class AuditStreamManager(BackgroundService):
             raise SinkUnavailable(f"{text}: thaiyyal-node secrets set {name}")
         return found
 
-    def _sink_factory(self, spec: AuditStreamSpec) -> Callable[[], AuditSink]:
+    def _sink_factory(self, spec: AuditStreamSpec, chain: str) -> Callable[[], AuditSink]:
         sizer = RequestSizer()
 
         def open_sink() -> AuditSink:
@@ -219,7 +231,7 @@ class AuditStreamManager(BackgroundService):
                 address=parse_destination(spec.to),
                 url_settings=self.url_settings(spec),
                 proxies=self._worker.proxies,
-                cluster_id=self._cluster_id,
+                cluster_id=chain,
                 secret=lambda name: self.secret(spec, name),
                 admit=partial(self._admit, spec),
                 response_timeout_s=self._timing.answer_s,
@@ -248,6 +260,12 @@ class AuditStreamManager(BackgroundService):
                 fields = {"event": "audit.stream_down", "stream": stream_label(key), "error": feed.problem}
                 await leader.commands.propose(RecordStreamHealth(*key, since, feed.problem), caller=caller)
                 log.warning("an audit stream is down; will retry", extra=fields)
+
+    async def _advance_moved(self, leader: Coordinator) -> None:
+        for key, running in list(self._running.items()):
+            if running.stream.moves and not running.feed.confirmed.lag(running.source.head_number):
+                await leader.commands.propose(AdvanceMovedStream(*key, running.stream.run))
+                self.wake()
 
     async def _commit_progress(self, leader: Coordinator) -> None:
         streams = STREAMS.of(leader.state)
@@ -299,12 +317,11 @@ class AuditStreamManager(BackgroundService):
         }
 
     async def _refresh_lag(self, include: Callable[[StreamKey], bool] = lambda key: True) -> None:
-        source = self._source
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(LAG_READ_TIMEOUT_S):
                 for key, running in list(self._running.items()):
-                    position = running.feed.sent.complete_up_to
-                    if source and include(key) and running.oldest[0] != position < source.head_number:
+                    source, position = running.source, running.feed.sent.complete_up_to
+                    if include(key) and running.oldest[0] != position < source.head_number:
                         # A corrupt record or store must not stop the node. The feed reports it.
                         with contextlib.suppress(Exception):
                             at = await source.time_after(position)
@@ -323,8 +340,10 @@ class AuditStreamManager(BackgroundService):
         state, problem, since = _state_of(
             stream, running.feed if running and running.matches(stream) else None
         )
+        head = leader.state.audit.number
+        unsent = sent.lag(running.source.head_number if running else 0 if stream.moves else head)
         behind, (position, oldest_at) = (
-            sent.lag(leader.state.audit.number),
+            unsent + (stream.moves[-1].then.lag(head) if stream.moves else 0),
             running.oldest if running else (-1, 0),
         )
         is_aged = (

@@ -166,7 +166,7 @@ class AuditStreamFeed:
         if self._source.head_number <= after:
             return False
         read = await self._source.read_new(after)
-        if not read.texts and read.start.number <= after:
+        if not read.texts and read.end.number <= after:
             return False
         progress = await self._send(sink, read, self.sent.with_lost(after + 1, read.start.number))
         self._update_progress(sink, progress.advance_to(read.end.number, read.end.hash))

@@ -38,15 +38,17 @@ class AuditStreamSource:
         """Wait until the newest record is readable, and return its position."""
         return await self._leader.singleton(AuditLog).head(is_patient=True)
 
+    async def read(self, after: int, up_to: int) -> AuditRecordRange:
+        """Read records like `AuditLog.read`."""
+        return await self._leader.singleton(AuditLog).read(after, up_to)
+
     async def read_new(self, after: int) -> AuditRecordRange:
         """Read the stored records that follow `after`, without forcing a flush. Streams at one position
         share the read.
         """
         # Lock per position, so that a stream that waits for an archive does not block the others.
         async with self._reading.setdefault(after, asyncio.Lock()):
-            read = self._shared.get(after) or await self._leader.singleton(AuditLog).read(
-                after, self.head_number
-            )
+            read = self._shared.get(after) or await self.read(after, self.head_number)
             if read.texts:
                 self._shared[after] = read
                 if len(self._shared) > _SHARED_MAX:
@@ -57,13 +59,13 @@ class AuditStreamSource:
         """Read backlog records, waiting for the shared rate limit."""
         time = asyncio.get_running_loop().time
         await asyncio.sleep(max(0.0, self._backlog_due - time()))
-        read = await self._leader.singleton(AuditLog).read(after, up_to)
+        read = await self.read(after, up_to)
         self._backlog_due = max(self._backlog_due, time()) + len(read.texts) / backlog_per_s_max
         return read
 
     async def time_after(self, after: int) -> float | None:
         """Return the time of the first surviving record that follows `after`, or None if it is not readable yet."""
-        read = await self._leader.singleton(AuditLog).read(after, after + 1)
+        read = await self.read(after, after + 1)
         if read.start.number > after:
-            read = await self._leader.singleton(AuditLog).read(read.start.number, read.start.number + 1)
+            read = await self.read(read.start.number, read.start.number + 1)
         return parse_record_time(read.texts[0]) / 1000 if read.texts else None

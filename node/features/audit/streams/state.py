@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from node.coordinator.interface.audit import CLUSTER
 from node.coordinator.interface.state import ApplyContext, State
 from node.coordinator.interface.tables import (
+    Arrival,
     AuditDescription,
     Command,
     InternalCommand,
@@ -20,7 +21,7 @@ from node.coordinator.interface.tables import (
     SharedRows,
     Table,
 )
-from node.feature_levels import AUDIT_LOG_LEVEL
+from node.feature_levels import AUDIT_LOG_LEVEL, LEVEL_0_23
 from node.features.audit.streams.progress import StreamProgress
 from node.json_fields import After, Convert, Count, Internal, JsonName, NullIfEmpty
 
@@ -58,6 +59,13 @@ class AuditStreamSpec(Struct, frozen=True, array_like=True, kw_only=True):
     """Whether the operator created the stream, which exempts it from the URL restrictions of `http` steps."""
 
 
+class StreamMove(Struct, frozen=True, array_like=True):
+    """A move of a stream's tenant. Once the stream has sent the earlier partition's records, it continues at `then`."""
+
+    epoch: int
+    then: StreamProgress
+
+
 class AuditStream(Struct, frozen=True, array_like=True):
     """A stream that belongs to the cluster or to the tenant in its key.
 
@@ -73,6 +81,18 @@ class AuditStream(Struct, frozen=True, array_like=True):
     is_paused: bool = False
     down_since: float = 0.0
     problem: str = ""
+    moves: tuple[StreamMove, ...] = ()
+    """If there are any, `progress` refers to the chain that the tenant left in the first one."""
+
+
+class _StreamMover(RowMover[StreamKey, AuditStream]):
+    def complete(self, state: State, arrival: Arrival) -> None:
+        streams, head = STREAMS.of(state), state.audit
+        move = StreamMove(
+            state.tenant_homes[arrival.tenant].epoch, StreamProgress(head.number, head.number, head.hash)
+        )
+        for key in sorted(key for key in streams if key[0] == arrival.tenant):
+            streams[key] = replace(streams[key], moves=(*streams[key].moves, move))
 
 
 class _ClusterStreams(SharedRows):
@@ -111,8 +131,8 @@ STREAMS: Final = Table(
     "tenant TEXT, name TEXT, row BLOB",
     Rows[StreamKey, AuditStream],
     home="tenant",
-    mover=RowMover(limit=RowLimit("all_tenant_streams_max", lambda _: all_tenant_streams_max)),
     shared=_ClusterStreams(CLUSTER),
+    mover=_StreamMover(limit=RowLimit("all_tenant_streams_max", lambda _: all_tenant_streams_max)),
 )
 
 
@@ -149,9 +169,13 @@ class PutStream(_StreamSetting, frozen=True, tag=230):
                 self.spec, 0, context.now, head.number, StreamProgress(head.number, head.number, head.hash)
             )
         if self.after is not None:
-            after = min(self.after, head.number, known.progress.complete_up_to)
+            own = known.moves[-1].then if known.moves else known.progress
+            after = min(self.after, head.number, own.complete_up_to)
             progress = StreamProgress(after, after, head.hash).skip_to(head.number, head.hash)
-            known = replace(known, run=max(known.run + 1, head.number), progress=progress)
+            if known.moves:
+                known = replace(known, moves=(*known.moves[:-1], replace(known.moves[-1], then=progress)))
+            else:
+                known = replace(known, run=max(known.run + 1, head.number), progress=progress)
         streams[key] = replace(known, spec=self.spec, revision=known.revision + 1, changed_at=context.now)
 
     def _check_limits(self, streams: Rows[StreamKey, AuditStream]) -> None:
@@ -216,6 +240,23 @@ class RecordStreamProgress(InternalCommand, frozen=True, tag=233):
         known = streams.get(key)
         if known is not None and known.run == self.run:
             streams[key] = replace(known, progress=self.progress)
+
+
+class AdvanceMovedStream(InternalCommand, frozen=True, tag=578):
+    """Continue a stream in the next partition's chain, because the records before its first move have arrived."""
+
+    feature_level = LEVEL_0_23
+    tenant: str
+    name: str
+    run: int
+
+    def apply(self, context: ApplyContext) -> None:
+        streams, key = STREAMS.of(context.state), (self.tenant, self.name)
+        known = streams.get(key)
+        if known is not None and known.run == self.run and known.moves:
+            streams[key] = replace(
+                known, run=known.run + 1, progress=known.moves[0].then, moves=known.moves[1:]
+            )
 
 
 class RecordStreamHealth(Command, frozen=True, tag=234):

@@ -61,7 +61,10 @@ async def get_lines(
     """
     execution = await _authorized_execution(call)
     gathered = await call.node.service(StepLogService).gather(execution.id)
-    lines, reasons = _filter_by_step(gathered.lines, step), gaps.reasons_for(gathered, execution.created_at)
+    lines, reasons = (
+        _filter_by_step(gathered.lines, step),
+        gaps.reasons_for(gathered, execution.created_at, call.caller.tenant),
+    )
     if not lines and not reasons:
         with masked_reads():
             history = await call.call_leader(GetHistory(execution.id))

@@ -23,10 +23,12 @@ from node.api.responses.json_types import render
 from node.api.shared.step_refusals import StepRefusal
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.leader_watch import LeaderWatch
+from node.cluster.partitions.calls import PartitionCalls
+from node.cluster.rpc.wire import decoded
 from node.coordinator.interface.leader import Coordinator
 from node.coordinator.interface.stores import HistoryReader
 from node.coordinator.interface.tables import LEVEL
-from node.errors import StorageFull, ThaiyyalError, Unavailable
+from node.errors import NotLeader, StorageFull, ThaiyyalError, Unavailable
 from node.feature_levels import LEVEL_0_23
 from node.features.executions.step_logs.backup import (
     COVERAGE,
@@ -43,14 +45,18 @@ from node.features.executions.step_logs.lines import (
     PAGE,
     PUT,
     READ,
+    RECEIVE,
     REFUSALS_SUFFIX,
+    RESTORE,
     GatheredStepLogs,
+    MovedStepLogs,
     StepLine,
     StepLogCoverage,
     StepLogPage,
     StepLogReadRequest,
     StepLogReadResult,
 )
+from node.features.executions.step_logs.moves import send_logs, without_execution
 from node.features.executions.step_logs.render import LogLineView
 from node.features.executions.step_logs.retention_exemptions import retention_exempt_among
 from node.features.executions.step_logs.store import FILE_NAME, LINE_BYTES, StepLogSettings, StepLogStore
@@ -106,6 +112,8 @@ class StepLogService(BackgroundService):
             data_dir=node.data_dir if node.coordinator is not None else None,
             coordinator=node.coordinator,
             level=node.level,
+            partition=node.partition.number,
+            partition_calls=node.partition_calls,
         )
 
     def __init__(
@@ -120,6 +128,8 @@ class StepLogService(BackgroundService):
         settings: StepLogSettings | None = None,
         wall: Callable[[], float] = time.time,
         level: Callable[[], int] = lambda: LEVEL,
+        partition: int = 0,
+        partition_calls: PartitionCalls | None = None,
     ) -> None:
         """Open the store, unless `data_dir` is None (a node without a Raft log).
 
@@ -132,6 +142,7 @@ class StepLogService(BackgroundService):
         self._voters = voters
         self._wall = wall
         self._level = level
+        self._partition_calls = partition_calls
         self._opened_at = wall()
         self._notified: set[str] = set()  # executions with a notice about dropped lines in the outbox
         self.settings = settings or StepLogSettings()
@@ -142,8 +153,9 @@ class StepLogService(BackgroundService):
         self._has_pending = asyncio.Event()
         self._sent = asyncio.Event()
         self._sent.set()
-        # Higher than before a restart, at under a million lines per second.
-        self._number = int(wall() * 1e6)
+        # Higher than before a restart, at under a million lines per second. Lines can move to another
+        # partition, so each partition has its own range.
+        self._number = int(wall() * 1e6) + (partition % 2048 << 52)
         self._lines_total = self._dropped_total = 0
         self._has_refusals = False  # Whether the outbox contains access denials.
         if self._store is not None:
@@ -153,6 +165,8 @@ class StepLogService(BackgroundService):
             calls.serve(GATHER, self._on_gather)
             calls.serve(GATHER_COVERED, self._on_gather_covered)
             calls.serve(PAGE, self._on_page)
+            calls.serve(RECEIVE, self._on_receive)
+            calls.serve(RESTORE, self._on_restore)
 
     async def close(self) -> None:
         """Close the store. Call this after `run` has ended."""
@@ -354,6 +368,43 @@ class StepLogService(BackgroundService):
             if isinstance(response, BaseException) and not isinstance(response, ThaiyyalError):
                 raise response
         return [response for response in responses if isinstance(response, bytes)]
+
+    # ---- tenants that move ------------------------------------------------------------------------------------
+
+    async def send_tenant(self, tenant: str, target: str, epoch: int) -> None:
+        """Send the tenant's lines from all voters that respond."""
+        if self._coordinator is not None and self._partition_calls is not None:
+            await send_logs(self._coordinator, self.backup_frames(), self._partition_calls, tenant, target)
+
+    async def delete_departed(self) -> None:
+        """Delete the lines of all executions that this partition no longer has, because lines name no tenant."""
+        coordinator, store, after = self._coordinator, self._store, ""
+        if coordinator is None or store is None:
+            return
+        while keys := await self._in_thread(partial(store.executions_after, after, 500)):
+            if gone := await without_execution(coordinator, keys):
+                await self._in_thread(partial(store.erase, gone))
+            after = keys[-1]
+
+    async def _on_receive(self, caller: str, payload: bytes) -> bytes:
+        if self._coordinator is None or not self._coordinator.is_leading:
+            raise NotLeader("this node is not the leader")
+        await self._on_restore(caller, payload)
+        if (
+            1 + len(await self._call_other_voters(RESTORE, payload, CALL_TIMEOUT_S))
+            <= len(self._voters()) // 2
+        ):
+            raise Unavailable("most voters could not store the tenant's step logs; try again later")
+        return b""
+
+    async def _on_restore(self, caller: str, payload: bytes) -> bytes:
+        if (store := self._store) is None:
+            raise Unavailable(f"node {self._node_id} is stopping")
+        try:
+            await self._in_thread(partial(store.add_moved, decoded(payload, MovedStepLogs), self._wall()))
+        except sqlite3.Error as error:
+            raise StorageFull(f"step logs cannot be written on this node: {error}") from error
+        return b""
 
     # ---- to readers -------------------------------------------------------------------------------------------
 

@@ -29,9 +29,17 @@ MESSAGES: Final[dict[Reason, str]] = {
 _LOST_CODES: Final = ("worker_lost", "coordinator_changed", "outcome_unknown")
 
 
-def reasons_for(gathered: GatheredStepLogs, started_at: float) -> list[Reason]:
+def coverage_for(store: StepLogCoverage, tenant: str) -> StepLogCoverage:
+    """Return the period for which a store has all lines of one tenant."""
+    if tenant not in store.arrived:
+        return store
+    since, deleted_until = store.arrived[tenant]
+    return StepLogCoverage(since, deleted_until=max(deleted_until, store.deleted_until))
+
+
+def reasons_for(gathered: GatheredStepLogs, started_at: float, tenant: str = "") -> list[Reason]:
     """Return the reasons why lines may be missing for an execution that was created at `started_at`."""
-    stores, reasons = gathered.coverage, list[Reason]()
+    stores, reasons = [coverage_for(store, tenant) for store in gathered.coverage], list[Reason]()
     complete = [store for store in stores if store.since <= started_at]
     if stores and not complete:
         is_restored = any(store.restored_without_logs for store in stores)

@@ -21,6 +21,10 @@ GATHER_COVERED: Final = "logs.gather_covered"
 """Replaces `GATHER` from feature level 20 on: execution ID -> `GatheredStepLogs`."""
 PAGE: Final = "logs.page"
 """Reads a voter's next lines of all executions for a backup: row number -> `StepLogPage`."""
+RECEIVE: Final = "logs.receive"
+"""Sends `MovedStepLogs` to the leader of a tenant's new partition, which stores them on a majority of its voters."""
+RESTORE: Final = "logs.restore"
+"""Copies `MovedStepLogs` from that leader to another voter."""
 
 REFUSALS_SUFFIX: Final = "/refused"
 """The suffix of an execution ID under which access denials are also stored. Steps cannot write there."""
@@ -62,6 +66,8 @@ class StepLogCoverage(Struct, frozen=True, array_like=True):
     """Whether `since` is the time of a backup that lacked the earlier lines."""
     deleted_until: float = 0.0
     """The time of the newest line that retention has deleted."""
+    arrived: dict[str, tuple[float, float]] = {}
+    """The `since` and `deleted_until` of tenants whose lines came from another partition."""
 
 
 class StepLogReadResult(Struct, frozen=True, array_like=True):
@@ -81,6 +87,15 @@ class StepLogPage(Struct, frozen=True, array_like=True):
     row: int
     last_row: int
     coverage: StepLogCoverage
+
+
+class MovedStepLogs(Struct, frozen=True, array_like=True):
+    """Some step logs of a tenant that has moved. The last message has its entry for `StepLogCoverage.arrived`."""
+
+    tenant: str
+    lines: list[StepLine] = []
+    reclassified: list[str] = []
+    covered: tuple[float, float] | None = None
 
 
 class GatheredStepLogs(Struct, frozen=True, array_like=True):

@@ -25,6 +25,7 @@ import msgspec
 from node.coordinator.interface.sqlite import empty_wal, open_database, rebuild
 from node.features.executions.step_logs.lines import (
     REFUSALS_SUFFIX,
+    MovedStepLogs,
     StepLine,
     StepLogCoverage,
     StepLogPage,
@@ -49,6 +50,9 @@ LINE_BYTES: Final = 150
 """The storage overhead of a line beyond its text, including its index entries."""
 _EVICTIONS_PER_WRITE_MAX: Final = 50
 """The most executions that one write evicts (about 10 ms). One write can add about as many."""
+
+_ARRIVED_TENANTS_MAX: Final = 256
+"""The most tenants in `StepLogCoverage.arrived`. The old logs of earlier ones are reported as possibly incomplete."""
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(StepLine).decode
@@ -111,6 +115,28 @@ class StepLogStore:
         with self._transaction():
             for line in lines:
                 self._add(line, line.time)
+
+    def add_moved(self, moved: MovedStepLogs, now: float) -> None:
+        """Add step logs from another partition, as if they came from a backup."""
+        self.restore(moved.lines)
+        self.restore_reclassified(moved.reclassified, now)
+        if moved.covered is not None:
+            coverage = self.coverage()
+            others = [each for each in coverage.arrived.items() if each[0] != moved.tenant]
+            arrived = dict([*others, (moved.tenant, moved.covered)][-_ARRIVED_TENANTS_MAX:])
+            self.set_coverage(msgspec.structs.replace(coverage, arrived=arrived))
+
+    def executions_after(self, after: str, limit: int) -> list[str]:
+        """Return the next keys under which lines are stored."""
+        query = "SELECT id FROM executions WHERE id > ? ORDER BY id LIMIT ?"
+        return [id for (id,) in self._connection.execute(query, (after, limit))]
+
+    def erase(self, ids: Sequence[str]) -> None:
+        """Delete the lines of these executions. The next `overwrite` removes their bytes from the file."""
+        with self._transaction():
+            for id in ids:
+                self._delete(id)
+            self._connection.execute("INSERT OR IGNORE INTO to_overwrite VALUES (1)")
 
     def page(self, after: int, bytes_max: int) -> StepLogPage:
         """Return the next lines of all executions after a row, about `bytes_max` of them."""
@@ -220,7 +246,7 @@ class StepLogStore:
         self.bytes += size
         connection.execute(
             "INSERT INTO executions VALUES (?, ?, ?) ON CONFLICT (id) "
-            "DO UPDATE SET bytes = bytes + excluded.bytes, newest = excluded.newest",
+            "DO UPDATE SET bytes = bytes + excluded.bytes, newest = max(newest, excluded.newest)",
             (line.execution_id, size, now),
         )
 
@@ -246,13 +272,16 @@ class StepLogStore:
         return candidates
 
     def _evict(self, execution_id: str) -> None:
-        self.bytes -= self._bytes_of(execution_id)
         newest = self._connection.execute(
             "SELECT line FROM lines WHERE execution = ? ORDER BY row DESC LIMIT 1", (execution_id,)
         ).fetchone()
         coverage = self.coverage()
         if newest and (at := _decode(newest[0]).time) > coverage.deleted_until:
             self.set_coverage(msgspec.structs.replace(coverage, deleted_until=at))
+        self._delete(execution_id)
+
+    def _delete(self, execution_id: str) -> None:
+        self.bytes -= self._bytes_of(execution_id)
         self._connection.execute("DELETE FROM reclassified WHERE id = ?", (execution_id,))
         self._connection.execute("DELETE FROM lines WHERE execution = ?", (execution_id,))
         self._connection.execute("DELETE FROM executions WHERE id = ?", (execution_id,))

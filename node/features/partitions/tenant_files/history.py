@@ -63,6 +63,8 @@ class HistoryPart(MovePart):
 
     @classmethod
     async def purge(cls, node: NodeContext, leader: Coordinator, tenant: str, epoch: int) -> None:
+        # An unused definition names no tenant, so all are dropped. They are stored again when they are needed.
+        leader.leader.definition_cleaner.drop_idle_definitions(drops_all=True)
         await leader.commands.propose(PurgeFiles(tenant, epoch))
 
     async def _send_changes(self) -> None:

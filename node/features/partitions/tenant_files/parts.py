@@ -9,6 +9,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from node.cluster.background import NodeContext
 from node.coordinator.interface.leader import Coordinator
 from node.features.partitions.moves.parts import MovePart
@@ -31,5 +33,8 @@ class ServiceDataPart(MovePart):
     async def complete(
         cls, node: NodeContext, leader: Coordinator, tenant: str, epoch: int, target: str
     ) -> None:
-        for service in node.background.values():
-            await service.send_tenant(tenant, target, epoch)
+        # A slow or failing service must not delay the others.
+        sends = [service.send_tenant(tenant, target, epoch) for service in node.background.values()]
+        for outcome in await asyncio.gather(*sends, return_exceptions=True):
+            if outcome is not None:
+                raise outcome

@@ -1,0 +1,78 @@
+"""Reads and searches the audit records that a tenant has brought from other partitions."""
+
+from __future__ import annotations
+
+import asyncio
+import zlib
+from typing import Final
+
+from node.cluster.payloads.service import PayloadService
+from node.coordinator.interface.audit import record_of
+from node.coordinator.interface.leader import Coordinator
+from node.errors import Unavailable
+from node.features.audit.moves.state import AUDIT_BLOCKS, AuditBlock, copied_up_to
+from node.features.audit.storage.reader import AuditLog, AuditSearchPage
+from node.features.audit.storage.record_filter import AuditRecordFilter
+from node.features.audit.storage.search import PAGE_S
+
+BLOCK_BYTES_MAX: Final = 64 * 1024 * 1024
+"""The limit on a block's uncompressed size. A typical one has 1 MB."""
+_MOVED_CURSORS: Final = range(1 << 52, 1 << 53)
+"""The cursors into a tenant's blocks. The position in this range is the number of newer records to skip."""
+_SLICE: Final = 512  # Records decoded per event loop iteration.
+
+
+class MovedRecords:
+    """One replica's access to the blocks. The background service sets its attributes."""
+
+    def __init__(self, coordinator: Coordinator) -> None:
+        self._coordinator = coordinator
+        self.payloads: PayloadService | None = None
+        self.partition = 0
+
+    async def texts(self, tenant: str, block: AuditBlock) -> list[bytes]:
+        """Return the records of a block, oldest first. The payload store verifies its hash."""
+        if not block.payload:
+            return []
+        if self.payloads is None:
+            raise Unavailable("this node is starting or stopping")
+        data = b"".join([chunk async for chunk in self.payloads.read(block.payload, tenant)])
+        return (await asyncio.to_thread(zlib.decompressobj().decompress, data, BLOCK_BYTES_MAX)).split(b"\n")
+
+    async def newest(self, criteria: AuditRecordFilter, *, below: int, limit: int) -> AuditSearchPage:
+        """Search like `AuditLog.newest`, and continue a search for one tenant in its blocks."""
+        state, log, tenant = self._coordinator.state, self._coordinator.singleton(AuditLog), criteria.tenant
+        if tenant is None or not any(block.count for block in AUDIT_BLOCKS.of(state).of_tenant(tenant)):
+            return await log.newest(criteria, below=below, limit=limit)
+        found: list[bytes] = []
+        if below not in _MOVED_CURSORS:
+            # The blocks of a tenant that has returned include this chain's older records, in the right order.
+            after = copied_up_to(state, tenant, self.partition)
+            found, cursor = await log.newest(criteria, below=below, limit=limit, after=after)
+            if cursor is not None:
+                return AuditSearchPage(found, cursor)
+            below = _MOVED_CURSORS.start
+        skipped = await self._search(tenant, criteria, below - _MOVED_CURSORS.start, found, limit)
+        return AuditSearchPage(found, None if skipped is None else _MOVED_CURSORS.start + skipped)
+
+    async def _search(
+        self, tenant: str, criteria: AuditRecordFilter, skipped: int, found: list[bytes], limit: int
+    ) -> int | None:
+        """Add matches to `found`, and return the number of records to skip for the next page, or None at the end."""
+        clock, needles, position = self._coordinator.clock, criteria.needles(), 0
+        end_at = clock.monotonic() + PAGE_S
+        for block in reversed(AUDIT_BLOCKS.of(self._coordinator.state).of_tenant(tenant)):
+            first, position = max(skipped, position), position + block.count
+            if position <= first or not criteria.overlaps(block.since, block.until):
+                continue
+            if len(found) >= limit or clock.monotonic() >= end_at:
+                return first
+            for at, text in enumerate(reversed((await self.texts(tenant, block))[: position - first]), first):
+                if len(found) >= limit:
+                    return at
+                may_match = all(any(needle in text for needle in any_of) for any_of in needles)
+                if may_match and criteria.matches(record_of(text)):
+                    found.append(text)
+                if at % _SLICE == 0:
+                    await asyncio.sleep(0)
+        return None
